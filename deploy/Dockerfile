@@ -3,7 +3,7 @@
 #   docker build -f deploy/Dockerfile -t vltava .
 #   docker run -p 9092:9092 -p 9644:9644 -v vltava-data:/data vltava
 FROM rust:1.95-alpine AS build
-RUN apk add --no-cache musl-dev make cmake perl clang
+RUN apk add --no-cache musl-dev make cmake perl clang ca-certificates
 WORKDIR /source
 COPY . .
 # The image has the toolchain already; the file would fetch it again.
@@ -12,6 +12,8 @@ RUN rm -f rust-toolchain.toml && cargo build --release --locked --package vltava
 
 FROM scratch
 COPY --from=build /out/vltava /vltava
+# Whom the node trusts when it asks an identity provider.
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 COPY --from=build --chown=65532:65532 /out/data /data
 USER 65532:65532
 VOLUME /data

@@ -46,7 +46,7 @@ pub fn fetch(directory: &Path) -> Result<(), Failure> {
         return Err(Failure::new(format!("mvn ended with {status}")));
     }
     let (count, bytes) = content(&directory)?;
-    println!("{count} jars, {} MB, in {}", bytes / 1_000_000, directory.display());
+    eprintln!("{count} jars, {} MB, in {}", bytes / 1_000_000, directory.display());
     Ok(())
 }
 

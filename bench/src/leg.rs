@@ -5,8 +5,9 @@ use std::time::Duration;
 use crate::failure::{Failure, Within};
 use crate::meter::{Meter, Usage};
 use crate::raw::connection::Connection;
-use crate::raw::topics;
+use crate::raw::{login, topics};
 use crate::scratch::Scratch;
+use crate::servers::certificate::Certificate;
 use crate::servers::{Program, Server};
 
 /// What a load needs to know of the leg that it makes.
@@ -17,12 +18,27 @@ pub struct Leg<'a> {
     pub server: &'a Server,
     /// The server whose turn it is not.
     pub bystander: Option<&'a Server>,
+    /// How the load's connections come in.
+    pub door: Door,
+    /// What servers show who speaks TLS.
+    pub certificate: &'a Certificate,
     /// Where loads that start a server of their own put it.
     pub scratch: &'a Scratch,
     /// How long the load runs.
     pub duration: Duration,
     /// No other leg of the run has this number.
     pub number: u32,
+}
+
+/// The listener to which connections go.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Door {
+    /// In the clear, for everybody.
+    Plain,
+    /// The same through TLS.
+    Tls,
+    /// In the clear, for those who log in.
+    Login,
 }
 
 /// Everything that a leg can find out; each row reads from it what it reports, the rest stays zero.
@@ -34,6 +50,10 @@ pub struct Measurement {
     pub broker_cpu_seconds: f64,
     /// CPU time of everything but the client and the bystander.
     pub system_cpu_seconds: f64,
+    /// CPU time of the broker's process when it did the same in the clear, where the load was encrypted.
+    pub clear_cpu_seconds: f64,
+    /// Bytes of the batches of then.
+    pub clear_bytes: u64,
     /// Requests answered.
     pub requests: u64,
     /// Records written or read.
@@ -44,10 +64,16 @@ pub struct Measurement {
     pub written_bytes: u64,
     /// From the intended moment of sending until the record was read.
     pub latency: Latency,
+    /// The same while nobody else was there.
+    pub latency_alone: Latency,
     /// From exec to the first answer.
     pub start_seconds: f64,
+    /// CPU time that the broker's process uses in a second without any request.
+    pub idle_cpu_seconds: f64,
     /// Memory of the broker in RAM.
     pub resident_bytes: u64,
+    /// What its settings allow it.
+    pub memory_limit_bytes: u64,
     /// Until all connections were open.
     pub opened_seconds: f64,
     /// Until each had its first answer, counted from when all were open.
@@ -101,7 +127,15 @@ impl Measurement {
 impl Leg<'_> {
     /// A new connection to the server under test.
     pub fn connect(&self) -> Result<Connection, Failure> {
-        Connection::open(self.server.address())
+        match self.door {
+            Door::Plain => Connection::open(self.server.address()),
+            Door::Tls => Connection::open_encrypted(self.server.tls_address(), self.certificate.client()),
+            Door::Login => {
+                let mut connection = Connection::open(self.server.login_address())?;
+                login::log_in(&mut connection)?;
+                Ok(connection)
+            }
+        }
     }
 
     /// Begins to measure the server under test.

@@ -4,6 +4,8 @@ pub mod compaction;
 pub mod connections;
 pub mod consume;
 pub mod durable;
+pub mod encrypted;
+pub mod flood;
 pub mod latency;
 pub mod partitions;
 pub mod produce;

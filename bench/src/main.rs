@@ -6,12 +6,14 @@
 //!                          pages → quiet? → leg: topic → load between two looks at the meter → verify → delete
 //! ```
 //!
-//! `rows.rs` is the table of everything that is measured, `loads/` does it, `raw/` is the client, `README.md` the method.
+//! `rows.rs` is the table of everything that is measured, `loads/` does it, `raw/` is the client, `README.md` the method. Apart from that,
+//! `authorizer.rs` measures decisions on access without any server.
 #![allow(
     clippy::disallowed_methods,
     reason = "a harness measures real time, starts real processes and reads the kernel's own files"
 )]
 
+mod authorizer;
 mod failure;
 mod jars;
 mod leg;
@@ -48,6 +50,8 @@ enum Verb {
     Run(Box<run::Options>),
     /// Says what rows there are, what each does, and what it must reach.
     List,
+    /// Measures what a decision of the authorizer costs, with 1, 100 and 10,000 access control entries.
+    Authorizer,
     /// Fetches Apache Kafka from Maven Central (about 127 MB).
     KafkaJars {
         /// Where the jars go.
@@ -73,6 +77,7 @@ fn perform(verb: Verb) -> Result<(), Failure> {
             print!("{}", report::markdown::row_list());
             Ok(())
         }
+        Verb::Authorizer => authorizer::run(),
         Verb::KafkaJars { into } => jars::fetch(&into),
     }
 }

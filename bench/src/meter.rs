@@ -11,6 +11,10 @@ use crate::machine;
 
 /// How long the guard looks at the machine before a leg.
 const GUARD: Duration = Duration::from_millis(500);
+/// What a load left to do is over after this.
+const SETTLING: Duration = Duration::from_secs(1);
+/// How long an idle broker is watched. One tick of the kernel's clock in this time is 2 ms/s.
+const QUIET: Duration = Duration::from_secs(5);
 
 /// A running measurement.
 pub struct Meter {
@@ -66,6 +70,15 @@ pub fn share_of_others(broker: u32, bystander: Option<u32>) -> Result<f64, Failu
     let usage = meter.stop()?;
     let share = (usage.system_cpu_seconds - usage.broker_cpu_seconds) / (usage.seconds * machine::cpus() as f64);
     Ok(share.clamp(0.0, 1.0))
+}
+
+/// CPU time that a broker uses in a second in which nobody asks it anything. Takes six seconds.
+pub fn idle_cpu_seconds(broker: u32) -> Result<f64, Failure> {
+    thread::sleep(SETTLING);
+    let begin = Instant::now();
+    let before = machine::process_cpu_seconds(broker)?;
+    thread::sleep(QUIET);
+    Ok((machine::process_cpu_seconds(broker)? - before) / begin.elapsed().as_secs_f64())
 }
 
 fn look(broker: u32, bystander: Option<u32>) -> Result<Look, Failure> {

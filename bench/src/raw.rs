@@ -4,6 +4,9 @@
 pub mod connection;
 pub mod cursor;
 pub mod fetch;
+pub mod login;
 pub mod member;
 pub mod produce;
+pub mod strangers;
+pub mod stream;
 pub mod topics;

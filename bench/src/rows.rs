@@ -10,7 +10,8 @@ use crate::loads::compaction::Content;
 use crate::loads::consume::Readers;
 use crate::loads::produce::Shape;
 use crate::loads::{
-    compaction, connections, consume, durable, latency, partitions, produce, rebalance, start, topics, transactions,
+    compaction, connections, consume, durable, encrypted, flood, latency, partitions, produce, rebalance, start,
+    topics, transactions,
 };
 use crate::pages;
 use crate::raw::member::Protocol;
@@ -64,6 +65,7 @@ pub enum Better {
     Lower,
 }
 
+/// What a row does; `Encrypted` does another load in the clear and then through TLS.
 enum Load {
     Produce(Shape),
     Consume { batch_bytes: usize, readers: Readers },
@@ -78,6 +80,8 @@ enum Load {
     Transactions { producers: i32 },
     Durable { connections: usize },
     Compaction(Content),
+    Encrypted(&'static Load),
+    Flood { records_per_second: u64, value_bytes: usize },
 }
 
 impl Row {
@@ -91,7 +95,43 @@ impl Row {
 
     /// Makes one leg.
     pub fn measure(&self, leg: &Leg<'_>) -> Result<Measurement, Failure> {
+        self.load.measure(leg)
+    }
+
+    /// Does it load the servers that run all the time, so that it can warm them up?
+    pub fn warms_up(&self) -> bool {
+        matches!(
+            self.load,
+            Load::Produce(_)
+                | Load::Consume { readers: Readers::Cached(1), .. }
+                | Load::EndToEnd { .. }
+                | Load::Topics
+                | Load::Transactions { .. }
+                | Load::Encrypted(_)
+        )
+    }
+
+    /// How long the leg of a warm-up may run, so that the whole leg takes about `share`.
+    pub fn warm_up_duration(&self, share: Duration) -> Duration {
+        match self.load {
+            Load::EndToEnd { .. } => share / 3,
+            Load::Encrypted(_) => share / 2,
+            _ => share,
+        }
+    }
+
+    /// What a leg writes at most, as long as no leg has shown it.
+    pub fn expected_bytes(&self) -> u64 {
         match &self.load {
+            Load::Produce(shape) | Load::Encrypted(Load::Produce(shape)) if shape.batch_bytes > 0 => pages::MOST,
+            _ => pages::LEAST,
+        }
+    }
+}
+
+impl Load {
+    fn measure(&self, leg: &Leg<'_>) -> Result<Measurement, Failure> {
+        match self {
             Load::Produce(shape) => produce::run(leg, shape),
             Load::Consume { batch_bytes, readers } => consume::run(leg, *batch_bytes, *readers),
             Load::EndToEnd { records_per_second, value_bytes } => latency::run(leg, *records_per_second, *value_bytes),
@@ -107,34 +147,8 @@ impl Row {
             Load::Transactions { producers } => transactions::run(leg, *producers),
             Load::Durable { connections } => durable::run(leg, *connections),
             Load::Compaction(content) => compaction::run(leg, content),
-        }
-    }
-
-    /// Does it load the servers that run all the time, so that it can warm them up?
-    pub fn warms_up(&self) -> bool {
-        matches!(
-            self.load,
-            Load::Produce(_)
-                | Load::Consume { readers: Readers::Cached(1), .. }
-                | Load::EndToEnd { .. }
-                | Load::Topics
-                | Load::Transactions { .. }
-        )
-    }
-
-    /// How long the leg of a warm-up may run, so that the whole leg takes about `share`.
-    pub fn warm_up_duration(&self, share: Duration) -> Duration {
-        match self.load {
-            Load::EndToEnd { .. } => share / 3,
-            _ => share,
-        }
-    }
-
-    /// What a leg writes at most, as long as no leg has shown it.
-    pub fn expected_bytes(&self) -> u64 {
-        match self.load {
-            Load::Produce(Shape { batch_bytes, .. }) if batch_bytes > 0 => pages::MOST,
-            _ => pages::LEAST,
+            Load::Flood { records_per_second, value_bytes } => flood::run(leg, *records_per_second, *value_bytes),
+            Load::Encrypted(load) => encrypted::run(leg, |leg| load.measure(leg)),
         }
     }
 }

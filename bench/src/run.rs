@@ -1,19 +1,20 @@
 //! A run: both servers started once, warmed up, then leg after leg in turn, row by row.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
 use crate::failure::{Failure, Within};
-use crate::leg::{Leg, Measurement};
+use crate::leg::{Door, Leg, Measurement};
 use crate::report::{Report, Round, RowResult, markdown, plot};
 use crate::rows::Row;
 use crate::scratch::Scratch;
+use crate::servers::certificate::Certificate;
 use crate::servers::kafka::Kafka;
 use crate::servers::vltava::Vltava;
-use crate::servers::{Program, Server, find_program};
+use crate::servers::{Program, Server, find_program, more_listeners};
 use crate::{jars, machine, meter, pages};
 
 /// A machine of which others take more than this is not quiet.
@@ -47,7 +48,7 @@ pub struct Options {
     /// The Vltava to measure.
     #[arg(long, default_value = "target/release/vltava")]
     vltava: PathBuf,
-    /// The jars of Apache Kafka.
+    /// The jars of Apache Kafka; without this they are fetched from Maven Central (about 127 MB), once.
     #[arg(long, default_value = jars::DEFAULT_DIRECTORY)]
     kafka_libs: PathBuf,
     /// Measures Vltava without Kafka: figures, no ratios.
@@ -65,7 +66,7 @@ pub struct Options {
     /// Where the servers keep their data during the run.
     #[arg(long, default_value = "target/bench")]
     data: PathBuf,
-    /// The first port; each server that is started takes two.
+    /// The first port; each server that is started takes up to four.
     #[arg(long, default_value_t = 19092)]
     port: u16,
 }
@@ -112,8 +113,9 @@ pub fn run(options: &Options) -> Result<(), Failure> {
     if options.pin {
         pin()?;
     }
-    let contestants = start(programs, &scratch)?;
-    let mut run = Run { scratch, contestants, warnings: Vec::new(), legs: 0 };
+    let certificate = Certificate::create(scratch.directory())?;
+    let contestants = start(programs, &scratch, &certificate)?;
+    let mut run = Run { contestants, certificate, scratch, warnings: Vec::new(), legs: 0 };
     run.warm_up(&rows, options.warm_up());
     let results = rows.iter().map(|row| run.row(row, options.rounds(), duration)).collect();
     let report = run.report(options, results, duration);
@@ -122,7 +124,12 @@ pub fn run(options: &Options) -> Result<(), Failure> {
 
 /// The reference comes first, the program that is judged last.
 fn programs(options: &Options) -> Result<Vec<Program>, Failure> {
-    let kafka = || Kafka::find(&options.kafka_libs).map(Program::Kafka);
+    let kafka = || {
+        if options.kafka_libs == Path::new(jars::DEFAULT_DIRECTORY) && !Kafka::is_in(&options.kafka_libs) {
+            jars::fetch(&options.kafka_libs)?;
+        }
+        Kafka::find(&options.kafka_libs).map(Program::Kafka)
+    };
     let vltava = || Vltava::find(&options.vltava).map(Program::Vltava);
     match options.twice {
         Some(Which::Kafka) => kafka().map(|program| vec![program.clone(), program]),
@@ -142,14 +149,16 @@ fn pin() -> Result<(), Failure> {
     machine::pin_this_thread(CLIENT_CPU)
 }
 
-fn start(programs: Vec<Program>, scratch: &Scratch) -> Result<Vec<Contestant>, Failure> {
+fn start(programs: Vec<Program>, scratch: &Scratch, certificate: &Certificate) -> Result<Vec<Contestant>, Failure> {
     let same = programs.len() == 2 && programs[0].name() == programs[1].name();
     let mut contestants = Vec::with_capacity(programs.len());
     for program in programs {
         let number = contestants.len() + 1;
         let label = if same { format!("{} ({number})", program.name()) } else { program.name().to_owned() };
         eprintln!("starting {label}: {}", program.description());
-        let server = Server::start(&program, scratch.place("server")?)?;
+        let place = scratch.place("server")?;
+        let settings = more_listeners(&place, &[("SSL", place.tls_port)]) + &certificate.settings();
+        let server = Server::start_with(&program, place, &settings)?;
         contestants.push(Contestant { label, program, server });
     }
     Ok(contestants)
@@ -158,6 +167,7 @@ fn start(programs: Vec<Program>, scratch: &Scratch) -> Result<Vec<Contestant>, F
 struct Run {
     // Before the scratch directory, so that the servers are gone when it is removed.
     contestants: Vec<Contestant>,
+    certificate: Certificate,
     scratch: Scratch,
     warnings: Vec<String>,
     legs: u32,
@@ -229,6 +239,8 @@ impl Run {
             program: &contestant.program,
             server: &contestant.server,
             bystander: self.bystander(index).map(|bystander| &bystander.server),
+            door: Door::Plain,
+            certificate: &self.certificate,
             scratch: &self.scratch,
             duration,
             number: self.legs,

@@ -11,9 +11,9 @@ use crate::failure::{Failure, Within};
 use crate::machine;
 
 const PREFIX: &str = "run-";
-/// A place's second port is the first plus this.
-const CONTROLLER_PORT_DISTANCE: u16 = 1;
-/// So many pairs of ports are tried before giving up.
+/// The ports of two places lie so far apart.
+const PORT_DISTANCE: u16 = 10;
+/// So many places are tried before giving up.
 const PORT_TRIES: u32 = 500;
 
 /// Where one server lives.
@@ -25,6 +25,10 @@ pub struct Place {
     pub port: u16,
     /// The port of the controller.
     pub controller_port: u16,
+    /// The port for clients that speak TLS, where the server listens for them.
+    pub tls_port: u16,
+    /// The port for clients that log in, where the server listens for them.
+    pub login_port: u16,
     /// The CPU that the server is pinned to.
     pub cpu: Option<usize>,
 }
@@ -33,6 +37,16 @@ impl Place {
     /// Where clients connect.
     pub fn address(&self) -> SocketAddr {
         (Ipv4Addr::LOCALHOST, self.port).into()
+    }
+
+    /// Where clients connect that speak TLS.
+    pub fn tls_address(&self) -> SocketAddr {
+        (Ipv4Addr::LOCALHOST, self.tls_port).into()
+    }
+
+    /// Where clients connect that log in.
+    pub fn login_address(&self) -> SocketAddr {
+        (Ipv4Addr::LOCALHOST, self.login_port).into()
     }
 
     /// `log.dirs`.
@@ -70,15 +84,16 @@ impl Scratch {
         for _ in 0..PORT_TRIES {
             let number = self.places.get();
             self.places.set(number + 1);
-            let port = self.first_port.saturating_add(number.saturating_mul(10));
-            let controller_port = port.saturating_add(CONTROLLER_PORT_DISTANCE);
-            if is_free(port) && is_free(controller_port) {
+            let first = self.first_port.saturating_add(number.saturating_mul(PORT_DISTANCE));
+            let ports = [0, 1, 2, 3].map(|distance| first.saturating_add(distance));
+            if ports.into_iter().all(is_free) {
                 let directory = self.root.join(format!("{name}-{number}"));
                 fs::create_dir_all(directory.join("data")).within(directory.display())?;
-                return Ok(Place { directory, port, controller_port, cpu: self.cpu });
+                let [port, controller_port, tls_port, login_port] = ports;
+                return Ok(Place { directory, port, controller_port, tls_port, login_port, cpu: self.cpu });
             }
         }
-        Err(Failure::new(format!("no two free ports from {} on", self.first_port)))
+        Err(Failure::new(format!("no four free ports from {} on", self.first_port)))
     }
 }
 

@@ -4,6 +4,7 @@
 //! deleted topics leave the disk after a second instead of a minute, so that one leg's leftovers do not burden the next, and that
 //! groups do not wait for further members before they assign, which would hide what the rest of a rebalance takes.
 
+pub mod certificate;
 pub mod kafka;
 mod process;
 pub mod vltava;
@@ -141,6 +142,16 @@ impl Server {
         self.place.address()
     }
 
+    /// Where clients connect that speak TLS, if it listens for them.
+    pub fn tls_address(&self) -> SocketAddr {
+        self.place.tls_address()
+    }
+
+    /// Where clients connect that log in, if it listens for them.
+    pub fn login_address(&self) -> SocketAddr {
+        self.place.login_address()
+    }
+
     /// Where the partitions' directories are.
     pub fn data(&self) -> PathBuf {
         self.place.data()
@@ -175,6 +186,19 @@ impl Drop for Server {
         // What cannot be removed now goes with the directory of the run.
         let _ = fs::remove_dir_all(&self.place.directory);
     }
+}
+
+/// Settings for listeners beside those that every server has: for each, its protocol, which is also its name, and its port.
+pub fn more_listeners(place: &Place, more: &[(&str, u16)]) -> String {
+    let Place { port, controller_port, .. } = place;
+    let mut listeners = format!("PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller_port}");
+    // Kafka has no protocol for a listener of this name as soon as others are protected.
+    let mut protocols = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT".to_owned();
+    for (protocol, port) in more {
+        listeners += &format!(",{protocol}://127.0.0.1:{port}");
+        protocols += &format!(",{protocol}:{protocol}");
+    }
+    format!("listeners={listeners}\nlistener.security.protocol.map={protocols}\n")
 }
 
 fn properties_of(place: &Place) -> PathBuf {

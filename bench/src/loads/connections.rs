@@ -1,11 +1,11 @@
-//! Many connections: opened one after the other, then a request on each at the same time, again and again.
+//! Many connections: opened one after the other, then a request on each at the same time, again and again, then silence.
 
 use std::time::Instant;
 
 use crate::failure::{Failure, Within};
 use crate::leg::{Leg, Measurement};
-use crate::machine;
 use crate::raw::connection::Connection;
+use crate::{machine, meter};
 
 /// Opens so many connections and asks ApiVersions on each, for as long as the leg lasts.
 pub fn run(leg: &Leg<'_>, count: usize) -> Result<Measurement, Failure> {
@@ -30,6 +30,7 @@ pub fn run(leg: &Leg<'_>, count: usize) -> Result<Measurement, Failure> {
         requests: rounds * count as u64,
         opened_seconds: opened.as_secs_f64(),
         answered_seconds: answered.as_secs_f64(),
+        idle_cpu_seconds: meter::idle_cpu_seconds(leg.server.pid())?,
         resident_bytes: machine::resident_bytes(leg.server.pid())?,
         ..Measurement::of(usage)
     })

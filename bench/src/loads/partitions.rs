@@ -1,18 +1,17 @@
 //! Ten thousand partitions on a server of its own: how soon they are usable, what small batches to all of them cost, what memory
-//! they take, and how long the server needs to serve them again after a stop and after a kill.
+//! they take, how long the server needs to serve them again after a stop and after a kill, and what it does when nobody asks.
 
 use std::time::Instant;
 
 use super::now_ms;
 use crate::failure::{Failure, Within};
 use crate::leg::{Leg, Measurement};
-use crate::machine;
-use crate::meter::Meter;
+use crate::meter::{self, Meter};
 use crate::raw::connection::Connection;
 use crate::raw::produce::{Acks, ProduceFrames, Turns, batch};
 use crate::raw::topics;
 use crate::servers::{Ending, Server};
-use crate::verify;
+use crate::{machine, verify};
 
 const TOPIC: &str = "many";
 /// Partitions of one request.
@@ -57,6 +56,7 @@ pub fn run(leg: &Leg<'_>, partitions: i32) -> Result<Measurement, Failure> {
 
     let restart = ready_again(&mut server, Ending::Clean, partitions)?;
     let recovery = ready_again(&mut server, Ending::Killed, partitions)?;
+    let idle_cpu_seconds = meter::idle_cpu_seconds(server.pid())?;
     let mut connection = Connection::open(server.address())?;
     for partition in (0..partitions).step_by(VERIFIED) {
         verify::partition(&mut connection, TOPIC, partition, rounds + 1).within("verification")?;
@@ -68,6 +68,7 @@ pub fn run(leg: &Leg<'_>, partitions: i32) -> Result<Measurement, Failure> {
         usable_seconds: usable.as_secs_f64(),
         restart_seconds: restart,
         recovery_seconds: recovery,
+        idle_cpu_seconds,
         resident_bytes,
         ..Measurement::of(usage)
     })

@@ -2,12 +2,15 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tls::rustls::ClientConfig;
 use wire::frame::{LENGTH_SIZE, decode_response, frame_length, request_frame};
 use wire::{ApiVersionsRequest, Request};
 
+use super::stream::Stream;
 use crate::failure::{Failure, Within};
 
 /// The client id of every request.
@@ -27,7 +30,7 @@ const INTRODUCTION_VERSION: i16 = 3;
 
 /// A connection to a server.
 pub struct Connection {
-    stream: TcpStream,
+    stream: Stream,
     buffer: Vec<u8>,
     start: usize,
     end: usize,
@@ -37,11 +40,18 @@ pub struct Connection {
 impl Connection {
     /// Connects; the server answers within a minute or has failed.
     pub fn open(address: SocketAddr) -> Result<Connection, Failure> {
-        let stream = TcpStream::connect(address).within(format!("connecting to {address}"))?;
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
-        stream.set_write_timeout(Some(PATIENCE))?;
-        Ok(Connection { stream, buffer: Vec::new(), start: 0, end: 0, next_correlation_id: 0 })
+        Ok(Connection::over(Stream::Plain(socket(address)?)))
+    }
+
+    /// The same through TLS.
+    pub fn open_encrypted(address: SocketAddr, config: Arc<ClientConfig>) -> Result<Connection, Failure> {
+        let mut connection = Connection::over(Stream::encrypted(socket(address)?, config)?);
+        connection.greet().within("the first words through TLS")?;
+        Ok(connection)
+    }
+
+    fn over(stream: Stream) -> Connection {
+        Connection { stream, buffer: Vec::new(), start: 0, end: 0, next_correlation_id: 0 }
     }
 
     /// Asks for the versions of all APIs.
@@ -128,7 +138,7 @@ impl Connection {
 
     /// From now on, [`Connection::try_send`] and [`Connection::try_receive`] return at once.
     pub fn set_nonblocking(&mut self, nonblocking: bool) -> Result<(), Failure> {
-        Ok(self.stream.set_nonblocking(nonblocking)?)
+        Ok(self.stream.socket().set_nonblocking(nonblocking)?)
     }
 
     /// Sends as much as the kernel takes now.
@@ -187,4 +197,12 @@ impl Connection {
         }
         Ok(())
     }
+}
+
+fn socket(address: SocketAddr) -> Result<TcpStream, Failure> {
+    let socket = TcpStream::connect(address).within(format!("connecting to {address}"))?;
+    socket.set_nodelay(true)?;
+    socket.set_read_timeout(Some(PATIENCE))?;
+    socket.set_write_timeout(Some(PATIENCE))?;
+    Ok(socket)
 }

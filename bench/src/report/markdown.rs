@@ -32,8 +32,8 @@ pub fn page(report: &Report, plot: Option<&str>) -> String {
 const HOW_TO_READ: &str = "\
 Each figure is a median over the rounds, lowest and highest in brackets. A ratio says how many times better the second program \
 is, whichever way is better: the ratio of the medians, then the median of the ratios of neighbouring legs. The verdict takes the \
-smaller one. Ratios count, absolute figures belong to this machine. Every record of every leg was read back and checked: count, \
-checksum, dense offsets. `bench/README.md` has the method.\n";
+smaller one. Ratios count, absolute figures belong to this machine. What every leg wrote was read back and checked: count, checksum, dense \
+offsets. `bench/README.md` has the method.\n";
 
 /// Every row, what it does, and what it must reach.
 pub fn row_list() -> String {

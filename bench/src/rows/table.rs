@@ -86,6 +86,25 @@ pub const ROWS: &[Row] = &[
         load: Load::Consume { batch_bytes: LARGE_BATCH, readers: Readers::Cached(1) },
     },
     Row {
+        name: "tls-produce",
+        what: "The load of produce-16kb in the clear, and then through TLS",
+        figures: &encrypted(Nothing),
+        most_rounds: ANY,
+        load: Load::Encrypted(&Load::Produce(Shape {
+            value_bytes: 1024,
+            batch_bytes: USUAL_BATCH,
+            partitions: 1,
+            depth: 5,
+        })),
+    },
+    Row {
+        name: "tls-consume",
+        what: "The load of consume-16kb in the clear, and then through TLS",
+        figures: &encrypted(AtMost(0.5)),
+        most_rounds: ANY,
+        load: Load::Encrypted(&Load::Consume { batch_bytes: USUAL_BATCH, readers: Readers::Cached(1) }),
+    },
+    Row {
         name: "end-to-end",
         what: "2,000 records of 1 KiB a second, open loop: from the intended moment of sending to a waiting consumer",
         figures: &[
@@ -110,22 +129,20 @@ pub const ROWS: &[Row] = &[
     Row {
         name: "idle",
         what: "Memory and CPU of a server that was just started and gets no request for five seconds",
-        figures: &[
-            lower("memory", "MB", Times(20.0), megabytes_of_memory),
-            lower("CPU", "ms/s", Nothing, |leg| leg.broker_cpu_seconds * 1e3 / leg.seconds),
-        ],
+        figures: &[lower("memory", "MB", Times(20.0), megabytes_of_memory), IDLE_CPU],
         most_rounds: ANY,
         load: Load::Idle,
     },
     Row {
         name: "connections-5000",
-        what: "5,000 connections opened one after the other, then one request on each at once, again and again",
+        what: "5,000 connections opened one after the other, then one request on each at once, again and again, then none",
         figures: &[
             lower("all open", "ms", Times(100.0), |leg| leg.opened_seconds * 1e3),
             higher("throughput", "requests/s", Times(2.0), requests_per_second),
             lower("all answered for the first time", "ms", Nothing, |leg| leg.answered_seconds * 1e3),
             lower("broker CPU", "µs/request", Nothing, broker_cpu_per_request),
             lower("memory then", "MB", Nothing, megabytes_of_memory),
+            IDLE_CPU,
         ],
         most_rounds: 2,
         load: Load::Connections { count: 5000 },
@@ -172,6 +189,24 @@ pub const ROWS: &[Row] = &[
         load: Load::BesideWriter { records_per_second: 500, value_bytes: 1024 },
     },
     Row {
+        name: "flood",
+        what: "500 records of 1 KiB a second by a client that has logged in, as in end-to-end: alone, and then beside 1,000 strangers who \
+               say nothing, dawdle, leave handshakes of TLS half done, and send frames that are too long or never end",
+        figures: &[
+            lower("p99 beside them, of that alone", "times", AtMost(2.0), |leg| {
+                leg.latency.p99_us / leg.latency_alone.p99_us
+            }),
+            lower("p50 beside them, of that alone", "times", AtMost(2.0), |leg| {
+                leg.latency.p50_us / leg.latency_alone.p50_us
+            }),
+            lower("memory then, of what the server may take", "times", AtMost(1.0), share_of_allowed_memory),
+            lower("p99 beside them", "µs", Nothing, |leg| leg.latency.p99_us),
+            lower("memory then", "MB", Nothing, megabytes_of_memory),
+        ],
+        most_rounds: 3,
+        load: Load::Flood { records_per_second: 500, value_bytes: 1024 },
+    },
+    Row {
         name: "partitions-9990",
         what: "A topic of 9,990 partitions on a server of its own: one 100 B record for each of 100 partitions a request, 5 in \
                flight, to all in turn; then a stop and a kill",
@@ -181,6 +216,7 @@ pub const ROWS: &[Row] = &[
             lower("memory then", "MB", Times(8.0), megabytes_of_memory),
             lower("start until all are served", "s", Times(20.0), |leg| leg.restart_seconds),
             lower("the same after a kill", "s", Times(20.0), |leg| leg.recovery_seconds),
+            IDLE_CPU,
         ],
         most_rounds: 1,
         load: Load::Partitions { count: 9990 },
@@ -258,6 +294,9 @@ pub const ROWS: &[Row] = &[
     },
 ];
 
+/// Nothing that can be measured: at most one tick of the kernel's clock while `meter` watches.
+const IDLE_CPU: Figure = lower("CPU without requests", "ms/s", AtMost(2.0), |leg| leg.idle_cpu_seconds * 1e3);
+
 const CONSUME: &[Figure] = &[
     higher("throughput", "MB/s", Times(1.0), megabytes_per_second),
     lower("broker CPU", "s/GB", Times(1.0), broker_cpu_per_gigabyte),
@@ -271,6 +310,15 @@ const TRANSACTIONS: &[Figure] = &[
     higher("throughput", "transactions/s", Times(5.0), records_per_second),
     lower("broker CPU", "µs/transaction", Nothing, broker_cpu_per_record),
 ];
+
+/// What is read or written for the CPU time that it takes, and how much of this time is due to TLS.
+const fn encrypted(on_top: Must) -> [Figure; 3] {
+    [
+        higher("for a second of the broker's CPU", "MB", Times(2.0), megabytes_per_cpu_second),
+        lower("broker CPU on top of that in the clear", "s/GB", on_top, cpu_of_encryption_per_gigabyte),
+        higher("throughput", "MB/s", Nothing, megabytes_per_second),
+    ]
+}
 
 const fn rebalance(times: f64) -> [Figure; 3] {
     [
@@ -300,12 +348,24 @@ fn records_per_second(leg: &Measurement) -> f64 {
     leg.records as f64 / leg.seconds
 }
 
+fn megabytes_per_cpu_second(leg: &Measurement) -> f64 {
+    leg.bytes as f64 / leg.broker_cpu_seconds / 1e6
+}
+
 fn broker_cpu_per_gigabyte(leg: &Measurement) -> f64 {
-    leg.broker_cpu_seconds / (leg.bytes as f64 / 1e9)
+    per_gigabyte(leg.broker_cpu_seconds, leg.bytes)
 }
 
 fn system_cpu_per_gigabyte(leg: &Measurement) -> f64 {
-    leg.system_cpu_seconds / (leg.bytes as f64 / 1e9)
+    per_gigabyte(leg.system_cpu_seconds, leg.bytes)
+}
+
+fn cpu_of_encryption_per_gigabyte(leg: &Measurement) -> f64 {
+    broker_cpu_per_gigabyte(leg) - per_gigabyte(leg.clear_cpu_seconds, leg.clear_bytes)
+}
+
+fn per_gigabyte(seconds: f64, bytes: u64) -> f64 {
+    seconds / (bytes as f64 / 1e9)
 }
 
 fn broker_cpu_per_request(leg: &Measurement) -> f64 {
@@ -318,6 +378,10 @@ fn broker_cpu_per_record(leg: &Measurement) -> f64 {
 
 fn megabytes_of_memory(leg: &Measurement) -> f64 {
     leg.resident_bytes as f64 / 1e6
+}
+
+fn share_of_allowed_memory(leg: &Measurement) -> f64 {
+    leg.resident_bytes as f64 / leg.memory_limit_bytes as f64
 }
 
 #[cfg(test)]
@@ -336,5 +400,18 @@ mod tests {
         assert_eq!(megabytes_per_second(&leg), 250.0);
         assert_eq!(broker_cpu_per_gigabyte(&leg), 2.0);
         assert_eq!(broker_cpu_per_record(&leg), 10.0);
+    }
+
+    #[test]
+    fn encryption_costs_what_comes_on_top_of_the_same_in_the_clear() {
+        let leg = Measurement {
+            broker_cpu_seconds: 1.0,
+            bytes: 500_000_000,
+            clear_cpu_seconds: 1.5,
+            clear_bytes: 1_000_000_000,
+            ..Measurement::default()
+        };
+        assert_eq!(megabytes_per_cpu_second(&leg), 500.0);
+        assert_eq!(cpu_of_encryption_per_gigabyte(&leg), 0.5);
     }
 }

@@ -12,6 +12,9 @@ use crate::scratch::Place;
 /// Nothing beyond the common settings.
 pub const SETTINGS: &str = "";
 
+/// The heap that `-Xmx1g` allows.
+pub const HEAP_BYTES: u64 = 1 << 30;
+
 /// What the start script gives the JVM.
 const JVM: [&str; 8] = [
     "-server",
@@ -47,6 +50,11 @@ pub struct Kafka {
 }
 
 impl Kafka {
+    /// Is there a broker among the jars of this directory?
+    pub fn is_in(libs: &Path) -> bool {
+        broker_version(libs).is_some()
+    }
+
     /// The jars in this directory, with the `java` that the shell would find.
     pub fn find(libs: &Path) -> Result<Kafka, Failure> {
         let java = find_program("java").ok_or_else(|| Failure::new("there is no java in PATH"))?;

@@ -49,9 +49,10 @@ impl BatchBuilder {
         }
     }
 
-    /// Room for so many bytes from the first record on, so that the batch need not move while it grows.
-    pub fn capacity(mut self, bytes: usize) -> BatchBuilder {
-        self.bytes.reserve(bytes);
+    /// Collects the records in this buffer, whatever it has held: one that is large enough need not move while the batch grows.
+    pub fn buffer(mut self, mut buffer: Vec<u8>) -> BatchBuilder {
+        buffer.clear();
+        self.bytes = buffer;
         self
     }
 
@@ -308,7 +309,7 @@ mod tests {
 
     #[test]
     fn sizes_told_beforehand_are_those_of_the_batch() {
-        let mut builder = BatchBuilder::new(0).capacity(4_096);
+        let mut builder = BatchBuilder::new(0).buffer(vec![9; 4_096]);
         let headers = [(&b"h"[..], Some(&b"x"[..])), (b"", None)];
         for (timestamp, length) in [(1_000, 0usize), (900, 63), (1_000_000, 64), (1_000, 3_000)] {
             let (key, value) = (vec![1; length / 2], vec![2; length]);

@@ -1,21 +1,21 @@
-//! Who may do what on this node: the authorizer in force, kept up with the metadata log, and its audit lines.
+//! Who may do what on this node: the authorizer in force, kept up with the metadata log.
 //!
-//! A decision takes a look-up in an index (`security::AclIndex`), and nothing else: no lock, no cache. The index is made anew when
-//! entries change, before the image that says so is published.
+//! A decision takes a look-up in an index (`security::AclIndex`), which is made anew when entries change, before the image that says so is
+//! published. Until then, a connection remembers what it may do (`security::DecisionCache`).
 
 use std::collections::HashSet;
-use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use config::Settings;
 use metadata::{Changes, ClusterImage};
-use security::{AclIndex, Authorizer, Decision, Operation, Principal, Reason, Resource, StandardAuthorizer};
+use parking_lot::Mutex;
+use security::{AclIndex, Authorizer, DecisionCache, Operation, Principal, Resource, StandardAuthorizer};
 use wire::ApiKey;
 
-/// The name under which Kafka's authorizer writes its audit lines; filters of the log know it.
-const AUDIT: &str = "kafka.authorizer.logger";
+use crate::audit::Audit;
+
 /// The authorizer that is served.
 const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
@@ -24,7 +24,7 @@ const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 pub(crate) struct Authorization(Arc<ArcSwap<Authorizer>>);
 
 /// Why somebody is asked about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Asked {
     /// The request wants this very thing: a denial is worth a line.
     ToDo,
@@ -41,6 +41,7 @@ impl Authorization {
                 super_users: Arc::new(super_users(settings.get_str("super.users"))?),
                 allow_without_acl: settings.get_bool("allow.everyone.if.no.acl.found"),
                 acls: Arc::default(),
+                epoch: 0,
             }),
             other => {
                 return Err(format!(
@@ -69,19 +70,32 @@ impl Authorization {
         if let Authorizer::Standard(standard) = &**self.now() {
             let acls = Arc::new(AclIndex::new(image.acl_entries()));
             tracing::info!(entries = acls.len(), "access control entries changed");
-            self.0.store(Arc::new(Authorizer::Standard(StandardAuthorizer { acls, ..standard.clone() })));
+            let epoch = standard.epoch + 1;
+            self.0.store(Arc::new(Authorizer::Standard(StandardAuthorizer { acls, epoch, ..standard.clone() })));
         }
     }
 
-    /// May `principal` do this? Writes the audit line.
-    pub(crate) fn allows(&self, question: &Question<'_>, asked: Asked) -> bool {
+    /// May `principal` do this? `cache` is that of the principal's connection, `audit` that of the request.
+    pub(crate) fn allows(
+        &self,
+        question: &Question<'_>,
+        asked: Asked,
+        cache: &Mutex<DecisionCache>,
+        audit: &Audit,
+    ) -> bool {
         let authorizer = self.now();
-        let Question { principal, host, operation, resource, .. } = *question;
-        let decision = authorizer.decide(principal, host, operation, resource);
-        if decision.reason != Reason::NoAuthorizer {
-            audit(question, &decision, asked);
+        if matches!(**authorizer, Authorizer::AllowEveryone) {
+            return true;
         }
-        decision.allowed
+        let Question { principal, host, operation, resource, .. } = *question;
+        // What is asked to make a list would push out what the connection does all the time. Its requests are worked on by one task,
+        // so the lock is free; were it not, the rules would be asked.
+        let allowed = match cache.try_lock().filter(|_| asked == Asked::ToDo) {
+            Some(mut cache) => authorizer.allows_cached(&mut cache, principal, host, operation, resource),
+            None => authorizer.allows(principal, host, operation, resource),
+        };
+        audit.note(question, asked, allowed, || authorizer.decide(principal, host, operation, resource));
+        allowed
     }
 }
 
@@ -92,6 +106,8 @@ pub(crate) struct Question<'a> {
     pub(crate) host: IpAddr,
     pub(crate) operation: Operation,
     pub(crate) resource: Resource<'a>,
+    /// How often the request names it.
+    pub(crate) times: usize,
     pub(crate) api: ApiKey,
 }
 
@@ -100,71 +116,9 @@ fn super_users(text: &str) -> Result<HashSet<Principal>, String> {
     names.map(Principal::parse).collect::<Result<_, _>>().map_err(|error| format!("super.users: {error}"))
 }
 
-fn audit(question: &Question<'_>, decision: &Decision<'_>, asked: Asked) {
-    let line = Line(question, decision);
-    match (decision.allowed, asked) {
-        (false, Asked::ToDo) => tracing::info!(target: AUDIT, "{line}"),
-        (true, Asked::ToDo) => tracing::debug!(target: AUDIT, "{line}"),
-        (_, Asked::ToFilter) => tracing::trace!(target: AUDIT, "{line}"),
-    }
-}
-
-/// An audit line, word for word as Kafka's authorizer writes it.
-struct Line<'a>(&'a Question<'a>, &'a Decision<'a>);
-
-impl fmt::Display for Line<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Line(question, decision) = self;
-        let verdict = if decision.allowed { "Allowed" } else { "Denied" };
-        write!(
-            f,
-            "Principal = {} is {verdict} operation = {} from host = {} on resource = {}:LITERAL:{} for request = {} with resourceRefCount = 1 based on rule {}",
-            Shown(question.principal),
-            question.operation.name(),
-            question.host.to_canonical(),
-            question.resource.kind.name(),
-            Shown(question.resource.name),
-            question.api.name(),
-            Shown(decision),
-        )
-    }
-}
-
-/// Text from outside, with control characters made visible: nobody writes lines of his own into the log.
-struct Shown<T>(T);
-
-impl<T: fmt::Display> fmt::Display for Shown<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for character in self.0.to_string().chars() {
-            match character.is_control() {
-                true => write!(f, "{}", character.escape_default())?,
-                false => fmt::Write::write_char(f, character)?,
-            }
-        }
-        Ok(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn an_audit_line_reads_as_kafkas_and_stays_one_line() {
-        let principal = Principal::user("alice\nPrincipal = User:root");
-        let question = Question {
-            principal: &principal,
-            host: "::ffff:127.0.0.1".parse().unwrap(),
-            operation: Operation::Write,
-            resource: Resource::topic("orders"),
-            api: ApiKey::Produce,
-        };
-        let line = Line(&question, &Decision { allowed: false, reason: Reason::Default }).to_string();
-        assert_eq!(
-            line,
-            "Principal = User:alice\\nPrincipal = User:root is Denied operation = WRITE from host = 127.0.0.1 on resource = Topic:LITERAL:orders for request = Produce with resourceRefCount = 1 based on rule DefaultDeny"
-        );
-    }
 
     #[test]
     fn super_users_are_separated_by_semicolons() {

@@ -1,13 +1,13 @@
 //! The node's log directories and the logs in them.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use runtime::Space;
 use storage::{Log, LogDirectories, LogDirectory, LogOptions, Removal, StorageError};
-use types::{CLUSTER_METADATA, ErrorCode, TimestampMs, TopicPartition, Uuid};
+use types::{CLUSTER_METADATA, TimestampMs, TopicPartition, Uuid};
 
 use crate::partition::{Partition, SyncTurns};
 use crate::tasks;
@@ -18,26 +18,44 @@ pub(crate) struct Directories {
     all: LogDirectories,
     /// The metadata log and its directory, which may be one that holds nothing else.
     metadata: (Arc<LogDirectory>, Arc<Log>),
-    /// Logs that are damaged below what was synced: they stay as they are, and out of use.
-    damaged: HashSet<TopicPartition>,
+    /// Logs that are damaged below what was synced, and in which directory: they stay as they are, and out of use.
+    damaged: Mutex<HashMap<TopicPartition, usize>>,
     /// Logs that were found at the start and that nobody has asked for yet.
     loaded: Mutex<HashMap<TopicPartition, (Arc<Log>, usize)>>,
+    /// Topics of which the metadata log says that they were deleted, as far as the start has read it.
+    deleted_topics: Mutex<HashSet<Uuid>>,
     /// Files that wait for their removal.
     removals: Arc<Mutex<Removals>>,
     sync_turns: Arc<SyncTurns<Arc<Partition>>>,
 }
 
-/// Removals that wait for their time, by number.
+/// Where the log of a replica should be.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Place {
+    /// The directory that the cluster's metadata names for it (KIP-858).
+    pub(crate) assigned: Uuid,
+    /// The replica has come while this node runs: it cannot have records yet.
+    pub(crate) is_new: bool,
+}
+
+/// Removals that wait for their time, by number, and those whose time has come.
 #[derive(Debug, Default)]
 struct Removals {
     next: u64,
     waiting: BTreeMap<u64, Removal>,
+    due: VecDeque<Removal>,
+    /// A thread is at work on those that are due.
+    under_way: bool,
 }
 
 /// One directory, as answers describe it.
 pub(crate) struct Directory<'d>(&'d LogDirectory);
 
 impl Directory<'_> {
+    pub(crate) fn id(&self) -> Uuid {
+        self.0.id()
+    }
+
     pub(crate) fn path(&self) -> &Path {
         self.0.path()
     }
@@ -48,6 +66,11 @@ impl Directory<'_> {
 
     pub(crate) fn is_offline(&self) -> bool {
         self.0.failure().is_some()
+    }
+
+    /// Why it is offline; `None`: it is not.
+    pub(crate) fn failure(&self) -> Option<Arc<str>> {
+        self.0.failure()
     }
 
     /// How many of the marks of a disk that fills up are passed: 0 to 3.
@@ -64,12 +87,18 @@ impl Directories {
     pub(crate) fn new(
         all: LogDirectories,
         metadata: (Arc<LogDirectory>, Arc<Log>),
-        damaged: HashSet<TopicPartition>,
+        damaged: HashMap<TopicPartition, usize>,
         loaded: HashMap<TopicPartition, (Arc<Log>, usize)>,
     ) -> Directories {
         let sync_turns = Arc::new(SyncTurns::new(all.all().len()));
-        let (loaded, removals) = (Mutex::new(loaded), Arc::default());
-        Directories { all, metadata, damaged, loaded, removals, sync_turns }
+        let (damaged, loaded, removals) = (Mutex::new(damaged), Mutex::new(loaded), Arc::default());
+        let deleted_topics = Mutex::default();
+        Directories { all, metadata, damaged, loaded, deleted_topics, removals, sync_turns }
+    }
+
+    /// These topics were deleted, perhaps a moment before an earlier process ended: what is left of them goes.
+    pub(crate) fn expect_deleted(&self, topics: impl Iterator<Item = Uuid>) {
+        self.deleted_topics.lock().extend(topics);
     }
 
     /// How many logs of a directory are synced at once.
@@ -91,17 +120,13 @@ impl Directories {
 
     /// Number of logs that a start found damaged.
     pub(crate) fn damaged_count(&self) -> usize {
-        self.damaged.len()
+        self.damaged.lock().len()
     }
 
     /// Did the start find the log of this partition damaged? It is there, and nobody may read or write it.
     pub(crate) fn is_damaged(&self, topic: &str, partition: i32) -> bool {
-        !self.damaged.is_empty() && self.damaged.contains(&TopicPartition::new(topic, partition))
-    }
-
-    /// What a reader is told whose partition is not among those that are served.
-    pub(crate) fn why_unreadable(&self, topic: &str, partition: i32) -> ErrorCode {
-        if self.is_damaged(topic, partition) { ErrorCode::CorruptMessage } else { ErrorCode::UnknownTopicOrPartition }
+        let damaged = self.damaged.lock();
+        !damaged.is_empty() && damaged.contains_key(&TopicPartition::new(topic, partition))
     }
 
     /// The directory with this index.
@@ -114,15 +139,25 @@ impl Directories {
         self.all.all().iter().map(|directory| directory.id()).collect()
     }
 
-    /// The log of a partition: the one that was found at the start, or a new one in the directory with the fewest logs.
+    /// The ids of those that are offline, or of those that are not. One that failed before it could be read has none.
+    pub(crate) fn ids_where(&self, offline: bool) -> Vec<Uuid> {
+        let all = self.all.all().iter().filter(|directory| directory.failure().is_some() == offline);
+        all.map(|directory| directory.id()).filter(|id| !id.is_reserved()).collect()
+    }
+
+    /// The log of a partition: the one that was found at the start, wherever that was, or a new one.
     pub(crate) fn open(
         &self,
         name: &TopicPartition,
         topic_id: Uuid,
+        place: Place,
         options: Arc<LogOptions>,
     ) -> Result<(Arc<Log>, usize), StorageError> {
-        if self.damaged.contains(name) {
-            return Err(StorageError::Offline { reason: "the log is damaged; it was left as it is".into() });
+        if self.is_damaged(&name.topic, name.partition) {
+            if !place.is_new {
+                return Err(StorageError::Offline { reason: "the log is damaged; it was left as it is".into() });
+            }
+            self.make_way_for(name)?;
         }
         if let Some((log, index)) = self.loaded.lock().remove(name) {
             // A log written by a version without topic ids has none: it is adopted.
@@ -130,14 +165,47 @@ impl Directories {
                 log.update_options(options);
                 return Ok((log, index));
             }
-            tracing::warn!(partition = %name, found = %log.topic_id(), expected = %topic_id, "removing the log of a former topic of this name");
-            self.remove(&log);
+            self.put_away(&log);
             self.forget(index, std::slice::from_ref(name));
         }
-        let directory =
-            self.all.choose().ok_or_else(|| StorageError::Offline { reason: "every log directory".into() })?;
+        let directory = self.directory_for(place).map_err(|reason| StorageError::Offline { reason })?;
         let index = self.all.all().iter().position(|other| Arc::ptr_eq(other, directory)).unwrap_or(0);
         Ok((directory.create_log(name.clone(), topic_id, options), index))
+    }
+
+    /// A damaged log has the name of one that begins now: its topic is gone, and somebody may still want to look at it.
+    fn make_way_for(&self, name: &TopicPartition) -> Result<(), StorageError> {
+        let index = self.damaged.lock().get(name).copied();
+        if let Some(directory) = index.and_then(|index| self.at(index)) {
+            let kept = directory.set_aside(name)?;
+            tracing::warn!(partition = %name, kept = %kept.display(), "a damaged log of a former topic of this name is kept aside");
+        }
+        self.damaged.lock().remove(name);
+        Ok(())
+    }
+
+    /// Where the log of a replica begins that was not found, or why it must not: where it should have been found and its directory is not
+    /// here, an empty log would take the place of its records.
+    fn directory_for(&self, place: Place) -> Result<&Arc<LogDirectory>, Arc<str>> {
+        let assigned = self.all.by_id(place.assigned);
+        let choose = || self.all.choose().ok_or_else(|| "every log directory has failed".into());
+        match assigned.map(|directory| (directory, directory.failure())) {
+            // A log without records has no files.
+            Some((directory, None)) => Ok(directory),
+            _ if place.is_new => choose(),
+            Some((_, Some(reason))) => Err(reason),
+            // Where nothing else is known, it may be in any that cannot be read.
+            None => match self.all.all().iter().find_map(|directory| directory.failure()) {
+                Some(reason) => Err(reason),
+                None if place.assigned.is_reserved() => choose(),
+                None => Err(format!(
+                    "no directory in log.dirs has the id {}; put the one that has it back and start again, or delete the topic if \
+                     it is lost",
+                    place.assigned
+                )
+                .into()),
+            },
+        }
     }
 
     /// These partitions are gone: their directories are renamed at once and removed later.
@@ -158,19 +226,45 @@ impl Directories {
         }
     }
 
-    /// Logs that no topic claims: their topics were deleted while this node was down.
+    /// Logs that no topic claims.
     pub(crate) fn remove_strays(&self) {
         let mut gone: BTreeMap<usize, Vec<TopicPartition>> = BTreeMap::new();
         // In their order, so that a simulation repeats it.
         let strays: BTreeMap<_, _> = std::mem::take(&mut *self.loaded.lock()).into_iter().collect();
         for (name, (log, index)) in strays {
+            if self.is_damaged(&name.topic, name.partition) {
+                let other = log.path();
+                tracing::error!(
+                    partition = %name,
+                    other = %other.display(),
+                    "of two copies one is damaged, and nobody can tell which goes further: take the damaged one away, and the other is used"
+                );
+                self.loaded.lock().insert(name, (log, index));
+                continue;
+            }
             if &*name.topic != CLUSTER_METADATA {
-                tracing::warn!(partition = %name, "removing a log whose topic is gone");
-                self.remove(&log);
+                self.put_away(&log);
                 gone.entry(index).or_default().push(name);
             }
         }
         gone.iter().for_each(|(&index, names)| self.forget(index, names));
+    }
+
+    /// Nobody needs a log whose topic was deleted. Any other may be all that there is of a topic: the metadata log can be older than it, after a
+    /// restore, or belong somewhere else.
+    fn put_away(&self, log: &Log) {
+        let partition = log.partition();
+        if log.size() == 0 || self.deleted_topics.lock().contains(&log.topic_id()) {
+            tracing::info!(%partition, "removing what is left of a deleted topic");
+            return self.remove(log);
+        }
+        match log.set_aside() {
+            Ok(kept) => tracing::warn!(
+                %partition, topic_id = %log.topic_id(), kept = %kept.display(),
+                "the metadata log does not know the topic of a log: it is not used, and kept aside"
+            ),
+            Err(error) => tracing::error!(%partition, %error, "a log that no topic claims cannot be kept aside"),
+        }
     }
 
     fn remove(&self, log: &Log) {
@@ -203,17 +297,19 @@ impl Directories {
         let removals = self.removals.clone();
         tasks::spawn(async move {
             tasks::sleep(delay).await;
-            let removal = removals.lock().waiting.remove(&number);
-            if let Some(removal) = removal {
-                tasks::spawn_blocking(move || run(removal));
+            if removals.lock().fall_due(number) {
+                tasks::spawn_blocking(move || remove_due(&removals));
             }
         });
     }
 
     /// Removes now what waits for it: nobody reads any more.
     pub(crate) fn remove_waiting(&self) {
-        let waiting = std::mem::take(&mut self.removals.lock().waiting);
-        waiting.into_values().for_each(run);
+        let (waiting, due) = {
+            let mut removals = self.removals.lock();
+            (std::mem::take(&mut removals.waiting), std::mem::take(&mut removals.due))
+        };
+        due.into_iter().chain(waiting.into_values()).for_each(run);
     }
 
     /// Lets go of something that holds files open, on a thread that may wait.
@@ -224,7 +320,8 @@ impl Directories {
     /// Removes what an earlier process did not get to remove; gives back the partitions that were moving, and to which directory.
     pub(crate) fn remove_leftovers(&self) -> Vec<(usize, Vec<TopicPartition>)> {
         let mut moving = Vec::new();
-        for (index, directory) in self.all.all().iter().enumerate() {
+        let all = self.all.all().iter().enumerate();
+        for (index, directory) in all.filter(|(_, directory)| directory.failure().is_none()) {
             match directory.leftovers() {
                 Ok(left) => {
                     left.removal.into_iter().for_each(|removal| self.later(removal));
@@ -234,11 +331,6 @@ impl Directories {
             }
         }
         moving
-    }
-
-    /// The metadata log.
-    pub(crate) fn metadata_log(&self) -> &Arc<Log> {
-        &self.metadata.1
     }
 
     /// Groups all logs by their directory, that of the metadata among them: what is written about a directory must speak of
@@ -255,12 +347,63 @@ impl Directories {
             Some((_, logs)) => logs.push(log.clone()),
             None => grouped.push((directory.clone(), vec![log.clone()])),
         }
+        // Of one that could not be read at the start there is nothing to write down.
+        grouped.retain(|(directory, logs)| !logs.is_empty() || directory.failure().is_none());
         grouped
+    }
+}
+
+impl Removals {
+    /// The time of this one has come. True: somebody must begin with those that are due.
+    fn fall_due(&mut self, number: u64) -> bool {
+        let Some(removal) = self.waiting.remove(&number) else { return false };
+        self.due.push_back(removal);
+        !std::mem::replace(&mut self.under_way, true)
+    }
+
+    fn next_due(&mut self) -> Option<Removal> {
+        let next = self.due.pop_front();
+        self.under_way = next.is_some();
+        next
+    }
+}
+
+/// One after the other: thousands of partitions that were deleted together would else take all threads that wait for the disk, and every
+/// acknowledgement would wait behind them.
+fn remove_due(removals: &Mutex<Removals>) {
+    loop {
+        let next = removals.lock().next_due();
+        let Some(removal) = next else { return };
+        run(removal);
     }
 }
 
 fn run(removal: Removal) {
     if let Err(error) = removal.run() {
         tracing::warn!(%error, "deleted files cannot be removed; the next start tries again");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use runtime::{Clock, Disk};
+
+    use super::*;
+
+    #[test]
+    fn one_thread_removes_all_that_is_due() {
+        let (disk, path) = (Disk::memory(), Path::new("/d"));
+        LogDirectory::format(&disk, path, "c", 1).unwrap();
+        let directory = LogDirectory::open(&disk, path, "c", 1, Clock::manual(0)).unwrap();
+        let mut removals = Removals::default();
+        for number in 0..3 {
+            let log = directory.create_log(TopicPartition::new("t", number), Uuid::ZERO, Arc::default());
+            log.roll().unwrap();
+            removals.waiting.insert(number as u64, log.delete().unwrap().unwrap());
+        }
+        assert!(removals.fall_due(0), "somebody must begin");
+        assert!(!removals.fall_due(1) && !removals.fall_due(7), "somebody has begun");
+        assert!(removals.next_due().is_some() && removals.next_due().is_some() && removals.next_due().is_none());
+        assert!(removals.fall_due(2), "he has gone");
     }
 }

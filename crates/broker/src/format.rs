@@ -5,6 +5,7 @@
 //! the voters. Nothing is changed when one of the directories is formatted already, unless that is to be ignored.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use config::Settings;
 use metadata::MetadataVersion;
@@ -14,12 +15,12 @@ use metadata::features::{
 };
 use metadata::image::feature_record;
 use quorum::{ControlRecord, Endpoints, ReplicaKey, SnapshotId, VersionRange, Voter, VoterSet};
+use records::MetadataRecord;
 use runtime::{Clock, Disk};
 use storage::{DirectoryError, LogDirectory};
 use types::{CLUSTER_METADATA, Str, TimestampMs, Uuid};
 
 use crate::cluster::checkpoint::{BOOTSTRAP, Checkpoint};
-use crate::format_scram;
 
 /// How directories are to be formatted.
 #[derive(Clone, Default)]
@@ -38,8 +39,8 @@ pub struct Format {
     pub release_version: Option<String>,
     /// Levels of features, `name=level`.
     pub features: Vec<String>,
-    /// SCRAM credentials to begin with, `MECHANISM=[name=…,password=…]`.
-    pub scram: Vec<String>,
+    /// SCRAM credentials to begin with, as `scram_user` reads them.
+    pub scram: Vec<MetadataRecord>,
 }
 
 /// What was done.
@@ -119,14 +120,19 @@ impl Format {
                 (true, None) => DirectoryUse::Metadata,
                 (true, Some(_)) => DirectoryUse::Voter,
             };
-            if purpose == DirectoryUse::Voter {
-                let id = self.initial_directory_id(settings)?.unwrap_or(own_id);
-                LogDirectory::format_with_id(disk, &path, &self.cluster_id, settings.node_id(), id)?;
-            } else {
-                LogDirectory::format(disk, &path, &self.cluster_id, settings.node_id())?;
-            }
+            let voter_id = match purpose {
+                DirectoryUse::Voter => Some(self.initial_directory_id(settings)?.unwrap_or(own_id)),
+                DirectoryUse::Data | DirectoryUse::Metadata => None,
+            };
+            // First: what counts as formatted has all that a cluster begins with, wherever the power goes.
             if purpose != DirectoryUse::Data {
                 write_bootstrap(disk, &path, &bootstrap, voters.as_ref(), clock.now_ms())?;
+            }
+            match voter_id {
+                Some(id) => LogDirectory::format_with_id(disk, &path, &self.cluster_id, settings.node_id(), id)?,
+                None => {
+                    LogDirectory::format(disk, &path, &self.cluster_id, settings.node_id())?;
+                }
             }
             directories.push((path, purpose));
         }
@@ -172,10 +178,7 @@ impl Format {
                 }
             }
         }
-        for text in &self.scram {
-            let record = format_scram::parse(text).map_err(|reason| argument(format!("--add-scram: {reason}")))?;
-            bootstrap.records.push(record);
-        }
+        bootstrap.records.extend(self.scram.iter().cloned());
         if !self.scram.is_empty() && !bootstrap.metadata_version.has_scram() {
             return Err(argument(format!(
                 "--add-scram needs a metadata version of 3.5 or later, not {}",
@@ -279,16 +282,56 @@ fn write_bootstrap(
     records.extend(bootstrap.records.iter().cloned());
     let checkpoint = Checkpoint { quorum: Vec::new(), records, last_contained_ms: now_ms };
     let write = |path: &Path, checkpoint: &Checkpoint| {
-        checkpoint.write(disk, path, SnapshotId::BOOTSTRAP, level, now_ms).map_err(FormatError::Write)
+        let written = checkpoint.write(disk, path, SnapshotId::BOOTSTRAP, level, now_ms);
+        written.map_err(|reason| FormatError::Write(format!("{reason}; check that the directory belongs to this user")))
     };
+    let create = |path: &Path| {
+        disk.create_dir_all_durably(path).map_err(|error| DirectoryError::Io {
+            operation: "create",
+            path: path.to_owned(),
+            source: Arc::new(error),
+        })
+    };
+    create(directory)?;
     write(&directory.join(BOOTSTRAP), &checkpoint)?;
     if let Some(voters) = voters {
         let log = directory.join(format!("{CLUSTER_METADATA}-0"));
-        disk.create_dir_all_durably(&log)
-            .map_err(|error| FormatError::Write(format!("cannot create {}: {error}", log.display())))?;
+        create(&log)?;
         let quorum = vec![ControlRecord::KRaftVersion(1), ControlRecord::Voters(voters.clone())];
         let checkpoint = Checkpoint { quorum, records: Vec::new(), last_contained_ms: now_ms };
         write(&log.join(SnapshotId::BOOTSTRAP.file_name()), &checkpoint)?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use runtime::{Fault, SimulatedDisk};
+
+    use super::*;
+
+    #[test]
+    fn formatted_directory_has_all_that_a_cluster_begins_with_wherever_the_power_is_cut() {
+        let mut pairs = Settings::zero_configuration_properties();
+        pairs.push(("log.dirs".to_owned(), "/d".to_owned()));
+        let (settings, _) = Settings::from_properties(&pairs).unwrap();
+        let format = Format { cluster_id: "c".to_owned(), standalone: true, ..Format::default() };
+        let path = Path::new("/d");
+        let voters = path.join(format!("{CLUSTER_METADATA}-0")).join(SnapshotId::BOOTSTRAP.file_name());
+        for cut in 0.. {
+            let simulated = SimulatedDisk::new(cut);
+            let disk = simulated.disk();
+            simulated.fail_after(cut, Fault::PowerCut);
+            let formatted = format.run(&disk, &settings, &Clock::manual(0));
+            let is_done = simulated.is_powered();
+            simulated.restore_power();
+            if LogDirectory::identity(&disk, path).unwrap().is_some() {
+                assert!(disk.exists(&path.join(BOOTSTRAP)) && disk.exists(&voters), "cut at operation {cut}");
+            }
+            if is_done {
+                assert!(formatted.is_ok() && cut > 5);
+                return;
+            }
+        }
+    }
 }

@@ -2,51 +2,65 @@
 //!
 //! `SCRAM-SHA-512=[name=admin,password=secret]`, with `iterations=` and `salt=` where wanted, or `saltedpassword=` and `salt=` in place
 //! of the password. Values may stand in double quotes. No error shows a password.
+//!
+//! Other users of a machine see the arguments of its programs. So `password-file=` names a file whose first line is the password, and any value
+//! may be looked up: `password=${env:NAME}`.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use config::{Elsewhere, Lookup, resolve_argument};
 use metadata::controller::scram_record;
 use metadata::image::ScramKey;
 use records::MetadataRecord;
 use security::sasl::{DEFAULT_ITERATIONS, MAX_ITERATIONS, MIN_ITERATIONS, Mechanism, ScramCredential};
 use types::Str;
 
-/// Reads an argument; the error is a sentence without its beginning.
-pub(crate) fn parse(argument: &str) -> Result<MetadataRecord, String> {
+/// Reads an argument of `--add-scram`, and looks up what stands elsewhere. The error is a sentence without its beginning.
+pub fn scram_user(argument: &str, lookup: &Lookup<'_>) -> Result<MetadataRecord, String> {
     let (name, rest) = argument.trim().split_once('=').ok_or("it is not MECHANISM=[name=…,password=…]")?;
     let Some(Mechanism::Scram(hash)) = Mechanism::parse(name) else {
         return Err(format!("{name} is neither SCRAM-SHA-256 nor SCRAM-SHA-512"));
     };
     let inner =
         rest.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).ok_or("the part behind = must stand in [ ]")?;
-    let mut parts: BTreeMap<&str, &str> = BTreeMap::new();
+    let mut parts: BTreeMap<&str, String> = BTreeMap::new();
     for part in inner.split(',') {
         let (key, value) = part.split_once('=').ok_or("its parts are KEY=VALUE, separated by commas")?;
         let unquoted = value.strip_prefix('"').and_then(|value| value.strip_suffix('"')).unwrap_or(value);
-        parts.insert(key.trim(), unquoted);
+        let key = key.trim();
+        let value = resolve_argument(unquoted, lookup).map_err(|reason| format!("its {key} is not there: {reason}"))?;
+        parts.insert(key, value);
     }
     let user = parts.remove("name").filter(|name| !name.is_empty()).ok_or("it needs a name")?;
     let decode = |key: &str, text: &str| STANDARD.decode(text).map_err(|_| format!("its {key} is no base64"));
-    let salt = parts.remove("salt").map(|salt| decode("salt", salt)).transpose()?;
+    let salt = parts.remove("salt").map(|salt| decode("salt", &salt)).transpose()?;
     let iterations = match parts.remove("iterations") {
-        Some(text) => text.parse().map_err(|_| format!("'{text}' is no number of iterations"))?,
+        Some(text) => text.parse().map_err(|_| "its iterations are no number")?,
         None => DEFAULT_ITERATIONS,
     };
     if !(MIN_ITERATIONS..=MAX_ITERATIONS).contains(&iterations) {
         return Err(format!("iterations must be {MIN_ITERATIONS} to {MAX_ITERATIONS}"));
     }
-    let credential = match (parts.remove("password"), parts.remove("saltedpassword"), salt) {
+    let password = match (parts.remove("password"), parts.remove("password-file")) {
+        (Some(_), Some(_)) => return Err("it needs either password or password-file".to_owned()),
+        (None, Some(path)) => Some(first_line(Path::new(&path), lookup)?),
+        (password, None) => password,
+    };
+    let credential = match (password, parts.remove("saltedpassword"), salt) {
         (Some(password), None, salt) => {
             let salt = salt.unwrap_or_else(|| runtime::random_bytes::<16>().to_vec());
-            ScramCredential::of_password(hash, password, &salt, iterations)
+            ScramCredential::of_password(hash, &password, &salt, iterations)
         }
         (None, Some(salted), Some(salt)) => {
-            ScramCredential::of_salted_password(hash, &decode("saltedpassword", salted)?, &salt, iterations)
+            ScramCredential::of_salted_password(hash, &decode("saltedpassword", &salted)?, &salt, iterations)
         }
         (None, Some(_), None) => return Err("saltedpassword needs the salt too".to_owned()),
-        (Some(_), Some(_), _) | (None, None, _) => return Err("it needs either password or saltedpassword".to_owned()),
+        (Some(_), Some(_), _) | (None, None, _) => {
+            return Err("it needs either password, password-file or saltedpassword".to_owned());
+        }
     };
     if let Some(unknown) = parts.keys().next() {
         return Err(format!("it has a part {unknown} that nobody knows"));
@@ -55,9 +69,27 @@ pub(crate) fn parse(argument: &str) -> Result<MetadataRecord, String> {
     Ok(scram_record(&key, &credential))
 }
 
+/// The password in a file, as `--password-file` of other commands reads it.
+fn first_line(path: &Path, lookup: &Lookup<'_>) -> Result<String, String> {
+    let text = String::from_utf8(lookup(Elsewhere::File(path))?);
+    let text = text.map_err(|_| format!("the password in {} is no UTF-8", path.display()))?;
+    let line = text.lines().next().filter(|line| !line.is_empty());
+    line.map(str::to_owned).ok_or_else(|| format!("there is no password in the first line of {}", path.display()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn parse(argument: &str) -> Result<MetadataRecord, String> {
+        scram_user(argument, &|what| match what {
+            Elsewhere::Variable("PASSWORD") => Ok(b"a,b=]".to_vec()),
+            Elsewhere::File(path) if path == Path::new("/run/password") => Ok(b"a,b=]\nhidden\n".to_vec()),
+            Elsewhere::File(path) if path == Path::new("/run/empty") => Ok(b"\nhidden".to_vec()),
+            Elsewhere::File(path) if path == Path::new("/run/all") => Ok(b"admin=a,b=]\n".to_vec()),
+            _ => Err("there is no such thing".to_owned()),
+        })
+    }
 
     fn record(argument: &str) -> records::UserScramCredentialRecord {
         match parse(argument).unwrap() {
@@ -78,6 +110,22 @@ mod tests {
     }
 
     #[test]
+    fn a_password_may_stand_elsewhere() {
+        let salt = STANDARD.encode([7; 16]);
+        let of = |password: &str| record(&format!("SCRAM-SHA-512=[name=admin,{password},salt={salt}]"));
+        let expected = ScramCredential::of_password(security::sasl::ScramHash::Sha512, "a,b=]", &[7; 16], 4096);
+        let key = ScramKey { user: Str::from("admin"), mechanism: security::sasl::ScramHash::Sha512.code() };
+        for password in [
+            "password-file=/run/password",
+            "password-file=\"/run/password\"",
+            "password=${env:PASSWORD}",
+            "password=${file:/run/all:admin}",
+        ] {
+            assert_eq!(MetadataRecord::UserScramCredential(of(password)), scram_record(&key, &expected), "{password}");
+        }
+    }
+
+    #[test]
     fn what_is_wrong_is_said_without_the_password() {
         for wrong in [
             "x",
@@ -89,6 +137,11 @@ mod tests {
             "SCRAM-SHA-256=[name=a,password=hidden,salt=!]",
             "SCRAM-SHA-256=[name=a,saltedpassword=aGlkZGVu]",
             "SCRAM-SHA-256=[name=a,password=hidden,other=1]",
+            "SCRAM-SHA-256=[name=a,password=hidden,password-file=/run/password]",
+            "SCRAM-SHA-256=[name=a,password-file=/run/empty]",
+            "SCRAM-SHA-256=[name=a,password-file=/run/absent]",
+            "SCRAM-SHA-256=[name=a,password=${env:ABSENT}]",
+            "SCRAM-SHA-256=[name=a,password=a${hidden:b}]",
         ] {
             let refused = parse(wrong).unwrap_err();
             assert!(!refused.contains("hidden") && !refused.contains("aGlkZGVu"), "{refused}");

@@ -9,6 +9,7 @@
 //! [`Server::start`] brings a node up in the order that `lifecycle` describes, [`Server::stop`] takes it down cleanly.
 
 mod api;
+mod audit;
 mod authentication;
 mod authorization;
 mod cluster;
@@ -34,4 +35,5 @@ mod simulation;
 mod tasks;
 
 pub use format::{DirectoryUse, Format, FormatError, Formatted};
-pub use lifecycle::{Preview, Server, ServerOptions, StartError, preview};
+pub use format_scram::scram_user;
+pub use lifecycle::{DirectoryPreview, Preview, Server, ServerOptions, StartError, preview};

@@ -38,15 +38,23 @@ impl LiveConfig {
         &self.dynamic_default
     }
 
-    /// The settings with everything on top; the file's own where what is on top does not fit.
+    /// The settings with everything on top that fits.
     pub(crate) fn settings(&self, settings: &Arc<Settings>) -> Arc<Settings> {
-        match settings.overlaid(&self.dynamic_default, &self.dynamic_broker) {
-            Ok(overlaid) => Arc::new(overlaid),
-            Err(errors) => {
-                for error in errors {
-                    tracing::warn!(%error, "a setting made at run time is passed over");
-                }
-                settings.clone()
+        let mut left = self.clone();
+        loop {
+            let errors = match settings.overlaid(&left.dynamic_default, &left.dynamic_broker) {
+                Ok(overlaid) => return Arc::new(overlaid),
+                Err(errors) => errors,
+            };
+            let mut is_less = false;
+            for error in errors {
+                tracing::warn!(%error, "a setting made at run time is passed over");
+                is_less |= left.dynamic_default.remove(error.key()).is_some();
+                is_less |= left.dynamic_broker.remove(error.key()).is_some();
+            }
+            if !is_less {
+                // It is a setting of the file that does not fit what is on top.
+                return settings.clone();
             }
         }
     }
@@ -59,4 +67,25 @@ pub(crate) fn set_for(image: &ClusterImage, resource: &ConfigResource) -> BTreeM
         configs.iter().map(|(name, value)| (String::from(name.clone()), String::from(value.clone()))).collect()
     })
     .unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_does_not_fit_takes_nothing_else_with_it() {
+        let set = |pairs: &[(&str, &str)]| {
+            pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+        };
+        let live = LiveConfig {
+            dynamic_broker: set(&[("max.connections", "7")]),
+            dynamic_default: set(&[("max.connections.per.ip", "0"), ("log.retention.ms", "0")]),
+        };
+        let file = Arc::new(Settings::zero_configuration());
+        let settings = live.settings(&file);
+        assert_eq!(settings.get_int("max.connections"), 7);
+        assert_eq!(settings.get_int("max.connections.per.ip"), file.get_int("max.connections.per.ip"));
+        assert_eq!(settings.retention_ms(), file.retention_ms());
+    }
 }

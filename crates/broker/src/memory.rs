@@ -2,7 +2,7 @@
 
 use config::Settings;
 use observe::Page;
-use runtime::Budget;
+use runtime::{Budget, Permit};
 
 /// The budgets that all connections of the node share. Clones are the same budgets.
 #[derive(Clone, Debug)]
@@ -25,6 +25,13 @@ impl Memory {
         }
     }
 
+    /// The right to so many bytes for a request that waits for something to happen, which may take minutes. Half of the memory stays for requests
+    /// that arrive: one of them would wait for that, and all others behind it.
+    pub(crate) fn to_wait(&self, bytes: usize) -> Option<Permit> {
+        let has_room = self.requests.used().saturating_add(bytes) <= self.requests.limit() / 2;
+        if has_room { self.requests.try_acquire(bytes) } else { None }
+    }
+
     /// What is taken now, and what may be.
     pub(crate) fn print(&self, page: &mut Page) {
         let budgets = [("requests", &self.requests), ("unauthenticated", &self.strangers), ("answers", &self.answers)];
@@ -32,5 +39,19 @@ impl Memory {
             page.gauge("vltava_memory_used_bytes", &[("for", kind)], budget.used() as f64);
             page.gauge("vltava_memory_limit_bytes", &[("for", kind)], budget.limit() as f64);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_waits_leaves_half_to_who_comes() {
+        let memory = Memory::of(&Settings::zero_configuration());
+        let half = memory.requests.limit() / 2;
+        let _waits = memory.to_wait(half).expect("nobody else is there");
+        assert!(memory.to_wait(1).is_none());
+        assert!(memory.requests.try_acquire(half).is_some());
     }
 }

@@ -13,7 +13,7 @@ use storage::StorageError;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use transactions::TransactionOptions;
-use types::{NO_TIMESTAMP, NodeId, Str, TimestampMs, Uuid};
+use types::{ErrorCode, NO_TIMESTAMP, NodeId, Str, TimestampMs, Uuid};
 
 use crate::api::records::fetch_session::FetchSessions;
 use crate::authentication::{Door, Tokens};
@@ -82,6 +82,20 @@ impl Node {
         tasks::now() + Duration::from_millis(timeout_ms.max(0) as u64).min(LONGEST_WAIT)
     }
 
+    /// What somebody is told who wants a partition that is not among those that are served. One that the cluster's metadata places here is
+    /// offline: its directory has failed or is missing, or its log is damaged. That may pass, so clients try again.
+    pub(crate) fn why_missing(&self, topic: &str, partition: i32) -> ErrorCode {
+        let image = self.cluster.image();
+        let placed_here = image.partition(topic, partition).is_some_and(|it| it.replicas.contains(&self.id));
+        if placed_here { ErrorCode::KafkaStorageError } else { ErrorCode::UnknownTopicOrPartition }
+    }
+
+    /// The same for who wants to read, and is told of damage.
+    pub(crate) fn why_unreadable(&self, topic: &str, partition: i32) -> ErrorCode {
+        let is_damaged = self.directories.is_damaged(topic, partition);
+        if is_damaged { ErrorCode::CorruptMessage } else { self.why_missing(topic, partition) }
+    }
+
     /// Says that a disk is full, once a minute however many producers are refused.
     pub(crate) fn warn_of_full_disk(&self, error: &StorageError) {
         let (now, last) = (self.clock.now_ms(), self.full_disk_warned_ms.load(Ordering::Relaxed));
@@ -117,6 +131,7 @@ pub(crate) fn group_options(settings: &Settings, live: &LiveConfig, image: &Clus
         max_groups: settings.get_int("vltava.max.groups") as usize,
         max_groups_of_node: settings.get_int("vltava.max.groups.per.node") as usize,
         max_member_bytes: settings.get_long("vltava.group.memory.bytes") as usize,
+        max_offset_bytes: settings.get_long("vltava.offset.memory.bytes") as usize,
         ..GroupOptions::default()
     }
 }
@@ -152,6 +167,7 @@ pub(crate) fn transaction_options(settings: &Settings, transaction_version: i16)
         transaction_version,
         max_record_bytes: settings.get_int("message.max.bytes") as usize,
         max_transactional_ids: settings.get_int("vltava.max.transactional.ids") as usize,
+        max_bytes: settings.get_long("vltava.transaction.memory.bytes") as usize,
         ..TransactionOptions::default()
     }
 }

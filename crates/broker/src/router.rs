@@ -13,11 +13,12 @@ use net::{Answer, ConnectionInfo, Entrance, Reply, Segment, Service};
 use observe::Seldom;
 use parking_lot::Mutex;
 use runtime::FileSlice;
-use security::{Operation, Principal, Resource, ResourceType};
+use security::{DecisionCache, Operation, Principal, Resource, ResourceType};
 use tokio::sync::watch;
 use wire::{ApiKey, Message, Piece, RequestHeader};
 
 use crate::api;
+use crate::audit::Audit;
 use crate::authentication::{Authentication, Door, Heard};
 use crate::authorization::{Asked, Question};
 use crate::metrics::{Answered, Introduced, Software, Traffic};
@@ -33,6 +34,8 @@ pub(crate) struct Session {
     for_controllers: bool,
     door: Arc<Door>,
     authentication: Authentication,
+    /// What its user may do, as far as requests have wanted it.
+    decisions: Mutex<DecisionCache>,
     /// What the client says it is, from its ApiVersions request.
     software: OnceLock<Introduced>,
     /// Partitions with records that requests of this connection have queued: [`Session::settle`] writes them.
@@ -146,6 +149,7 @@ pub(crate) struct Context {
     api: ApiKey,
     bytes: usize,
     started: Duration,
+    audit: Audit,
 }
 
 impl Context {
@@ -166,18 +170,23 @@ impl Context {
 
     /// May the connection's user do this? A denial is worth a line in the audit log.
     pub(crate) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.ask(operation, resource, Asked::ToDo)
+        self.ask(operation, resource, 1, Asked::ToDo)
+    }
+
+    /// The same for a topic of which the request names so many partitions.
+    pub(crate) fn allows_partitions(&self, operation: Operation, topic: &str, partitions: usize) -> bool {
+        self.ask(operation, Resource::topic(topic), partitions.max(1), Asked::ToDo)
     }
 
     /// The same where nothing is refused by it: to leave out what may not be seen, or because another right would do as well.
     pub(crate) fn would_allow(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.ask(operation, resource, Asked::ToFilter)
+        self.ask(operation, resource, 1, Asked::ToFilter)
     }
 
-    fn ask(&self, operation: Operation, resource: Resource<'_>, asked: Asked) -> bool {
+    fn ask(&self, operation: Operation, resource: Resource<'_>, times: usize, asked: Asked) -> bool {
         let Some(principal) = self.principal() else { return false };
-        let question = Question { principal, host: self.session.host(), operation, resource, api: self.api };
-        self.node.authorization.allows(&question, asked)
+        let question = Question { principal, host: self.session.host(), operation, resource, times, api: self.api };
+        self.node.authorization.allows(&question, asked, &self.session.decisions, &self.audit)
     }
 
     /// May the connection's user do this to any resource of a kind?
@@ -353,6 +362,7 @@ impl Service for Router {
             info,
             for_controllers: self.for_controllers,
             door: self.door.clone(),
+            decisions: Mutex::default(),
             software: OnceLock::new(),
             queued: Mutex::default(),
             write_time: AtomicU64::new(0),
@@ -408,7 +418,8 @@ impl Service for Router {
             // A request that waits must not hold the whole buffer that it came in.
             header.client_id = header.client_id.map(|client_id| client_id.detached());
         }
-        let context = Context { node: self.node.clone(), session: session.clone(), header, api, bytes, started };
+        let (node, session, audit) = (self.node.clone(), session.clone(), Audit::default());
+        let context = Context { node, session, header, api, bytes, started, audit };
         match api::row(api).filter(|row| row.is_served_on(self.for_controllers)) {
             Some(row) if api.stable_versions().contains(&version) => row.call(context, body),
             // A client from the future must learn what we speak (KIP-511).
@@ -419,7 +430,7 @@ impl Service for Router {
             _ => {
                 static LINE: Seldom = Seldom::new();
                 LINE.say(started, |left_out| {
-                    let connection = session.id();
+                    let connection = context.session.id();
                     tracing::info!(connection, %api, version, left_out, "closed a connection: this API or version is not served");
                 });
                 Box::pin(std::future::ready(Answer::Close))
@@ -457,7 +468,7 @@ impl Service for Router {
 impl Router {
     /// A token without header, as it follows SaslHandshake 0: its answer is a token too, and there is no word for a failure.
     fn bare_token(&self, session: &Session, token: &[u8], now: Duration) -> Reply {
-        let heard = api::security::sasl_authenticate::hear(&self.node, session, token, now);
+        let heard = api::security::sasl_authenticate::hear(&self.node, session, token, now, false);
         let answer = match heard {
             Heard::Challenge(token) | Heard::RefusedByMechanism { token, .. } | Heard::Done { token, .. } => {
                 let mut frame = Vec::with_capacity(4 + token.len());

@@ -129,9 +129,11 @@ pub(crate) fn operation(text: &str) -> Result<Granted, String> {
     }
     let known = AclOperation::ALL.into_iter().find(|known| plain(known.name()) == wanted);
     known.map(Granted::One).ok_or_else(|| {
-        let names: Vec<String> =
-            AclOperation::ALL.iter().map(|it| it.name().to_lowercase().replace('_', "-")).collect();
-        format!("one of all, {} is expected", names.join(", "))
+        let mut names = vec!["all".to_owned()];
+        names.extend(AclOperation::ALL.iter().map(|it| it.name().to_lowercase().replace('_', "-")));
+        let nearest = config::nearest_of(names.iter().map(String::as_str), &text.to_lowercase());
+        let nearest = nearest.map(|nearest| format!(": was '{nearest}' meant?")).unwrap_or_default();
+        format!("one of {} is expected{nearest}", names.join(", "))
     })
 }
 
@@ -316,6 +318,6 @@ mod tests {
             assert_eq!(operation(text), Ok(Granted::One(AclOperation::DescribeConfigs)));
         }
         assert_eq!(operation("All"), Ok(Granted::All));
-        assert!(operation("reed").unwrap_err().contains("read"));
+        assert!(operation("reed").unwrap_err().ends_with("was 'read' meant?"));
     }
 }

@@ -28,7 +28,9 @@ impl ApiVersions {
         let ApiVersions { connect, node: wanted } = self;
         connect.run(async |admin: Admin| {
             let (mut report, mut nodes) = (Report::new(), Vec::new());
-            for (id, outcome) in admin.api_versions().await? {
+            let spoken = admin.api_versions().await?;
+            let known: Vec<i32> = spoken.keys().copied().collect();
+            for (id, outcome) in spoken {
                 if !wanted.is_empty() && !wanted.contains(&id) {
                     continue;
                 }
@@ -43,6 +45,9 @@ impl ApiVersions {
                     }
                     Err(error) => report.fail("node", id, &error),
                 }
+            }
+            for id in wanted.iter().filter(|id| !known.contains(id)) {
+                report.refuse("node", id, "there is no such node: `vltava cluster describe` shows them");
             }
             report.set("nodes", Value::Array(nodes));
             Ok(report)

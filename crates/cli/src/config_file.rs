@@ -7,6 +7,7 @@ use config::{Elsewhere, Properties, Settings, Warning, resolve_variables};
 use runtime::Disk;
 
 use crate::exit::Failure;
+use crate::login_file;
 
 /// The settings of a file, or of a node without one, with `KEY=VALUE` pairs on top.
 pub(crate) fn load(file: Option<&Path>, set: &[String]) -> Result<(Settings, Vec<Warning>), Failure> {
@@ -32,6 +33,13 @@ pub(crate) fn load(file: Option<&Path>, set: &[String]) -> Result<(Settings, Vec
         let is_shown = |key: &str| written.iter().zip(&pairs).all(|(before, now)| before.0 != key || before == now);
         Failure::all(errors.into_iter().map(|error| if is_shown(error.key()) { error } else { error.without_value() }))
     })?;
+    let settings = match login_file::of_node(&settings)? {
+        logins if logins.is_empty() => settings,
+        logins => {
+            pairs.extend(logins);
+            Settings::from_properties(&pairs).map_err(Failure::all)?.0
+        }
+    };
     // What a node without a file sets for itself is nobody's mistake.
     let is_users =
         |key: &str| file.is_some() || set.iter().any(|each| each.split('=').next().map(str::trim) == Some(key));
@@ -41,14 +49,24 @@ pub(crate) fn load(file: Option<&Path>, set: &[String]) -> Result<(Settings, Vec
 
 /// Replaces `${provider:path:key}` in the configuration of this program itself.
 pub(crate) fn look_up(pairs: &mut [(String, String)]) -> Result<Vec<Warning>, Failure> {
-    let ask = |what: Elsewhere<'_>| match what {
+    resolve_variables(pairs, &ask).map_err(Failure::all)
+}
+
+/// What stands in the environment or in a file. The error is a sentence without its beginning.
+pub(crate) fn ask(what: Elsewhere<'_>) -> Result<Vec<u8>, String> {
+    match what {
         Elsewhere::Variable(name) => {
             let value = std::env::var_os(name).map(OsString::into_encoded_bytes);
             value.ok_or_else(|| format!("the environment has no variable {name}"))
         }
-        Elsewhere::File(path) => {
-            Disk::os().read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
+        Elsewhere::File(path) => Disk::os().read(path).map_err(|error| unreadable(path, &error)),
+        Elsewhere::Target(path) => {
+            let target = path.canonicalize().map_err(|error| unreadable(path, &error))?;
+            Ok(target.into_os_string().into_encoded_bytes())
         }
-    };
-    resolve_variables(pairs, &ask).map_err(Failure::all)
+    }
+}
+
+fn unreadable(path: &Path, error: &std::io::Error) -> String {
+    format!("cannot read {}: {error}", path.display())
 }

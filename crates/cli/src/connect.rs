@@ -11,6 +11,7 @@ use vltava_client::{Admin, AdminConfig, ConfigError};
 
 use crate::config_file::look_up;
 use crate::exit::Failure;
+use crate::login_file;
 use crate::output::{Report, terminal};
 
 /// Where a node without configuration listens.
@@ -99,6 +100,7 @@ pub(crate) fn client_properties(file: &Path) -> Result<Vec<(String, String)>, Fa
     let mut pairs = properties(file)?;
     look_up(&mut pairs)?.iter().for_each(|warning| terminal::warn(&warning.to_string()));
     pairs.retain(|(key, _)| !is_about_providers(key));
+    login_file::add_to_client(&mut pairs)?;
     Ok(pairs)
 }
 

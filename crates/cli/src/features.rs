@@ -5,13 +5,13 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use metadata::MetadataVersion;
-use metadata::features::METADATA_VERSION;
+use metadata::features::{FEATURES, METADATA_VERSION};
 use serde_json::{Value, json};
 use vltava_client::{Admin, Execution, FeatureUpdate, Features as ClusterFeatures, UpgradeType};
 
 use crate::connect::Connect;
 use crate::exit::Failure;
-use crate::output::{Report, Table, dash};
+use crate::output::{Report, Table, dash, terminal};
 use crate::parse;
 
 /// The features that the cluster has agreed on.
@@ -166,12 +166,23 @@ impl Describe {
     }
 }
 
+/// A feature that is probably misspelt. The cluster decides: it may be newer.
+fn warn_of_unknown(name: &str) {
+    let known = || FEATURES.into_iter().map(|feature| feature.name).chain([METADATA_VERSION]);
+    if !known().any(|it| it == name)
+        && let Some(nearest) = config::nearest_of(known(), name)
+    {
+        terminal::warn(&format!("there is no feature {name}: was {nearest} meant?"));
+    }
+}
+
 async fn update(
     admin: &Admin,
     levels: Vec<(String, i16)>,
     upgrade_type: UpgradeType,
     validate_only: bool,
 ) -> Result<Report, Failure> {
+    levels.iter().for_each(|(name, _)| warn_of_unknown(name));
     let execution = if validate_only { Execution::ValidateOnly } else { Execution::Apply };
     let updates: BTreeMap<String, FeatureUpdate> =
         levels.into_iter().map(|(name, level)| (name, FeatureUpdate { level, upgrade_type })).collect();

@@ -17,7 +17,8 @@ use crate::output::Report;
 #[command(after_help = "Examples:
   vltava format -t MkU3OEVBNTcwNTJENDM2Qg -c server.properties --standalone
   vltava format -t MkU3OEVBNTcwNTJENDM2Qg -c server.properties --ignore-formatted
-  vltava format -t MkU3OEVBNTcwNTJENDM2Qg -c server.properties --standalone --add-scram 'SCRAM-SHA-512=[name=admin,password=secret]'")]
+  vltava format -t MkU3OEVBNTcwNTJENDM2Qg -c server.properties --standalone \\
+    --add-scram 'SCRAM-SHA-512=[name=admin,password-file=admin.password]'")]
 pub(crate) struct Format {
     #[command(flatten)]
     how: How,
@@ -53,7 +54,7 @@ pub(crate) struct How {
     /// The level of a feature to begin with.
     #[arg(short = 'f', long = "feature", value_name = "FEATURE=LEVEL")]
     features: Vec<String>,
-    /// A SCRAM credential to begin with: `SCRAM-SHA-512=[name=admin,password=secret]`.
+    /// A SCRAM credential to begin with: `SCRAM-SHA-512=[name=admin,password-file=FILE]`, or `password=${env:NAME}`.
     #[arg(short = 'S', long, value_name = "CREDENTIAL")]
     add_scram: Vec<String>,
 }
@@ -88,6 +89,9 @@ impl How {
     /// Formats the directories, and says which.
     pub(crate) fn run(self) -> Result<Formatted, Failure> {
         let (settings, _) = config_file::load(Some(&self.config), &[])?;
+        let user = |text: &String| {
+            broker::scram_user(text, &config_file::ask).map_err(|reason| Failure::new(format!("--add-scram: {reason}")))
+        };
         let format = broker::Format {
             cluster_id: self.cluster_id,
             ignore_formatted: self.ignore_formatted,
@@ -96,7 +100,7 @@ impl How {
             no_initial_controllers: self.no_initial_controllers,
             release_version: self.release_version,
             features: self.features,
-            scram: self.add_scram,
+            scram: self.add_scram.iter().map(user).collect::<Result<_, _>>()?,
         };
         Ok(format.run(&Disk::os(), &settings, &Clock::system())?)
     }

@@ -19,6 +19,7 @@ mod groups;
 mod kafka;
 mod log;
 mod logdirs;
+mod login_file;
 mod output;
 mod parse;
 mod partitions;
@@ -141,4 +142,59 @@ fn summary(error: &clap::Error) -> String {
     let text = error.to_string();
     let first = text.lines().next().unwrap_or_default();
     first.strip_prefix("error: ").unwrap_or(first).to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Shows every verb with its path, such as `vltava topics create`.
+    fn each_verb(command: &clap::Command, path: &str, see: &mut impl FnMut(&str, &clap::Command)) {
+        for verb in command.get_subcommands().filter(|verb| verb.get_name() != "help") {
+            let path = format!("{path} {}", verb.get_name());
+            match verb.has_subcommands() {
+                true => each_verb(verb, &path, see),
+                false => see(&path, verb),
+            }
+        }
+    }
+
+    /// The calls in the examples of a help, as they arrive here when a shell has read them.
+    fn examples(help: &str) -> Vec<Vec<OsString>> {
+        let text = help.split_once("Examples:\n").map_or("", |(_, examples)| examples).replace("\\\n    ", "");
+        // What stands behind three spaces is explanation.
+        let lines = text.lines().filter_map(|line| line.trim().split("   ").next());
+        let calls = lines.flat_map(|line| line.split(" | ")).filter_map(|call| {
+            let call = &call[call.find("vltava ")?..];
+            let call = call.split(" > ").next()?.split(" < ").next()?.trim_end_matches(')');
+            let parts = call.split('\'').enumerate();
+            let words = parts.flat_map(|(place, part)| match place % 2 {
+                0 => part.split_whitespace().map(OsString::from).collect::<Vec<_>>(),
+                _ => vec![OsString::from(part)],
+            });
+            Some(words.collect())
+        });
+        calls.collect()
+    }
+
+    #[test]
+    fn every_verb_has_examples_that_work_and_speaks_json() {
+        let mut all = command_line();
+        all.build();
+        let mut count = 0;
+        each_verb(&all, "vltava", &mut |path, verb| {
+            let help = verb.get_after_help().map(ToString::to_string).unwrap_or_default();
+            let examples = examples(&help);
+            assert!(help.contains(path) && !examples.is_empty(), "{path} has no example");
+            for example in examples {
+                if let Err(error) = arguments(example.clone()) {
+                    panic!("{path}: {example:?}: {error}");
+                }
+            }
+            let speaks_json = verb.get_arguments().any(|it| it.get_long() == Some("json"));
+            assert_eq!(speaks_json, path != "vltava completion", "{path}");
+            count += 1;
+        });
+        assert!(count > 50, "{count}");
+    }
 }

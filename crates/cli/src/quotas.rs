@@ -9,7 +9,7 @@ use vltava_client::{Admin, Execution, QuotaEntity, QuotaEntityKind, QuotaFilter,
 
 use crate::connect::Connect;
 use crate::exit::Failure;
-use crate::output::{Report, Table};
+use crate::output::{Report, Table, terminal};
 use crate::parse;
 
 /// How much users, clients and addresses may take of the cluster.
@@ -94,6 +94,24 @@ struct Changes {
     delete: Vec<String>,
 }
 
+/// What Kafka can limit.
+const KEYS: [&str; 5] = [
+    "producer_byte_rate",
+    "consumer_byte_rate",
+    "request_percentage",
+    "controller_mutation_rate",
+    "connection_creation_rate",
+];
+
+/// A key that is probably misspelt. The server decides: it may be newer.
+fn warn_of_unknown(key: &str) {
+    if !KEYS.contains(&key)
+        && let Some(nearest) = config::nearest_of(KEYS.into_iter(), key)
+    {
+        terminal::warn(&format!("there is no quota {key}: was {nearest} meant?"));
+    }
+}
+
 fn limit(text: &str) -> Result<(String, f64), String> {
     let (key, value) = parse::pair(text)?;
     let number = value.parse().map_err(|_| format!("'{value}' is no number"))?;
@@ -152,6 +170,7 @@ impl Alter {
                 return Err(Failure::usage(format!("{key} is changed twice: each key can be changed once")));
             }
         }
+        changes.keys().for_each(|key| warn_of_unknown(key));
         let execution = if self.validate_only { Execution::ValidateOnly } else { Execution::Apply };
         let said = if self.validate_only { "would be changed" } else { "changed" };
         let (mut report, mut altered) = (Report::new(), Vec::new());

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use runtime::Clock;
 use serde_json::{Value, json};
 use types::{ErrorCode, TopicPartition};
@@ -38,9 +38,9 @@ enum Verb {
   vltava transactions list
   vltava transactions list --state Ongoing --longer-than-ms 60000")]
 struct List {
-    /// Only in this state, in Kafka's words; may be given again.
-    #[arg(long, value_name = "STATE")]
-    state: Vec<String>,
+    /// Only in this state; may be given again.
+    #[arg(long, value_name = "STATE", ignore_case = true)]
+    state: Vec<State>,
     /// Only of this producer; may be given again.
     #[arg(long, value_name = "ID")]
     producer_id: Vec<i64>,
@@ -50,6 +50,20 @@ struct List {
     /// Only ids that match this regular expression.
     #[arg(long, value_name = "REGEX")]
     id_pattern: Option<String>,
+}
+
+/// The states that transactions have, under Kafka's names.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+#[value(rename_all = "PascalCase")]
+enum State {
+    Empty,
+    Ongoing,
+    PrepareCommit,
+    PrepareAbort,
+    CompleteCommit,
+    CompleteAbort,
+    Dead,
+    PrepareEpochFence,
 }
 
 /// Describe transactional ids.
@@ -122,7 +136,8 @@ impl Transactions {
 impl List {
     async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         let filter = TransactionFilter {
-            states: self.state,
+            // The names of the variants are Kafka's.
+            states: self.state.iter().map(|state| format!("{state:?}")).collect(),
             producer_ids: self.producer_id,
             open_longer_than_ms: self.longer_than_ms,
             transactional_id_pattern: self.id_pattern,

@@ -42,6 +42,10 @@ fn a_taken_port_is_named_and_nothing_is_written() {
     let output = vltava(&["serve", "--set", &listeners, "--set", "vltava.metrics.listener="], directory.path());
     refused(&output, &[&port.to_string(), "listeners"]);
     assert!(!directory.path().join("vltava-data").exists());
+    let metrics = format!("vltava.metrics.listener=127.0.0.1:{port}");
+    let output = vltava(&["serve", "--set", LISTENERS, "--set", &metrics], directory.path());
+    refused(&output, &[&port.to_string(), "vltava.metrics.listener", "choose another port"]);
+    assert!(!directory.path().join("vltava-data").exists());
 }
 
 #[test]
@@ -70,8 +74,7 @@ fn an_advertised_name_without_an_address_is_told() {
 #[test]
 fn a_full_disk_behind_standard_output_is_told() {
     let Ok(full) = std::fs::OpenOptions::new().write(true).open("/dev/full") else {
-        eprintln!("skipped: this system has no /dev/full");
-        return;
+        return testkit::skipped("this system has no /dev/full");
     };
     let directory = tempfile::tempdir().expect("a directory");
     properties(directory.path(), &[LISTENERS, VOTERS]);
@@ -172,6 +175,26 @@ fn a_directory_of_another_node_is_refused() {
 }
 
 #[test]
+fn directories_of_two_clusters_are_not_served_together() {
+    let directory = tempfile::tempdir().expect("a directory");
+    for (data, cluster) in [("data", "one"), ("more", "another")] {
+        properties(directory.path(), &[LISTENERS, VOTERS, &format!("log.dirs={data}")]);
+        assert!(vltava(&["format", "-t", cluster, "-c", "server.properties"], directory.path()).status.success());
+    }
+    properties(directory.path(), &[LISTENERS, VOTERS, "log.dirs=data,more"]);
+    let files = || {
+        let entries = ["data", "more"].map(|data| std::fs::read_dir(directory.path().join(data)).expect("formatted"));
+        let mut paths: Vec<_> = entries.into_iter().flatten().map(|entry| entry.expect("an entry").path()).collect();
+        paths.sort();
+        paths
+    };
+    let before = files();
+    let told = ["log directory more", "belongs to cluster another, not to one", "correct log.dirs"];
+    refused(&vltava(&["serve", "server.properties"], directory.path()), &told);
+    assert_eq!(files(), before, "nothing is changed");
+}
+
+#[test]
 fn wrong_values_name_the_key_and_what_is_allowed() {
     let directory = tempfile::tempdir().expect("a directory");
     properties(directory.path(), &[LISTENERS, VOTERS, "num.partitions=many", "log.retention.bytes=x"]);
@@ -216,6 +239,69 @@ fn values_may_stand_elsewhere_and_are_not_shown() {
     let ready = run(&["serve", "server.properties", "--check"], "3");
     let words = String::from_utf8_lossy(&ready.stderr);
     assert!(ready.status.success() && words.is_empty(), "{words}");
+}
+
+#[test]
+fn the_first_password_need_not_be_an_argument() {
+    let directory = tempfile::tempdir().expect("a directory");
+    properties(directory.path(), &[LISTENERS, VOTERS]);
+    let format = |user: &str| {
+        let verb = ["format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", "server.properties", "--add-scram", user];
+        vltava(&verb, directory.path())
+    };
+    let from_file = "SCRAM-SHA-512=[name=admin,password-file=admin.password]";
+    refused(&format(from_file), &["--add-scram", "admin.password", "cannot read"]);
+    refused(&format("SCRAM-SHA-512=[name=admin,password=${env:VLTAVA_ABSENT}]"), &["--add-scram", "VLTAVA_ABSENT"]);
+    assert!(!directory.path().join("data").exists(), "nothing was formatted");
+    std::fs::write(directory.path().join("admin.password"), "secret\n").expect("a file can be written");
+    let formatted = format(from_file);
+    assert!(formatted.status.success(), "{}", String::from_utf8_lossy(&formatted.stderr));
+    let checkpoint = std::fs::read(directory.path().join("data/bootstrap.checkpoint")).expect("written by format");
+    assert!(checkpoint.windows(5).any(|name| name == b"admin"), "the user is there from the beginning");
+}
+
+#[test]
+fn logins_may_stand_in_the_file_that_java_takes_them_from() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let listeners = "listeners=SASL_PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0";
+    let map = "listener.security.protocol.map=SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT";
+    let (inter, plain) = ("inter.broker.listener.name=SASL_PLAINTEXT", "sasl.enabled.mechanisms=PLAIN");
+    properties(directory.path(), &[listeners, map, inter, plain, VOTERS]);
+    let run = |arguments: &[&str], options: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_vltava"));
+        let command = command.args(arguments).current_dir(directory.path()).env("KAFKA_OPTS", options);
+        command.output().expect("the program runs")
+    };
+    let options = "-Xmx1g -Djava.security.auth.login.config=jaas.conf";
+    let check = ["serve", "server.properties", "--check"];
+    let format = ["format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", "server.properties"];
+    assert!(run(&format, "").status.success());
+    refused(&run(&check, ""), &["plain.sasl.jaas.config"]);
+    refused(&run(&check, options), &["KAFKA_OPTS", "jaas.conf", "cannot read"]);
+    const MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
+    let text = format!(
+        "KafkaServer {{ {MODULE} user_alice=\"secret\"; }};\nKafkaClient {{ {MODULE} username=alice password=secret; }};"
+    );
+    std::fs::write(directory.path().join("jaas.conf"), text).expect("a file can be written");
+    let ready = run(&check, options);
+    assert!(ready.status.success(), "{}", String::from_utf8_lossy(&ready.stderr));
+
+    let client = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n";
+    std::fs::write(directory.path().join("client.properties"), client).expect("a file can be written");
+    let ask = ["topics", "list", "--bootstrap-server", "127.0.0.1:1", "--command-config", "client.properties"];
+    let ask = [&ask[..], &["--timeout-ms", "100"]].concat();
+    let without = run(&ask, "");
+    assert!(String::from_utf8_lossy(&without.stderr).contains("sasl.jaas.config"), "{without:?}");
+    let with = run(&ask, options);
+    let words = String::from_utf8_lossy(&with.stderr);
+    assert!(!with.status.success() && !words.contains("sasl.jaas.config"), "{words}");
+
+    let set = ["--set", "security.protocol=SASL_PLAINTEXT", "--set", "sasl.mechanism=PLAIN"];
+    let write_nothing = [&["produce", "orders", "--bootstrap-server", "127.0.0.1:1"][..], &set].concat();
+    let without = run(&write_nothing, "");
+    assert!(String::from_utf8_lossy(&without.stderr).contains("sasl.jaas.config"), "{without:?}");
+    let with = run(&write_nothing, options);
+    assert!(with.status.success(), "{}", String::from_utf8_lossy(&with.stderr));
 }
 
 #[test]

@@ -3,6 +3,9 @@
 //! The checks are built once more, with the feature `canaries`. First each runs without a bug, and must pass; then once for each bug that it is
 //! to find, and must fail. A check that hangs has found it, too.
 //!
+//! Three proofs are about the whole and know nothing of the place where a bug sits: power cuts, simulations, and histories of real processes.
+//! Each bug must be found by one of them, beside the tests of its own crate.
+//!
 //! ```text
 //! cargo test -p vltava --features canaries --test canaries -- --nocapture
 //! ```
@@ -19,6 +22,24 @@ type Canary = (&'static str, &'static str, &'static str, &'static str);
 /// The seeds that every run of the tests has.
 const SIMULATION: &str = "simulation::clients_see_what_they_were_promised";
 
+/// Coordinators that lose their power, also inside the recovery.
+const COORDINATORS: &str = "coordinator::crash_tests";
+
+/// The proof that a check is part of, if any.
+fn proof(&(_, package, target, tests): &Canary) -> Option<&'static str> {
+    match (package, target, tests) {
+        ("storage", "lib", "log::crash_tests") | ("broker", "lib", COORDINATORS) | ("testkit", "power_cuts", _) => {
+            Some("power cuts")
+        }
+        ("broker", "lib", SIMULATION) | ("quorum", "simulation", _) => Some("simulation"),
+        ("vltava", "histories", _) => Some("histories"),
+        _ => None,
+    }
+}
+
+/// These take several replicas of a partition, and so far a node has none beside it.
+const WITHOUT_PROOF: &[&str] = &["high-watermark-ahead"];
+
 const CANARIES: &[Canary] = &[
     // The log.
     ("recovery-keeps-torn-batch", "storage", "lib", "log::tests::recovery"),
@@ -28,6 +49,7 @@ const CANARIES: &[Canary] = &[
     ("last-stable-offset-one-ahead", "storage", "lib", "log::tests"),
     ("aborted-entry-skipped", "storage", "lib", "log::tests"),
     ("retention-above-high-watermark", "storage", "lib", "log::tests"),
+    ("retention-above-high-watermark", "storage", "lib", "log::crash_tests"),
     ("compaction-drops-last-value", "storage", "lib", "log::compaction"),
     ("tombstone-gone-early", "storage", "lib", "log::compaction"),
     // Replicas and their quorum.
@@ -39,16 +61,19 @@ const CANARIES: &[Canary] = &[
     ("epoch-not-bumped", "transactions", "coordinator", ""),
     // The whole node in a simulation, with its clients.
     ("dedup-window-of-four", "broker", "lib", SIMULATION),
+    ("fence-skipped", "broker", "lib", SIMULATION),
     ("last-stable-offset-one-ahead", "broker", "lib", SIMULATION),
     ("aborted-entry-skipped", "broker", "lib", SIMULATION),
     ("recovery-keeps-torn-batch", "broker", "lib", SIMULATION),
     ("compaction-drops-last-value", "broker", "lib", SIMULATION),
+    ("tombstone-gone-early", "broker", "lib", SIMULATION),
     ("assignment-before-revocation", "broker", "lib", SIMULATION),
     ("stale-commit-taken", "broker", "lib", SIMULATION),
     ("epoch-not-bumped", "broker", "lib", SIMULATION),
     ("marker-lost", "broker", "lib", SIMULATION),
     ("acknowledged-before-sync", "broker", "lib", SIMULATION),
     ("commit-answered-before-its-record", "broker", "lib", SIMULATION),
+    ("commit-answered-before-its-record", "broker", "lib", COORDINATORS),
     ("metadata-not-synced", "broker", "lib", SIMULATION),
     // The node: power cuts in the test's process, and what clients see of a real one.
     ("acknowledged-before-sync", "testkit", "power_cuts", ""),
@@ -111,6 +136,17 @@ fn passes(program: &PathBuf, tests: &str, canary: Option<&str>) -> bool {
 }
 
 #[test]
+fn every_planted_bug_is_for_a_proof_to_find() {
+    let mut proofs: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    CANARIES.iter().for_each(|canary| proofs.entry(canary.0).or_default().extend(proof(canary)));
+    for (canary, proofs) in &proofs {
+        println!("{canary:36} {}", proofs.iter().copied().collect::<Vec<_>>().join(", "));
+    }
+    let without = proofs.iter().filter(|(_, proofs)| proofs.is_empty()).map(|(canary, _)| *canary);
+    assert_eq!(without.collect::<Vec<_>>(), WITHOUT_PROOF);
+}
+
+#[test]
 fn every_planted_bug_is_found() {
     let built = build();
     let program = |package: &str, target: &str| {
@@ -122,11 +158,12 @@ fn every_planted_bug_is_found() {
         assert!(passes(program(package, target), tests, None), "{package} {target} {tests} fails without any bug");
     }
     let mut missed = Vec::new();
-    for &(canary, package, target, tests) in CANARIES {
+    for entry @ &(canary, package, target, tests) in CANARIES {
         let began = Instant::now();
         let found = !passes(program(package, target), tests, Some(canary));
         let word = if found { "found" } else { "MISSED" };
-        println!("{canary:36} {word} by {package} {target} {tests} in {:.1} s", began.elapsed().as_secs_f64());
+        let (proof, seconds) = (proof(entry).unwrap_or("its own tests"), began.elapsed().as_secs_f64());
+        println!("{canary:36} {word} by {proof}: {package} {target} {tests} in {seconds:.1} s");
         if !found {
             missed.push((canary, package, target));
         }

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use yaml_rust2::{Yaml, YamlLoader};
+
 fn deploy(name: &str) -> String {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../deploy").join(name);
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
@@ -29,7 +31,9 @@ fn check(arguments: &[String]) {
         Command::new(env!("CARGO_BIN_EXE_vltava")).args(&fitted).arg("--check").output().expect("the program runs");
     let words = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{fitted:?}: {words}");
-    assert!(!words.contains("warning"), "{fitted:?}: {words}");
+    // That anybody who reaches it may use it is said, and meant.
+    let warnings: Vec<_> = words.lines().filter(|line| line.contains("warning")).collect();
+    assert!(warnings.iter().all(|line| line.contains("use SASL_SSL")), "{fitted:?}: {words}");
 }
 
 #[test]
@@ -55,6 +59,88 @@ fn the_arguments_of_the_compose_file_start_a_node() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         assert!(root.join(path).exists() || root.join("deploy").join(path).exists(), "{path}");
     }
+}
+
+/// The keys of a mapping.
+fn keys(mapping: &Yaml) -> BTreeSet<&str> {
+    mapping.as_hash().into_iter().flatten().filter_map(|(key, _)| key.as_str()).collect()
+}
+
+#[test]
+fn what_the_compose_file_uses_is_declared_in_it() {
+    let file = deploy("compose.yaml");
+    let document = YamlLoader::load_from_str(&file).expect("valid YAML").remove(0);
+    let (configs, volumes) = (keys(&document["configs"]), keys(&document["volumes"]));
+    let known =
+        ["build", "command", "configs", "environment", "image", "ports", "restart", "stop_grace_period", "volumes"];
+    let (mut used_configs, mut used_volumes) = (BTreeSet::new(), BTreeSet::new());
+    for (name, service) in document["services"].as_hash().expect("services") {
+        let unknown: Vec<_> = keys(service).into_iter().filter(|key| !known.contains(key)).collect();
+        assert!(unknown.is_empty(), "{name:?} has {unknown:?}");
+        assert!(service["image"].is_badvalue() != service["build"].is_badvalue(), "{name:?} needs an image or a build");
+        used_configs.extend(service["configs"].as_vec().into_iter().flatten().filter_map(|it| it["source"].as_str()));
+        let mounts = service["volumes"].as_vec().into_iter().flatten().filter_map(Yaml::as_str);
+        used_volumes.extend(mounts.filter_map(|it| it.split(':').next()).filter(|source| !source.starts_with('.')));
+    }
+    assert_eq!((used_configs, used_volumes), (configs, volumes));
+}
+
+#[test]
+fn the_last_stage_of_the_image_copies_from_the_first_and_trusts_somebody() {
+    let file = deploy("Dockerfile");
+    let (first, last) = file.split_once("FROM scratch\n").expect("nothing but the program in the image");
+    assert!(first.contains(" AS build\n"));
+    let copies: Vec<_> = last.lines().filter(|line| line.starts_with("COPY ")).collect();
+    assert!(copies.iter().all(|line| line.starts_with("COPY --from=build ")), "{copies:?}");
+    assert!(first.contains("ca-certificates") && last.contains("/etc/ssl/certs/ca-certificates.crt\n"));
+}
+
+#[test]
+fn the_unit_has_only_what_systemd_knows() {
+    /// `systemd.unit(5)`, `systemd.service(5)`, `systemd.exec(5)`, `systemd.kill(5)`: what is used of them.
+    const KNOWN: [(&str, &[&str]); 3] = [
+        ("Unit", &["After", "Description", "Documentation", "Wants"]),
+        (
+            "Service",
+            &[
+                "ExecStart",
+                "ExecStartPre",
+                "Group",
+                "KillSignal",
+                "LimitNOFILE",
+                "NoNewPrivileges",
+                "PrivateDevices",
+                "PrivateTmp",
+                "ProtectControlGroups",
+                "ProtectHome",
+                "ProtectKernelTunables",
+                "ProtectSystem",
+                "ReadWritePaths",
+                "Restart",
+                "RestartSec",
+                "RestrictAddressFamilies",
+                "StateDirectory",
+                "SystemCallFilter",
+                "TimeoutStopSec",
+                "User",
+                "WorkingDirectory",
+            ],
+        ),
+        ("Install", &["WantedBy"]),
+    ];
+    let file = deploy("vltava.service");
+    let (mut section, mut sections) = ("", Vec::new());
+    for line in file.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        if let Some(name) = line.strip_prefix('[').and_then(|line| line.strip_suffix(']')) {
+            section = name;
+            sections.push(name);
+            continue;
+        }
+        let (key, value) = line.split_once('=').expect(line);
+        let known = KNOWN.iter().find(|(name, _)| *name == section).expect(section).1;
+        assert!(known.contains(&key) && !value.is_empty(), "[{section}] {line}");
+    }
+    assert_eq!(sections, KNOWN.map(|(name, _)| name));
 }
 
 #[test]

@@ -55,10 +55,7 @@ async fn count(client: &mut Client, topic: &str) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_refuses_producers_and_nothing_else() {
-    let Some(disk) = SmallDisk::mount(16) else {
-        eprintln!("skipped: only root can mount the small file system that this test fills");
-        return;
-    };
+    let Some(disk) = SmallDisk::mount(16) else { return };
     let set = [("log.segment.delete.delay.ms", "0"), ("vltava.durability", "kafka")];
     let mut process =
         BrokerProcess::prepare_at(Path::new(env!("CARGO_BIN_EXE_vltava")), &disk.path().join("data"), &set);

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use records::MetadataRecord;
-use testkit::{BrokerProcess, Client, produce_request, records_of};
+use testkit::{BrokerProcess, Client, eventually, produce_request, records_of};
 use wire::{CreateTopicsRequest, DeleteRecordsRequest, ListOffsetsRequest};
 
 const EARLIEST: i64 = -2;
@@ -89,6 +89,36 @@ async fn a_request_that_cannot_be_read_is_worth_one_line() {
     let text = std::fs::read_to_string(&log).expect("the process has written it");
     let told: Vec<&str> = text.lines().filter(|line| line.contains("closed a connection")).collect();
     assert!(told.len() == 1 && told[0].contains("request cannot be read"), "{told:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn whatever_is_no_request_is_worth_one_line() {
+    let mut process = BrokerProcess::prepare(Path::new(env!("CARGO_BIN_EXE_vltava")), &[]).keeping_log();
+    process.format();
+    process.start().await;
+    let told = |process: &BrokerProcess| -> Vec<String> {
+        process.log().lines().filter(|line| line.contains("closed a connection")).map(str::to_owned).collect()
+    };
+    // Metadata 1 of all topics.
+    let request = [0, 0, 0, 14, 0, 3, 0, 1, 0, 0, 0, 1, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff];
+    let cases: [(&[u8], usize, &str); 4] = [
+        (&i32::MAX.to_be_bytes(), 0, "2147483647 bytes"),
+        (b"GET / HTTP/1.1\r\n\r\n", 0, "does not speak the protocol"),
+        (&[&request[..], b"garbage"].concat(), 1, "does not speak the protocol"),
+        (&request[..10], 0, "in the middle of a frame"),
+    ];
+    for (count, (sent, answers, reason)) in cases.into_iter().enumerate() {
+        let mut client = Client::connect(process.address()).await;
+        client.send_raw(sent).await;
+        for _ in 0..answers {
+            assert!(client.receive_raw().await.is_some(), "what came before the garbage is answered");
+        }
+        drop(client);
+        eventually("it is told", async || told(&process).len() > count).await;
+        assert!(told(&process)[count].contains(reason), "{reason}: {:?}", told(&process));
+    }
+    process.stop();
+    assert_eq!(told(&process).len(), cases.len(), "{:?}", told(&process));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -74,8 +74,7 @@
 //!
 //! # What is not there
 //!
-//! The group protocols of KIP-848, KIP-932 and KIP-1071, truncation detection by leader epochs (KIP-320), Kerberos,
-//! interceptors and serializers: keys and values are bytes.
+//! Share groups (KIP-932) and streams groups (KIP-1071), Kerberos, interceptors and serializers: keys and values are bytes.
 //!
 //! # Where to look
 //!
@@ -101,8 +100,8 @@ mod together;
 pub use admin::*;
 pub use cluster::Node;
 pub use config::{
-    Acks, AdminConfig, AssignmentStrategy, ClientConfig, CompressionType, ConfigError, ConsumerConfig, KeyWarning,
-    OffsetReset, Partitioner, ProducerConfig, RecoveryStrategy, Secret, SecurityProtocol,
+    Acks, AdminConfig, AssignmentStrategy, ClientConfig, CompressionType, ConfigError, ConsumerConfig, GroupProtocol,
+    KeyWarning, OffsetReset, Partitioner, ProducerConfig, RecoveryStrategy, Secret, SecurityProtocol,
 };
 pub use connection::{ConnectError, ConnectFailure, Features, RequestError};
 pub use consumer::*;

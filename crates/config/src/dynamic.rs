@@ -34,7 +34,16 @@ pub fn validate_broker_change(name: &str, value: &str, for_all_brokers: bool) ->
         }
         Update::PerBroker | Update::ClusterWide | Update::PerResource => {}
     }
+    if names_code(key, value) {
+        return not_dynamic("it names a Java class, and none can be run");
+    }
     validate(Scope::Broker, name, value)
+}
+
+/// Does the value name code of somebody's own? What comes with a request must never do that. The default is no such thing: it says what is done anyway.
+fn names_code(key: &Key, value: &str) -> bool {
+    let names_classes = key.kind == Kind::Class || key.name == "metric.reporters";
+    names_classes && !value.trim().is_empty() && Some(value.trim()) != key.default_text()
 }
 
 /// What a group may set for itself, and the broker keys that bound it.
@@ -211,6 +220,16 @@ mod tests {
         assert!(refusal("listener.name.a.max.connections", true));
         assert!(!refusal("max.connections", true));
         assert!(matches!(validate_broker_change("max.connections", "x", true), Err(ConfigError::Invalid { .. })));
+    }
+
+    #[test]
+    fn no_change_names_code() {
+        for name in ["ssl.engine.factory.class", "principal.builder.class", "metric.reporters"] {
+            let refused = validate_broker_change(name, "com.example.Mine", false);
+            assert!(matches!(refused, Err(ConfigError::NotDynamic { .. })), "{name}: {refused:?}");
+            let default = find(Scope::Broker, name).unwrap().default_text().unwrap_or_default();
+            assert_eq!(validate_broker_change(name, default, false), Ok(()), "{name}");
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::net::IpAddr;
 
 use crate::error::ConfigError;
 use crate::value::list;
@@ -287,8 +288,10 @@ fn check_advertised(listeners: &Listeners, texts: &ListenerTexts<'_>, errors: &m
             let reason = format!("{} is advertised but not in listeners", told.name);
             errors.push(ConfigError::conflict(key, text, reason));
         }
-        if told.host == "0.0.0.0" {
-            let reason = "nobody can connect to 0.0.0.0; set advertised.listeners to an address that clients can reach";
+        if told.host.parse::<IpAddr>().is_ok_and(|address| address.to_canonical().is_unspecified()) {
+            let host = &told.host;
+            let reason =
+                format!("nobody can connect to {host}; set advertised.listeners to an address that clients can reach");
             errors.push(ConfigError::conflict(key, text, reason));
         }
     }
@@ -400,6 +403,8 @@ mod tests {
         assert!(refusal(ListenerTexts { listeners, ..COMBINED }).contains("set advertised.listeners"));
         let advertised = Some("PLAINTEXT://a:9092");
         assert!(resolve(&ListenerTexts { listeners, advertised, ..COMBINED }).is_ok());
+        let listeners = "PLAINTEXT://[::]:9092,CONTROLLER://[::]:9093";
+        assert!(refusal(ListenerTexts { listeners, ..COMBINED }).contains("nobody can connect to ::"));
     }
 
     #[test]

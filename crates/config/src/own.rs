@@ -19,8 +19,14 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         files take none. When it is used up, requests are answered one by one, and who does not read is disconnected."
     "vltava.connection.pipeline" Int = Is("64"), Between(1, 4096), Medium, ReadOnly, Yes;
         "How many requests of one connection are worked on at once; their answers keep their order."
+    "vltava.connection.answer.bytes" Int = Is("8388608"), AtLeast(65536), Medium, ReadOnly, Yes;
+        "While answers of so many bytes wait to be read on one connection, no further request of it is read."
+    "vltava.unauthenticated.timeout.ms" Int = Is("30000"), AtLeast(1), Medium, ReadOnly, Yes;
+        "How long a client may take to log in, its TLS handshake included, in milliseconds."
     "vltava.max.partitions" Int = Is("4000000"), AtLeast(1), Medium, ReadOnly, Yes;
         "The most partitions in the cluster."
+    "vltava.metadata.memory.bytes" Long = Is("536870912"), AtLeast(1048576), Medium, ReadOnly, Yes;
+        "The most memory that configurations, quotas, ACLs, SCRAM credentials and delegation tokens take together, in bytes."
     "vltava.max.groups" Int = Is("100000"), AtLeast(1), Medium, ReadOnly, Yes;
         "The most groups in one partition of the offsets topic."
     "vltava.max.groups.per.node" Int = Is("1000000"), AtLeast(1), Medium, ReadOnly, Yes;
@@ -28,11 +34,16 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "vltava.max.group.members" Int = Is("100000"), AtLeast(1), Medium, ReadOnly, Yes;
         "The most members of one group, where `group.max.size` and `group.consumer.max.size` allow more."
     "vltava.group.memory.bytes" Long = Is("268435456"), AtLeast(1048576), Medium, ReadOnly, Yes;
-        "The most memory that the members of all groups on this node take with what they say when they join, in bytes."
+        "The most memory that the members of all groups on this node take with what they say when they join and what they are \
+        given, in bytes."
+    "vltava.offset.memory.bytes" Long = Is("1073741824"), AtLeast(1048576), Medium, ReadOnly, Yes;
+        "The most memory that committed offsets take on this node, with the names of their groups, in bytes."
     "vltava.max.fetch.session.partitions" Int = Is("500000"), AtLeast(0), Medium, ReadOnly, Yes;
         "The most partitions in all fetch sessions of this node; clients without a session name every partition each time."
     "vltava.max.transactional.ids" Int = Is("100000"), AtLeast(1), Medium, ReadOnly, Yes;
         "The most transactional ids, and so open transactions, in one partition of the transaction topic."
+    "vltava.transaction.memory.bytes" Long = Is("1073741824"), AtLeast(1048576), Medium, ReadOnly, Yes;
+        "The most memory that transactional ids take on this node, with the partitions of their transactions, in bytes."
     "vltava.max.producers.per.partition" Int = Is("100000"), AtLeast(1), Medium, ReadOnly, Yes;
         "The most idempotent producers remembered for one partition."
     "vltava.disk.warn.bytes" Long = Is("4294967296"), AtLeast(0), Medium, ReadOnly, Yes;

@@ -34,6 +34,8 @@ pub enum Elsewhere<'a> {
     Variable(&'a str),
     /// The content of a file.
     File(&'a Path),
+    /// Where a path leads when links are followed, as text.
+    Target(&'a Path),
 }
 
 /// Asks the system; the error says why there is nothing.
@@ -66,6 +68,28 @@ pub fn resolve_variables(
         *value = resolved;
     }
     if errors.is_empty() { Ok(warnings) } else { Err(errors) }
+}
+
+/// Replaces the variables in an argument that an operator has typed. The providers `env`, `file` and `dir` are there without being named, and
+/// may read everything; others are an error. The error is a sentence without its beginning.
+pub fn resolve_argument(text: &str, lookup: &Lookup<'_>) -> Result<String, String> {
+    let mut resolved = String::with_capacity(text.len());
+    let mut rest = text;
+    while let Some((before, variable, behind)) = next_variable(rest) {
+        let provider = match variable.provider {
+            "env" => Provider::Environment(None),
+            "file" => Provider::File(None),
+            "dir" => Provider::Directory(None),
+            // What is no variable may be a part of a password.
+            _ => return Err("only ${env:NAME}, ${file:PATH:KEY} and ${dir:PATH:NAME} can be looked up".to_owned()),
+        };
+        let found = provider.get(&variable, lookup).map_err(|reason| format!("{}: {reason}", variable.text))?;
+        resolved.push_str(before);
+        resolved.push_str(&found);
+        rest = behind;
+    }
+    resolved.push_str(rest);
+    Ok(resolved)
 }
 
 /// Is this key about providers, and so of no interest once the variables are replaced?
@@ -106,9 +130,9 @@ fn next_variable(text: &str) -> Option<(&str, Variable<'_>, &str)> {
     }
 }
 
-/// Who looks values up.
+/// Who looks values up, and where he may do so if not everywhere.
 enum Provider {
-    Environment(Regex),
+    Environment(Option<Regex>),
     File(Option<Vec<PathBuf>>),
     Directory(Option<Vec<PathBuf>>),
 }
@@ -128,9 +152,12 @@ fn providers(pairs: &[(String, String)]) -> Result<BTreeMap<String, Provider>, C
         let provider = match class.rsplit('.').next().unwrap_or(class) {
             "EnvVarConfigProvider" => {
                 let (key, pattern) = parameter(PATTERN);
-                let pattern = pattern.unwrap_or(".*");
-                let whole = Regex::new(&format!(r"\A(?:{pattern})\z"));
-                Provider::Environment(whole.map_err(|_| ConfigError::conflict(&key, pattern, "it is no pattern"))?)
+                let compile = |pattern: &str| {
+                    // Checked alone first: `A)|(B` would fit within what is put around it, and allow more than it says.
+                    let whole = Regex::new(pattern).and_then(|_| Regex::new(&format!(r"\A(?:{pattern})\z")));
+                    whole.map_err(|_| ConfigError::conflict(&key, pattern, "it is no pattern"))
+                };
+                Provider::Environment(pattern.map(compile).transpose()?)
             }
             "FileConfigProvider" => Provider::File(allowed(parameter(PATHS))?),
             "DirectoryConfigProvider" => Provider::Directory(allowed(parameter(PATHS))?),
@@ -157,7 +184,7 @@ fn allowed((key, paths): (String, Option<&str>)) -> Result<Option<Vec<PathBuf>>,
     list(paths).into_iter().map(absolute).collect::<Result<Vec<PathBuf>, ConfigError>>().map(Some)
 }
 
-/// The path without `.` and `..`, as its text says: links are not followed.
+/// The path without `.` and `..`, as its text says.
 fn normalized(path: &Path) -> PathBuf {
     let mut normalized = PathBuf::new();
     for component in path.components() {
@@ -182,15 +209,15 @@ impl Provider {
             Provider::Environment(_) if !variable.path.is_empty() => {
                 Err("variables of the environment have no path: write ${provider:NAME}".to_owned())
             }
-            Provider::Environment(pattern) if !pattern.is_match(variable.key) => {
+            Provider::Environment(Some(pattern)) if !pattern.is_match(variable.key) => {
                 Err(format!("the provider's {PATTERN} does not allow it"))
             }
             Provider::Environment(_) => text(lookup(Elsewhere::Variable(variable.key))?),
             Provider::File(allowed) => {
                 let path = permitted(variable.path, allowed.as_deref())?;
                 let name = path.display().to_string();
-                let file =
-                    Properties::parse(&name, &lookup(Elsewhere::File(&path))?).map_err(|error| error.to_string())?;
+                let content = content(&path, allowed.as_deref(), lookup)?;
+                let file = Properties::parse(&name, &content).map_err(|error| error.to_string())?;
                 let found = file.effective().0.into_iter().find(|(key, _)| key == variable.key);
                 found.map(|(_, value)| value).ok_or_else(|| format!("{name} has no key {}", variable.key))
             }
@@ -200,7 +227,7 @@ impl Provider {
                 if !matches!((parts.next(), parts.next()), (Some(Component::Normal(_)), None)) {
                     return Err("behind the directory stands the name of a file in it".to_owned());
                 }
-                text(lookup(Elsewhere::File(&directory.join(variable.key)))?)
+                text(content(&directory.join(variable.key), allowed.as_deref(), lookup)?)
             }
         }
     }
@@ -213,10 +240,23 @@ fn permitted(path: &str, allowed: Option<&[PathBuf]>) -> Result<PathBuf, String>
     }
     let Some(allowed) = allowed else { return Ok(PathBuf::from(path)) };
     let path = normalized(Path::new(path));
-    match allowed.iter().any(|allowed| path.starts_with(allowed)) {
-        true => Ok(path),
-        false => Err(format!("the provider's {PATHS} do not hold it")),
-    }
+    if allowed.iter().any(|allowed| path.starts_with(allowed)) { Ok(path) } else { Err(outside()) }
+}
+
+/// The content of a file. A link must not lead out of where the provider may read.
+fn content(path: &Path, allowed: Option<&[PathBuf]>, lookup: &Lookup<'_>) -> Result<Vec<u8>, String> {
+    let Some(allowed) = allowed else { return lookup(Elsewhere::File(path)) };
+    let target = |path: &Path| {
+        let text = String::from_utf8(lookup(Elsewhere::Target(path))?);
+        text.map(PathBuf::from).map_err(|_| format!("{} leads to a path that is no text", path.display()))
+    };
+    let file = target(path)?;
+    let is_inside = allowed.iter().any(|allowed| target(allowed).is_ok_and(|allowed| file.starts_with(allowed)));
+    if is_inside { lookup(Elsewhere::File(&file)) } else { Err(outside()) }
+}
+
+fn outside() -> String {
+    format!("the provider's {PATHS} do not hold it")
 }
 
 #[cfg(test)]
@@ -233,6 +273,11 @@ mod tests {
                 Ok(b"key=from a file\nother=1".to_vec())
             }
             Elsewhere::File(path) if path == Path::new("/run/secrets/key") => Ok(b"a whole\nfile".to_vec()),
+            Elsewhere::File(path) if path == Path::new("/etc/shadow") => Ok(b"from a file of others".to_vec()),
+            Elsewhere::Target(path) if path == Path::new("/run/secrets/link") => Ok(b"/etc/shadow".to_vec()),
+            Elsewhere::Target(path) if path == Path::new("/link") => Ok(b"/run/secrets".to_vec()),
+            Elsewhere::Target(path) if path == Path::new("/link/key") => Ok(b"/run/secrets/key".to_vec()),
+            Elsewhere::Target(path) => Ok(path.display().to_string().into_bytes()),
             _ => Err("there is no such thing".to_owned()),
         }
     }
@@ -294,6 +339,8 @@ mod tests {
     fn providers_read_what_they_are_allowed_to() {
         let pattern = [("config.providers.env.param.allowlist.pattern", "PASS")];
         assert!(resolved(&pattern, "${env:PASSWORD}").is_err(), "the whole name must fit");
+        let pattern = [("config.providers.env.param.allowlist.pattern", "PASS)|(X")];
+        assert!(resolved(&pattern, "").is_err(), "it is no pattern");
         let pattern = [("config.providers.env.param.allowlist.pattern", "PASS.*")];
         assert!(resolved(&pattern, "${env:PASSWORD}").is_ok());
         let paths = [("config.providers.dir.param.allowed.paths", "/etc,/run/secrets/")];
@@ -303,6 +350,27 @@ mod tests {
             assert!(resolved(&paths, outside).expect_err(outside).contains(PATHS), "{outside}");
         }
         assert!(resolved(&[("config.providers.dir.param.allowed.paths", "run")], "").is_err());
+    }
+
+    #[test]
+    fn links_do_not_lead_out_of_what_is_allowed() {
+        let only = [("config.providers.dir.param.allowed.paths", "/run/secrets")];
+        assert!(resolved(&only, "${dir:/run/secrets:link}").expect_err("it leads elsewhere").contains(PATHS));
+        let by_link = [("config.providers.dir.param.allowed.paths", "/link")];
+        assert!(resolved(&by_link, "${dir:/link:key}").is_ok(), "what is allowed may be a link itself");
+    }
+
+    #[test]
+    fn an_argument_needs_no_names_of_providers() {
+        let value = |text| resolve_argument(text, &lookup);
+        assert_eq!(
+            value("<${env:PASSWORD}> ${file:/run/all.properties:key}").unwrap(),
+            "<from the environment> from a file"
+        );
+        assert_eq!(value("${dir:/run/secrets:key}").unwrap(), "a whole\nfile");
+        assert_eq!(value("a${b}$").unwrap(), "a${b}$");
+        assert!(value("${env:ABSENT}").unwrap_err().contains("${env:ABSENT}"));
+        assert!(!value("my${odd:password}").unwrap_err().contains("odd"));
     }
 
     #[test]

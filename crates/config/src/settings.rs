@@ -12,7 +12,7 @@ use types::NodeId;
 use crate::checks;
 use crate::error::{ConfigError, HIDDEN, Warning};
 use crate::key::{Acted, DefaultValue, Key, Scope, Synonym};
-use crate::listeners::{self, ListenerTexts, Listeners};
+use crate::listeners::{self, ListenerTexts, Listeners, host_port};
 use crate::nearest::nearest;
 use crate::providers::is_setting_of_a_provider;
 use crate::quorum_voters::Voter;
@@ -194,6 +194,11 @@ impl Settings {
     /// Where this node listens.
     pub fn listeners(&self) -> &Listeners {
         &self.listeners
+    }
+
+    /// Host and port of metrics and health; none where they are not served.
+    pub fn metrics_listener(&self) -> Option<(String, u16)> {
+        host_port(self.get_str("vltava.metrics.listener"))
     }
 
     /// The most connections from addresses that have a limit of their own.

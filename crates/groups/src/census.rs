@@ -1,4 +1,4 @@
-//! `Census`: how many groups there are of each protocol, in which state, and how many offsets they have committed.
+//! `Census`: how many groups there are of each protocol, in which state, and how many members and committed offsets they have.
 
 use std::ops::AddAssign;
 
@@ -11,6 +11,10 @@ use crate::{GroupCoordinator, Soft};
 pub struct Census {
     classic: [usize; GroupState::ALL.len()],
     consumer: [usize; ConsumerGroupState::ALL.len()],
+    /// Members of groups of the classic protocol.
+    pub classic_members: usize,
+    /// Members of groups of the consumer protocol.
+    pub consumer_members: usize,
     /// Committed offsets.
     pub offsets: usize,
 }
@@ -41,6 +45,8 @@ impl AddAssign for Census {
     fn add_assign(&mut self, others: Census) {
         self.classic.iter_mut().zip(others.classic).for_each(|(count, more)| *count += more);
         self.consumer.iter_mut().zip(others.consumer).for_each(|(count, more)| *count += more);
+        self.classic_members += others.classic_members;
+        self.consumer_members += others.consumer_members;
         self.offsets += others.offsets;
     }
 }
@@ -51,11 +57,13 @@ impl GroupCoordinator {
         let mut census = Census { offsets: self.offsets.len(), ..Census::default() };
         for group_id in self.groups.keys() {
             // A group that is nothing but its record has no members.
-            let state = soft.groups.get(group_id.as_str()).map_or(GroupState::Empty, ClassicGroup::state);
-            census.classic[state as usize] += 1;
+            let group = soft.groups.get(group_id.as_str());
+            census.classic[group.map_or(GroupState::Empty, ClassicGroup::state) as usize] += 1;
+            census.classic_members += group.map_or(0, |group| group.members.len());
         }
         for group in self.consumers.values() {
             census.consumer[group.state() as usize] += 1;
+            census.consumer_members += group.len();
         }
         census
     }

@@ -1,5 +1,6 @@
 //! `GroupCoordinator`: the ledger over one partition of `__consumer_offsets`, and `Turn`, one decision being made.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -9,8 +10,12 @@ use types::{ErrorCode, Str};
 use crate::classic::{ClassicGroup, GroupTurn};
 use crate::consumer::{ConsumerEntry, ConsumerGroup, ConsumerRecord};
 use crate::offsets::{OffsetAndMetadata, Offsets, PendingOffsets};
+use crate::room::Room;
 use crate::timers::Timer;
 use crate::{Answer, Command, Decision, GroupOptions, GroupRecord, Soft, StoredGroup};
+
+/// About what a group takes that is nothing but its name.
+const GROUP_BYTES: usize = 512;
 
 /// The groups of one partition of the offsets topic, as its log has them.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -20,6 +25,9 @@ pub struct GroupCoordinator {
     pub(crate) consumers: BTreeMap<Str, ConsumerGroup>,
     pub(crate) offsets: Offsets,
     pub(crate) pending: PendingOffsets,
+    /// About what the groups' names take, and the groups of the consumer protocol.
+    name_bytes: usize,
+    consumer_bytes: usize,
     /// Records applied so far: tells which of two offsets came later in the log.
     applied: u64,
 }
@@ -52,6 +60,11 @@ impl GroupCoordinator {
     /// How many groups there are.
     pub fn group_count(&self) -> usize {
         self.groups.len() + self.consumers.len()
+    }
+
+    /// About how many bytes the offsets take, with the names of all groups.
+    fn offset_bytes(&self) -> usize {
+        self.name_bytes + self.offsets.bytes() + self.pending.bytes()
     }
 
     /// The committed offset of a partition.
@@ -104,9 +117,11 @@ impl Ledger for GroupCoordinator {
 
     fn apply(&mut self, record: &GroupRecord) {
         self.applied += 1;
+        let groups = self.group_count();
         match record {
             GroupRecord::GroupMetadata { key, value: Some(value) } => {
-                self.consumers.remove(key.group.as_str());
+                let replaced = self.consumers.remove(key.group.as_str());
+                self.consumer_bytes -= replaced.map_or(0, |group| group.bytes());
                 self.groups.insert(key.group.clone(), StoredGroup::from_value(value));
             }
             GroupRecord::GroupMetadata { key, value: None } => {
@@ -135,6 +150,7 @@ impl Ledger for GroupCoordinator {
             }
             GroupRecord::Unknown { .. } => {}
         }
+        self.count_name(record, groups);
     }
 
     fn deadline(&self, soft: &Soft) -> Option<Duration> {
@@ -143,12 +159,18 @@ impl Ledger for GroupCoordinator {
 
     fn expire(&self, soft: &mut Soft, now: Now) -> Decision {
         let mut turn = Turn::begin(self, soft, now);
+        let mut room = Room::new(&turn.soft.options);
         // A timer that is set again for this very moment waits for the next call, so that this one ends.
         for _ in 0..turn.soft.timers.count_due(now.monotonic) {
             let Some(timer) = turn.soft.timers.pop_due(now.monotonic) else { break };
             let (written, is_cleanup) = (turn.out.records.len(), matches!(timer, Timer::Cleanup));
             turn.fire(timer);
-            turn.soft.tally.note(&turn.out.records[written..], is_cleanup);
+            let written = &turn.out.records[written..];
+            turn.soft.tally.note(written, is_cleanup);
+            // When a topic changes that all read, all groups have something to write: the others follow in the next call.
+            if !written.iter().all(|record| room.admits(record)) {
+                break;
+            }
         }
         turn.out
     }
@@ -159,6 +181,16 @@ impl Ledger for GroupCoordinator {
 }
 
 impl GroupCoordinator {
+    /// Counts the name of the group that a record has made, or removed: never more than one.
+    fn count_name(&mut self, record: &GroupRecord, groups_before: usize) {
+        let Some(group_id) = record.group_id() else { return };
+        match self.group_count().cmp(&groups_before) {
+            Ordering::Greater => self.name_bytes += GROUP_BYTES + group_id.len(),
+            Ordering::Less => self.name_bytes -= GROUP_BYTES + group_id.len(),
+            Ordering::Equal => {}
+        }
+    }
+
     /// An offset of a group that does not exist makes one: that of a consumer which only commits.
     fn hold_group(&mut self, group_id: &Str) {
         if !self.groups.contains_key(group_id.as_str()) && !self.consumers.contains_key(group_id.as_str()) {
@@ -170,16 +202,24 @@ impl GroupCoordinator {
     fn apply_consumer(&mut self, record: &ConsumerRecord) {
         let group_id = record.group.as_str();
         if matches!(record.entry, ConsumerEntry::Group(None)) {
-            if self.consumers.remove(group_id).is_some() && self.has_offsets(group_id) {
+            let Some(removed) = self.consumers.remove(group_id) else { return };
+            self.consumer_bytes -= removed.bytes();
+            if self.has_offsets(group_id) {
                 self.groups.insert(record.group.clone(), StoredGroup::default());
             }
-        } else if let Some(group) = self.consumers.get_mut(group_id) {
-            group.apply(&record.entry);
-        } else if !record.entry.removes() {
+            return;
+        }
+        if !self.consumers.contains_key(group_id) {
+            if record.entry.removes() {
+                return;
+            }
             // A group that only committed offsets so far becomes this one.
             self.groups.remove(group_id);
-            self.consumers.entry(record.group.clone()).or_default().apply(&record.entry);
         }
+        let group = self.consumers.entry(record.group.clone()).or_default();
+        self.consumer_bytes -= group.bytes();
+        group.apply(&record.entry);
+        self.consumer_bytes += group.bytes();
     }
 
     /// Are there offsets that keep a group of this id in being?
@@ -206,7 +246,11 @@ impl<'a> Turn<'a> {
                 soft.groups.remove(id.as_str());
             }
         }
+        // The log has what the last decision removed.
+        soft.cleared_topics.clear();
         soft.own_groups.set(durable.group_count());
+        soft.consumer_bytes.set(durable.consumer_bytes);
+        soft.offset_bytes.set(durable.offset_bytes());
         Turn { durable, soft, now, out: Decision::default(), drafts: BTreeMap::new() }
     }
 
@@ -248,7 +292,9 @@ impl<'a> Turn<'a> {
     /// May there be one group more?
     pub(crate) fn has_room_for_group(&self) -> bool {
         let options = &self.soft.options;
-        self.durable.group_count() < options.max_groups && self.soft.usage.groups() < options.max_groups_of_node
+        self.durable.group_count() < options.max_groups
+            && self.soft.usage.groups() < options.max_groups_of_node
+            && self.soft.usage.offset_bytes() < options.max_offset_bytes
     }
 
     /// A group with members or pending members.
@@ -278,7 +324,7 @@ impl<'a> Turn<'a> {
                 Some(stored) => ClassicGroup::from_stored(key, stored),
                 None => ClassicGroup::new(key, wall_ms),
             };
-            group.members.count_in(usage);
+            group.count_in(usage);
             group
         });
         GroupTurn {

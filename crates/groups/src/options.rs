@@ -41,9 +41,12 @@ pub struct GroupOptions {
     pub max_groups: usize,
     /// Groups of all coordinators that share a [`Usage`](crate::Usage); more are refused in the same way.
     pub max_groups_of_node: usize,
-    /// Bytes that the members of their groups take, with what they say of themselves. Who would take more is refused with
-    /// GROUP_MAX_SIZE_REACHED.
+    /// Bytes that the members of their groups take, with what they say of themselves and what they are given. Who would take more
+    /// is refused with GROUP_MAX_SIZE_REACHED.
     pub max_member_bytes: usize,
+    /// Bytes that the offsets of their groups take, with the groups' names. Groups and offsets that are new are refused with
+    /// POLICY_VIOLATION beyond it.
+    pub max_offset_bytes: usize,
     /// Member ids of one group that were handed out and not used yet; more are refused with GROUP_MAX_SIZE_REACHED.
     pub max_pending_members: usize,
     /// DeleteGroups requests that are not done; more are told to come again.
@@ -71,6 +74,7 @@ impl Default for GroupOptions {
             max_groups: 1_000_000,
             max_groups_of_node: 1_000_000,
             max_member_bytes: 256 * 1024 * 1024,
+            max_offset_bytes: 1024 * 1024 * 1024,
             max_pending_members: 10_000,
             max_pending_deletions: 1_000,
             max_deleted_topics: 100_000,

@@ -105,6 +105,18 @@ impl GroupRecord {
         GroupRecord::GroupMetadata { key: GroupMetadataKey { group: group.clone() }, value: None }
     }
 
+    /// The group it is about.
+    pub(crate) fn group_id(&self) -> Option<&Str> {
+        match self {
+            GroupRecord::OffsetCommit { key, .. } | GroupRecord::TransactionalOffsetCommit { key, .. } => {
+                Some(&key.group)
+            }
+            GroupRecord::GroupMetadata { key, .. } => Some(&key.group),
+            GroupRecord::Consumer(record) => Some(&record.group),
+            GroupRecord::EndTransaction { .. } | GroupRecord::Unknown { .. } => None,
+        }
+    }
+
     /// About how many bytes it takes in the log; never less than it does.
     pub(crate) fn estimated_bytes(&self) -> usize {
         FRAME_BYTES

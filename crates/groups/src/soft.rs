@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use machine::{Now, Ticket};
+use machine::{Now, Share, Ticket};
 use types::{ErrorCode, Str};
 
 use crate::classic::ClassicGroup;
@@ -12,8 +12,7 @@ use crate::delete_groups::Deletion;
 use crate::offsets::DeletedTopic;
 use crate::tally::Tally;
 use crate::timers::{Timer, Timers};
-use crate::usage::{Share, Usage};
-use crate::{Answer, GroupOptions};
+use crate::{Answer, GroupOptions, Usage};
 
 /// What need not survive the coordinator. Made by `GroupCoordinator::resume`.
 #[derive(Debug)]
@@ -23,8 +22,10 @@ pub struct Soft {
     pub(crate) usage: Usage,
     /// Of that, the groups that are here.
     pub(crate) own_groups: Share,
-    /// Of that, the bytes of the members of consumer groups that are here. Classic groups have their own shares.
+    /// Of that, the bytes of the consumer groups that are here. Classic groups have their own shares.
     pub(crate) consumer_bytes: Share,
+    /// Of that, the bytes of the offsets that are here, with the names of all groups.
+    pub(crate) offset_bytes: Share,
     /// Groups with members or pending members; an idle one stays until its record is applied.
     pub(crate) groups: BTreeMap<Str, ClassicGroup>,
     /// Members of groups of the consumer protocol that were heard of; at most the members that are stored.
@@ -42,6 +43,8 @@ pub struct Soft {
     pub(crate) deleting: Option<Str>,
     /// Topics whose offsets are not all removed yet, at most `max_deleted_topics`.
     pub(crate) deleted_topics: VecDeque<DeletedTopic>,
+    /// Those of which the last decision has removed the rest, if the log takes it.
+    pub(crate) cleared_topics: Vec<DeletedTopic>,
     pub(crate) tally: Tally,
 }
 
@@ -49,11 +52,13 @@ impl Soft {
     pub(crate) fn new(options: GroupOptions, now: Now) -> Soft {
         let mut timers = Timers::default();
         timers.schedule(Timer::Cleanup, now.after_ms(options.retention_check_interval_ms));
+        let usage = Usage::default();
         Soft {
             options,
-            usage: Usage::default(),
-            own_groups: Share::default(),
-            consumer_bytes: Share::default(),
+            own_groups: usage.groups.share(0),
+            consumer_bytes: usage.member_bytes.share(0),
+            offset_bytes: usage.offset_bytes.share(0),
+            usage,
             groups: BTreeMap::new(),
             consumers: BTreeMap::new(),
             stale_groups: BTreeSet::new(),
@@ -63,6 +68,7 @@ impl Soft {
             deletions: VecDeque::new(),
             deleting: None,
             deleted_topics: VecDeque::new(),
+            cleared_topics: Vec::new(),
             tally: Tally::default(),
         }
     }
@@ -77,9 +83,10 @@ impl Soft {
     /// Counts what is here with what other coordinators have, so that the limits hold for all of them together.
     #[must_use]
     pub fn with_usage(mut self, usage: Usage) -> Soft {
-        self.own_groups = usage.share_of_groups().of(self.own_groups.amount());
-        self.consumer_bytes = usage.share_of_member_bytes().of(self.consumer_bytes.amount());
-        self.groups.values_mut().for_each(|group| group.members.count_in(&usage));
+        self.own_groups.move_to(&usage.groups);
+        self.consumer_bytes.move_to(&usage.member_bytes);
+        self.offset_bytes.move_to(&usage.offset_bytes);
+        self.groups.values_mut().for_each(|group| group.count_in(&usage));
         self.usage = usage;
         self
     }
@@ -92,6 +99,13 @@ impl Soft {
     /// What was decided since this was asked last.
     pub fn take_tally(&mut self) -> Tally {
         std::mem::take(&mut self.tally)
+    }
+
+    /// The log has refused the last decision: these are the deleted topics whose offsets may still be there.
+    pub fn take_deleted_topics(&mut self) -> Vec<DeletedTopic> {
+        let mut topics = std::mem::take(&mut self.cleared_topics);
+        topics.extend(self.deleted_topics.drain(..));
+        topics
     }
 
     /// Answers all who wait with this code, because the partition moves away or its log failed. The soft state is done

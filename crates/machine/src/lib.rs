@@ -1,13 +1,20 @@
 //! The two shapes of stateful code: `Machine` for protocols, `Ledger` for state that is rebuilt from its own log.
 //!
 //! Both are pure: time is an argument, effects are values. A driver in the broker owns the clock, the log and the
-//! sockets; a simulator can drive the same code under a seed.
+//! sockets; a simulator can drive the same code under a seed. `SharedMap` is what they keep large state in, `Timers` what they are to do
+//! later.
 
 mod ledger;
+mod shared_map;
 mod time;
+mod timers;
+mod total;
 
 pub use ledger::{DRIVER, Decision, Ledger, Ticket, replay};
+pub use shared_map::SharedMap;
 pub use time::Now;
+pub use timers::Timers;
+pub use total::{Share, Total};
 
 use std::time::Duration;
 

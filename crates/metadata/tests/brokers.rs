@@ -227,6 +227,24 @@ fn replicas_in_a_failed_directory_leave_the_in_sync_set() {
 }
 
 #[test]
+fn replica_that_is_found_in_another_directory_leads_again() {
+    let mut cluster = Cluster::of(version("4.3"), 1);
+    let topic_id = cluster.create_assigned("t", &[&[1]]);
+    let assign = |cluster: &mut Cluster, directory| {
+        let topics = vec![TopicAssignment { topic_id, partitions: vec![0] }];
+        let directories = vec![DirectoryAssignment { directory, topics }];
+        let command = AssignReplicasToDirs { broker_id: 1, broker_epoch: cluster.epoch(1), directories };
+        cluster.ask(Command::AssignReplicasToDirs(command));
+    };
+    assign(&mut cluster, directory(1, 1));
+    register(&mut cluster, |it| it.log_dirs = vec![directory(1, 0)]).expect("it is the same broker");
+    assert!(!cluster.heartbeat(1).is_fenced);
+    assert_eq!(cluster.image().leader_of("t", 0), None, "its directory is not there");
+    assign(&mut cluster, directory(1, 0));
+    assert_eq!(cluster.image().leader_of("t", 0), Some(1));
+}
+
+#[test]
 fn directories_are_assigned_one_answer_each() {
     let mut cluster = Cluster::of(version("4.3"), 2);
     let id = cluster.create_assigned("t", &[&[1], &[2]]);

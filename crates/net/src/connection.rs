@@ -18,10 +18,8 @@ use crate::transport::Transport;
 use crate::unsent::Unsent;
 use crate::{Admission, Answer, Reply, Segment, Service};
 
-/// While so many bytes wait to be sent, no further request is read: a client that does not read its answers stops itself.
-const OUTBOX_LIMIT: usize = 8 * 1024 * 1024;
-/// The same for a peer that has not shown who it is, and for everybody while the node has no memory left for answers. Requests are
-/// answered one by one then.
+/// As [`Bounds::outbox`], for a peer that has not shown who it is, and for everybody while the node has no memory left for answers.
+/// Requests are answered one by one then.
 const NARROW_OUTBOX_LIMIT: usize = 64 * 1024;
 /// So much memory of answers that wait is not counted.
 const UNCOUNTED_ANSWERS: usize = 128 * 1024;
@@ -37,6 +35,8 @@ const FAREWELL: Duration = Duration::from_secs(30);
 pub(crate) enum End {
     #[error("closed by the peer")]
     Peer,
+    #[error("its peer left in the middle of a frame")]
+    Torn,
     #[error("idle for too long")]
     Idle,
     #[error("an unfinished frame held memory that others need")]
@@ -63,6 +63,8 @@ pub(crate) struct Bounds {
     pub(crate) frame: usize,
     pub(crate) admission: Admission,
     pub(crate) pipeline: usize,
+    /// While so many bytes wait to be sent, no further request is read: a client that does not read its answers stops itself.
+    pub(crate) outbox: usize,
     pub(crate) idle: Option<Duration>,
     pub(crate) budget: Budget,
     pub(crate) answers: Budget,
@@ -157,7 +159,8 @@ impl<S: Service> Connection<S> {
         if !matches!(end, End::Io(_)) {
             self.stream.close().await;
         }
-        end
+        // What is whole was started before the end was read.
+        if matches!(end, End::Peer) && self.frames.is_partial() { End::Torn } else { end }
     }
 
     fn poll_serve(&mut self, context: &mut Context<'_>) -> Poll<End> {
@@ -181,6 +184,8 @@ impl<S: Service> Connection<S> {
             self.poll_pause(context);
             self.count_answers();
             if self.ending.is_some() || !self.has_room() {
+                // What it waits for it could not use, and those behind it would wait for it.
+                self.waiting_for_memory = None;
                 return Poll::Pending;
             }
             match self.poll_receive(context) {
@@ -224,7 +229,9 @@ impl<S: Service> Connection<S> {
             return false;
         }
         let (pipeline, outbox) = match self.admitted_by {
-            None if self.bounds.answers.used() < self.bounds.answers.limit() => (self.bounds.pipeline, OUTBOX_LIMIT),
+            None if self.bounds.answers.used() < self.bounds.answers.limit() => {
+                (self.bounds.pipeline, self.bounds.outbox)
+            }
             _ => (1, NARROW_OUTBOX_LIMIT),
         };
         // A frame that holds memory which others need is read to its end.
@@ -449,8 +456,9 @@ impl<S: Service> Connection<S> {
             if matches!(self.ending, Some(End::Peer)) && now - self.last_heard >= FAREWELL {
                 return Poll::Ready(End::Peer);
             }
-            // A frame that waits for us is not the peer's fault.
-            let ours = self.waiting_for_memory.is_some() || !self.has_room();
+            // A frame that waits for us is not the peer's fault. One that waits until the peer takes its answers is, where it holds memory.
+            let is_deaf = self.outbox.bytes() > 0 && self.frames.holds_budget();
+            let ours = self.waiting_for_memory.is_some() || (!self.has_room() && !is_deaf);
             if ours {
                 self.partial_since = self.partial_since.map(|_| now);
             }

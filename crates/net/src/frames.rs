@@ -173,7 +173,9 @@ impl Frames {
             }
             let target = if expected { whole } else { whole.min((2 * self.buffer.len()).max(2 * FIRST_BUFFER)) };
             if target > FIRST_BUFFER && !self.covers(target) {
-                return Ok(Cut::WantsBudget(target));
+                // What is here already is not counted while it waits. So it waits once: else many frames would grow beside each other, as far as
+                // each can.
+                return Ok(Cut::WantsBudget(if self.buffer.len() < MODEST_FRAME { target } else { whole }));
             }
             // What follows a small frame is read with its rest.
             let target = if whole <= FIRST_BUFFER { self.room() } else { target };
@@ -320,6 +322,28 @@ mod tests {
         feed(&mut frames, &[7; 2000]);
         assert!(matches!(frames.cut(), Ok(Cut::WantsBudget(2000))));
         drop(held);
+        assert!(matches!(frames.cut(), Ok(Cut::Frame(..))));
+    }
+
+    #[test]
+    fn a_long_frame_waits_for_memory_once() {
+        let (length, budget) = (5 * MODEST_FRAME, Budget::new(6 * MODEST_FRAME));
+        let held = budget.try_acquire(6 * MODEST_FRAME);
+        let mut frames = Frames::new(length, budget.clone());
+        feed(&mut frames, &(length as i32).to_be_bytes());
+        feed(&mut frames, &vec![7; MODEST_FRAME]);
+        let spare = frames.buffer.capacity() - frames.buffer.len();
+        frames.buffer.extend_from_slice(&vec![7; spare]);
+        let Ok(Cut::WantsBudget(wanted)) = frames.cut() else { panic!("there is no memory") };
+        assert_eq!(wanted, PREFIX + length);
+        drop(held);
+        frames.grant(budget.try_acquire(wanted).expect("all of it is free"));
+        let _others = budget.try_acquire(budget.limit() - wanted).expect("the rest is");
+        while frames.buffer.len() < wanted {
+            assert!(matches!(frames.cut(), Ok(Cut::Incomplete)));
+            let some = (frames.buffer.capacity() - frames.buffer.len()).min(wanted - frames.buffer.len());
+            frames.buffer.extend_from_slice(&vec![7; some]);
+        }
         assert!(matches!(frames.cut(), Ok(Cut::Frame(..))));
     }
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use observe::Seldom;
-use runtime::{Budget, socket};
-use tokio::net::{TcpListener, TcpStream};
+use runtime::{Budget, Port, socket};
+use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
@@ -37,7 +37,7 @@ static CLOSED: Seldom = Seldom::new();
 pub struct Admission {
     /// The longest frame in bytes (`sasl.server.max.receive.size`).
     pub frame_bytes: usize,
-    /// A connection that is not known after this time is closed.
+    /// A connection that is not known after this time, its TLS handshake included, is closed.
     pub patience: Duration,
     /// Memory for their requests, shared by all listeners of the node.
     pub budget: Budget,
@@ -52,6 +52,8 @@ pub struct Limits {
     pub admission: Admission,
     /// Requests of one connection that are worked on at once.
     pub pipeline: usize,
+    /// While so many bytes of answers wait on one connection, no further request of it is read.
+    pub outbox_bytes: usize,
     /// A connection that is silent for so long is closed; `None`: never.
     pub idle: Option<Duration>,
     /// Connections that wait to be accepted.
@@ -90,7 +92,7 @@ pub struct Stops {
 /// An open port.
 pub struct Listener {
     name: Arc<str>,
-    socket: TcpListener,
+    port: Port,
     address: SocketAddr,
     limits: Limits,
     tls: Option<tls::Shared>,
@@ -100,26 +102,9 @@ impl Listener {
     /// Opens the port. An empty host means every address of the machine; port 0 any free port.
     pub async fn open(name: &str, host: &str, port: u16, limits: Limits) -> Result<Listener, ListenerError> {
         let failed = |source| ListenerError { name: name.to_owned(), address: format!("{host}:{port}"), source };
-        let socket = match host {
-            "" => socket::listen(SocketAddr::from(([0u16; 8], port)), limits.backlog)
-                .or_else(|_| socket::listen(SocketAddr::from(([0u8; 4], port)), limits.backlog)),
-            host => {
-                let mut last = Err(io::Error::new(io::ErrorKind::NotFound, "the host name has no address"));
-                // Several addresses (localhost is ::1 and 127.0.0.1): v4 first, since most clients try it first.
-                let mut addresses: Vec<_> = tokio::net::lookup_host((host, port)).await.map_err(failed)?.collect();
-                addresses.sort_by_key(SocketAddr::is_ipv6);
-                for address in addresses {
-                    last = socket::listen(address, limits.backlog);
-                    if last.is_ok() {
-                        break;
-                    }
-                }
-                last
-            }
-        }
-        .map_err(failed)?;
-        let address = socket.local_addr().map_err(failed)?;
-        Ok(Listener { name: name.into(), socket, address, limits, tls: None })
+        let opened = Port::open(host, port, limits.backlog).await.map_err(failed)?;
+        let address = opened.address().map_err(failed)?;
+        Ok(Listener { name: name.into(), port: opened, address, limits, tls: None })
     }
 
     /// Connections speak TLS by these settings.
@@ -143,7 +128,7 @@ impl Listener {
             let accepted = tokio::select! {
                 biased;
                 () = stops.stop.cancelled() => return,
-                accepted = self.socket.accept() => accepted,
+                accepted = self.port.accept() => accepted,
             };
             match accepted {
                 Ok((stream, peer)) => self.admit(stream, peer, &service, &stops, &tasks).await,
@@ -191,11 +176,16 @@ impl Listener {
         };
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
         let info = ConnectionInfo { id, listener: self.name.clone(), peer, local, certificate: None };
-        let limits = self.limits.clone();
+        let mut limits = self.limits.clone();
         let (service, stops, tls) = (service.clone(), stops.clone(), self.tls.as_ref().map(tls::Shared::now));
         tasks.spawn(async move {
+            let accepted = Instant::now();
             let end = match encrypted(stream, tls, limits.admission.patience, &stops).await {
-                Ok(encrypted) => serve(encrypted, info, limits, service, stops).await,
+                Ok(encrypted) => {
+                    // Shaking hands is a part of logging in.
+                    limits.admission.patience = limits.admission.patience.saturating_sub(accepted.elapsed());
+                    serve(encrypted, info, limits, service, stops).await
+                }
                 Err(end) => end,
             };
             drop(place);
@@ -252,6 +242,7 @@ async fn serve<S: Service>(
         frame: limits.frame_bytes,
         admission: limits.admission,
         pipeline: limits.pipeline,
+        outbox: limits.outbox_bytes,
         idle: limits.idle,
         budget: limits.budget,
         answers: limits.answers,
@@ -265,10 +256,12 @@ fn report(id: u64, peer: SocketAddr, end: End) {
             info!(id, %peer, %error, left_out, "closed a connection that does not speak the protocol");
         }),
         End::Handshake(error) => NO_HANDSHAKE.say(since_start(), |left_out| {
+            let told = error.get_ref().and_then(|inner| inner.downcast_ref::<tls::rustls::Error>());
+            let error = told.map_or_else(|| error.to_string(), tls::reason);
             info!(id, %peer, %error, left_out, "failed TLS handshake");
         }),
         // What it could not answer the program has said.
-        End::Stalled | End::Deaf | End::Unknown => CLOSED.say(since_start(), |left_out| {
+        End::Torn | End::Stalled | End::Deaf | End::Unknown => CLOSED.say(since_start(), |left_out| {
             info!(id, %peer, reason = %end, left_out, "closed a connection");
         }),
         end => debug!(id, %peer, reason = %end, "connection ended"),

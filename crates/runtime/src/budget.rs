@@ -1,9 +1,10 @@
-//! Byte budgets: how much memory something may hold, and the right to hold a part of it.
+//! Byte budgets: how much memory something may hold, and the right to hold a part of it. Who has to wait gets it in the order of
+//! coming: many small requests cannot keep a large one waiting for ever.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use tokio::sync::Notify;
+use tokio::sync::{Mutex, Notify};
 
 /// So many bytes may be held at once. Clones share the budget.
 #[derive(Clone, Debug)]
@@ -15,6 +16,8 @@ struct State {
     used: AtomicUsize,
     /// How many wait for what others give back. Nobody is woken while it is 0, which is the rule.
     waiting: AtomicUsize,
+    /// Held by the first of them: it alone looks at what is given back. The others queue up for it.
+    turn: Mutex<()>,
     freed: Notify,
 }
 
@@ -45,7 +48,7 @@ impl Budget {
     /// A budget of so many bytes.
     pub fn new(limit: usize) -> Budget {
         let (used, waiting) = (AtomicUsize::new(0), AtomicUsize::new(0));
-        Budget(Arc::new(State { limit, used, waiting, freed: Notify::new() }))
+        Budget(Arc::new(State { limit, used, waiting, turn: Mutex::new(()), freed: Notify::new() }))
     }
 
     /// Bytes held now.
@@ -58,9 +61,13 @@ impl Budget {
         self.0.limit
     }
 
-    /// The right to hold `bytes` more, or nothing. A request larger than the whole budget is granted when nobody holds
-    /// anything: it could never be granted otherwise, and one alone is bounded by the caller's own limit.
+    /// The right to hold `bytes` more, or nothing; nothing also as long as others wait. A request larger than the whole budget is
+    /// granted when nobody holds anything: it could never be granted otherwise, and one alone is bounded by the caller's own limit.
     pub fn try_acquire(&self, bytes: usize) -> Option<Permit> {
+        if self.0.waiting.load(Ordering::SeqCst) > 0 { None } else { self.take(bytes) }
+    }
+
+    fn take(&self, bytes: usize) -> Option<Permit> {
         let mut used = self.0.used.load(Ordering::SeqCst);
         loop {
             if used != 0 && used.saturating_add(bytes) > self.0.limit {
@@ -73,18 +80,20 @@ impl Budget {
         }
     }
 
-    /// Waits for the right to hold `bytes` more.
+    /// Waits for the right to hold `bytes` more, behind those who wait already. Whoever waits must not hold a part of the same budget:
+    /// those behind may wait for just that.
     pub async fn acquire(&self, bytes: usize) -> Permit {
         if let Some(permit) = self.try_acquire(bytes) {
             return permit;
         }
         // Counted before the next look: who gives back either sees the count, or was early enough for the look to find it.
         let _waiting = Waiting::begin(&self.0.waiting);
+        let _turn = self.0.turn.lock().await;
         loop {
             let freed = self.0.freed.notified();
             tokio::pin!(freed);
             freed.as_mut().enable();
-            if let Some(permit) = self.try_acquire(bytes) {
+            if let Some(permit) = self.take(bytes) {
                 return permit;
             }
             freed.await;
@@ -150,5 +159,37 @@ mod tests {
         tokio::task::yield_now().await;
         drop(held);
         assert_eq!(waiter.await.expect("not cancelled"), 5);
+    }
+
+    #[tokio::test]
+    async fn small_requests_do_not_overtake_a_large_one() {
+        let budget = Budget::new(10);
+        let (first, second) = (budget.acquire(5).await, budget.acquire(5).await);
+        let wait_for = |bytes| {
+            let budget = budget.clone();
+            tokio::spawn(async move { budget.acquire(bytes).await })
+        };
+        let large = wait_for(10);
+        tokio::task::yield_now().await;
+        drop(first);
+        assert!(budget.try_acquire(1).is_none(), "what is free is meant for who waits");
+        let small = wait_for(1);
+        tokio::task::yield_now().await;
+        assert_eq!(budget.used(), 5, "nobody was let in before it");
+        drop(second);
+        let large = large.await.expect("not cancelled");
+        assert_eq!((large.bytes(), budget.used()), (10, 10));
+        drop(large);
+        assert_eq!(small.await.expect("not cancelled").bytes(), 1);
+    }
+
+    #[tokio::test]
+    async fn who_gives_up_waiting_lets_the_next_one_pass() {
+        let budget = Budget::new(10);
+        let held = budget.acquire(5).await;
+        let patience = std::time::Duration::from_millis(1);
+        assert!(tokio::time::timeout(patience, budget.acquire(10)).await.is_err());
+        assert_eq!(budget.acquire(5).await.bytes(), 5);
+        drop(held);
     }
 }

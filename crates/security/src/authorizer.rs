@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use crate::acl::{Acl, AclIndex, Found, Permission};
-use crate::{Operation, Principal, Resource, ResourceType};
+use crate::{DecisionCache, Operation, Principal, Resource, ResourceType};
 
 /// Decides what a principal may do.
 #[derive(Clone, Debug, Default)]
@@ -31,6 +31,8 @@ pub struct StandardAuthorizer {
     pub allow_without_acl: bool,
     /// The entries.
     pub acls: Arc<AclIndex>,
+    /// The number of these rules: whoever changes one of them gives another number, so that nobody goes by what was decided before.
+    pub epoch: u64,
 }
 
 /// An answer of the authorizer.
@@ -80,6 +82,19 @@ impl Authorizer {
     /// May `principal`, who comes from `host`, do `operation` to `resource`?
     pub fn allows(&self, principal: &Principal, host: IpAddr, operation: Operation, resource: Resource<'_>) -> bool {
         self.decide(principal, host, operation, resource).allowed
+    }
+
+    /// The same for a connection, which remembers what it may do. The cache belongs to one principal who comes from one host.
+    pub fn allows_cached(
+        &self,
+        cache: &mut DecisionCache,
+        principal: &Principal,
+        host: IpAddr,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> bool {
+        let Authorizer::Standard(standard) = self else { return true };
+        cache.allows(standard.epoch, operation, resource, || self.allows(principal, host, operation, resource))
     }
 
     /// The operations that `principal` may do to `resource`, as the bits that answers carry.

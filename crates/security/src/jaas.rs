@@ -1,4 +1,5 @@
-//! Lines of `sasl.jaas.config`: `class flag option="value" … ;`, as Java's login configuration has them.
+//! Lines of `sasl.jaas.config`: `class flag option="value" … ;`, as Java's login configuration has them, and files of such lines in sections:
+//! `KafkaServer { … };`.
 //!
 //! Values stand in double or single quotes, with a backslash before a quote, or are words. Comments are `//` and `/* */`. Neither an
 //! error nor `Debug` shows a value: it may be a password.
@@ -40,9 +41,15 @@ pub enum JaasError {
     /// An option has no value.
     #[error("the option {0} has no value")]
     Value(String),
+    /// Something stands behind a value that is no option and no entry. It is not named, for it may be the rest of a password.
+    #[error("a value needs quotes if there are blanks, semicolons or equals signs in it")]
+    Quotes,
     /// The entry does not end.
     #[error("the entry does not end with a semicolon")]
     Unterminated,
+    /// A file does not consist of sections, or names one twice.
+    #[error("sections are needed, each with a name of its own: NAME {{ login modules }};")]
+    Section,
 }
 
 impl fmt::Debug for LoginModule {
@@ -57,6 +64,10 @@ enum Token {
     Word(String),
     Equals,
     End,
+    /// Only in files.
+    Open,
+    /// Only in files.
+    Close,
 }
 
 impl LoginModule {
@@ -65,17 +76,54 @@ impl LoginModule {
         if text.len() > MAX_LENGTH {
             return Err(JaasError::TooLong);
         }
-        let mut tokens = tokens(text)?.into_iter();
+        let mut tokens = tokens(text, false)?.into_iter();
         let mut modules = Vec::new();
         while let Some(token) = tokens.next() {
             let Token::Word(class) = token else { return Err(JaasError::Empty) };
-            match tokens.next() {
-                Some(Token::Word(flag)) if is_flag(&flag) => {}
-                _ => return Err(JaasError::Flag(class)),
-            }
-            modules.push(LoginModule { class, options: options(&mut tokens)? });
+            modules.push(module(class, &mut tokens, modules.is_empty())?);
         }
         if modules.is_empty() { Err(JaasError::Empty) } else { Ok(modules) }
+    }
+
+    /// The entry as `sasl.jaas.config` has it. Passwords are in it.
+    pub fn to_text(&self) -> String {
+        let options: String =
+            self.options.iter().map(|(name, value)| format!(" {}={}", in_quotes(name), in_quotes(value))).collect();
+        format!("{} required{options};", in_quotes(&self.class))
+    }
+}
+
+/// The sections of a file as Java's `java.security.auth.login.config` names it, each with its login modules.
+pub fn sections(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, JaasError> {
+    if text.len() > MAX_LENGTH {
+        return Err(JaasError::TooLong);
+    }
+    let mut tokens = tokens(text, true)?.into_iter();
+    let mut sections = BTreeMap::new();
+    while let Some(token) = tokens.next() {
+        let (Token::Word(name), Some(Token::Open)) = (token, tokens.next()) else { return Err(JaasError::Section) };
+        let mut modules = Vec::new();
+        loop {
+            match tokens.next() {
+                Some(Token::Word(class)) => modules.push(module(class, &mut tokens, modules.is_empty())?),
+                Some(Token::Close) if !modules.is_empty() => break,
+                Some(Token::Close) => return Err(JaasError::Empty),
+                _ => return Err(JaasError::Section),
+            }
+        }
+        if tokens.next() != Some(Token::End) || sections.insert(name, modules).is_some() {
+            return Err(JaasError::Section);
+        }
+    }
+    Ok(sections)
+}
+
+/// The rest of an entry, behind its class. Before the first one there are no values, so what it is called can be told.
+fn module(class: String, tokens: &mut impl Iterator<Item = Token>, is_first: bool) -> Result<LoginModule, JaasError> {
+    match tokens.next() {
+        Some(Token::Word(flag)) if is_flag(&flag) => Ok(LoginModule { class, options: options(tokens, is_first)? }),
+        _ if is_first => Err(JaasError::Flag(class)),
+        _ => Err(JaasError::Quotes),
     }
 }
 
@@ -83,7 +131,7 @@ fn is_flag(word: &str) -> bool {
     ["required", "requisite", "sufficient", "optional"].iter().any(|flag| flag.eq_ignore_ascii_case(word))
 }
 
-fn options(tokens: &mut impl Iterator<Item = Token>) -> Result<BTreeMap<String, String>, JaasError> {
+fn options(tokens: &mut impl Iterator<Item = Token>, is_first: bool) -> Result<BTreeMap<String, String>, JaasError> {
     let mut options = BTreeMap::new();
     loop {
         match tokens.next() {
@@ -92,15 +140,17 @@ fn options(tokens: &mut impl Iterator<Item = Token>) -> Result<BTreeMap<String, 
                 (Some(Token::Equals), Some(Token::Word(value))) => {
                     options.insert(name, value);
                 }
-                _ => return Err(JaasError::Value(name)),
+                _ if is_first && options.is_empty() => return Err(JaasError::Value(name)),
+                _ => return Err(JaasError::Quotes),
             },
-            Some(Token::Equals) => return Err(JaasError::Value(String::new())),
-            None => return Err(JaasError::Unterminated),
+            Some(Token::Equals) => return Err(JaasError::Quotes),
+            Some(Token::Open | Token::Close) | None => return Err(JaasError::Unterminated),
         }
     }
 }
 
-fn tokens(text: &str) -> Result<Vec<Token>, JaasError> {
+/// Braces are tokens in files only.
+fn tokens(text: &str, has_sections: bool) -> Result<Vec<Token>, JaasError> {
     let mut tokens = Vec::new();
     let mut rest = text;
     while let Some(first) = rest.chars().next() {
@@ -111,12 +161,15 @@ fn tokens(text: &str) -> Result<Vec<Token>, JaasError> {
             '/' if behind.starts_with('*') => behind[1..].split_once("*/").map_or("", |(_, later)| later),
             '=' => push(&mut tokens, Token::Equals, behind),
             ';' => push(&mut tokens, Token::End, behind),
+            '{' if has_sections => push(&mut tokens, Token::Open, behind),
+            '}' if has_sections => push(&mut tokens, Token::Close, behind),
             '"' | '\'' => {
                 let (word, later) = quoted(first, behind)?;
                 push(&mut tokens, Token::Word(word), later)
             }
             _ => {
-                let ends = |c: char| c.is_whitespace() || matches!(c, '=' | ';' | '"' | '\'');
+                let is_brace = |c: char| has_sections && matches!(c, '{' | '}');
+                let ends = |c: char| c.is_whitespace() || matches!(c, '=' | ';' | '"' | '\'') || is_brace(c);
                 let length = rest.find(ends).unwrap_or(rest.len());
                 push(&mut tokens, Token::Word(rest[..length].to_owned()), &rest[length..])
             }
@@ -128,6 +181,10 @@ fn tokens(text: &str) -> Result<Vec<Token>, JaasError> {
 fn push<'a>(tokens: &mut Vec<Token>, token: Token, rest: &'a str) -> &'a str {
     tokens.push(token);
     rest
+}
+
+fn in_quotes(word: &str) -> String {
+    format!("\"{}\"", word.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
 /// The text up to the closing quote, and what follows it.
@@ -175,6 +232,34 @@ mod tests {
     }
 
     #[test]
+    fn a_file_has_sections() {
+        let text = r#"// Kafka's documentation has such a file.
+            KafkaServer {
+                org.apache.kafka.common.security.plain.PlainLoginModule required user_admin="{a};";
+                a.B optional debug=true;
+            };
+            sasl_ssl.KafkaServer{c.D required;};"#;
+        let sections = sections(text).unwrap();
+        assert_eq!(sections["KafkaServer"][0].options["user_admin"], "{a};");
+        assert_eq!((sections["KafkaServer"].len(), sections["sasl_ssl.KafkaServer"][0].class.as_str()), (2, "c.D"));
+        for wrong in
+            ["a.B required;", "A { };", "A { a.B required; }", "A { a.B required };", "A { a.B required;", "{};"]
+        {
+            assert!(super::sections(wrong).is_err(), "{wrong}");
+        }
+        assert_eq!(super::sections("A { a.B required; }; A { a.B required; };"), Err(JaasError::Section));
+        assert!(super::sections("").unwrap().is_empty());
+    }
+
+    #[test]
+    fn what_is_written_reads_as_the_same() {
+        let options = [("user_a b", r#"\"{;}=\n"#), ("password", "it's\ntwo lines")];
+        let options = options.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let module = LoginModule { class: PLAIN_LOGIN_MODULE.to_owned(), options };
+        assert_eq!(LoginModule::parse(&module.to_text()), Ok(vec![module]));
+    }
+
+    #[test]
     fn what_is_missing_is_named_and_values_are_not() {
         let refused = |text| LoginModule::parse(text).unwrap_err().to_string();
         assert_eq!(LoginModule::parse(" "), Err(JaasError::Empty));
@@ -182,5 +267,15 @@ mod tests {
         assert!(refused("a.B required password;").contains("password"));
         assert!(refused("a.B required password=\"secret\"").contains("semicolon"));
         assert!(!refused("a.B required password=\"secret").contains("secret"));
+    }
+
+    #[test]
+    fn the_rest_of_a_password_without_quotes_is_not_named() {
+        let wrong = ["password=my secret;", "user=a password=my secret;", "password=my;secret;", "password=my=secret;"];
+        for options in wrong.map(|options| format!("a.B required {options}")) {
+            let refused = LoginModule::parse(&options).unwrap_err();
+            assert_eq!(refused, JaasError::Quotes, "{options}");
+            assert_eq!(sections(&format!("A {{ {options} }};")), Err(refused));
+        }
     }
 }

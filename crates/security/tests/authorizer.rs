@@ -208,4 +208,35 @@ proptest! {
         let expected = model::allows(&acls, open, &format!("User:{name}"), host, operation, &topic);
         prop_assert_eq!(authorizer.allows(&Principal::user(name), host, operation, Resource::topic(&topic)), expected);
     }
+
+    #[test]
+    fn a_connection_that_remembers_is_told_what_the_rules_say_through_all_their_changes(
+        rules in proptest::collection::vec((proptest::collection::vec(arbitrary_acl(), 0..8), any::<bool>()), 1..4),
+        questions in proptest::collection::vec(
+            (
+                proptest::bool::weighted(0.1),
+                proptest::sample::select(vec![Operation::Read, Operation::Write, Operation::Describe]),
+                "[ab]{1,2}",
+                any::<bool>(),
+            ),
+            1..80,
+        ),
+    ) {
+        let standard = |(acls, open): &(Vec<Acl>, bool)| StandardAuthorizer {
+            allow_without_acl: *open,
+            acls: Arc::new(AclIndex::new(acls.clone())),
+            ..Default::default()
+        };
+        let rules: Vec<StandardAuthorizer> = rules.iter().map(standard).collect();
+        let alice = Principal::user("alice");
+        let (mut cache, mut epoch) = (DecisionCache::default(), 0_usize);
+        for (rules_change, operation, name, is_group) in questions {
+            epoch += usize::from(rules_change);
+            let present = StandardAuthorizer { epoch: epoch as u64, ..rules[epoch % rules.len()].clone() };
+            let authorizer = Authorizer::Standard(present);
+            let resource = if is_group { Resource::group(&name) } else { Resource::topic(&name) };
+            let told = authorizer.allows_cached(&mut cache, &alice, HOST, operation, resource);
+            prop_assert_eq!(told, authorizer.allows(&alice, HOST, operation, resource));
+        }
+    }
 }

@@ -127,6 +127,19 @@ fn another_nonce_header_or_proof_is_refused() {
     }
 }
 
+/// CVE-2024-56128: Kafka compared the server's half of the nonce alone.
+#[test]
+fn the_whole_nonce_is_compared() {
+    for half in ["r=", "r=another"] {
+        let mut client = ScramClient::new(ScramHash::Sha256, "user", "pencil", CLIENT_NONCE);
+        let refused = exchange(ScramHash::Sha256, &client.first(), |challenge| {
+            let last = String::from_utf8(client.prove(challenge).unwrap()).unwrap();
+            last.replace(&format!("r={CLIENT_NONCE}"), half).into_bytes()
+        });
+        assert_eq!(refused.unwrap_err().reason, "the final message has another nonce");
+    }
+}
+
 #[test]
 fn nobody_acts_for_another_and_no_token_passes_for_a_user() {
     let refused = exchange(ScramHash::Sha256, b"n,a=other,n=user,r=abc", |_| Vec::new()).unwrap_err();

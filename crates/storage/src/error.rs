@@ -237,6 +237,20 @@ pub enum DirectoryError {
 }
 
 impl DirectoryError {
+    /// Is it the directory itself that fails, as a broken disk does? A node can go on without it. Everything else somebody has to set right
+    /// first, a full disk among it.
+    pub fn is_failure(&self) -> bool {
+        match self {
+            DirectoryError::Io { source, .. } => !is_full(source),
+            DirectoryError::Unreadable { .. } => true,
+            DirectoryError::Locked(_)
+            | DirectoryError::Unformatted(_)
+            | DirectoryError::Foreign { .. }
+            | DirectoryError::AlreadyFormatted(_)
+            | DirectoryError::SameId(..) => false,
+        }
+    }
+
     pub(crate) fn io(operation: &'static str, path: &Path, source: io::Error) -> DirectoryError {
         DirectoryError::Io { operation, path: path.to_owned(), source: Arc::new(source) }
     }

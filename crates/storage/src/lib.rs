@@ -19,6 +19,8 @@
 //!     00000000000000000000.timeindex  highest timestamp so far -> offset (relative)
 //!     00000000000000000000.txnindex   aborted transactions that end in this segment
 //!     00000000000000000123.snapshot   producers as of this offset
+//!     00000000000000000123.unsynced.deleted
+//!                                     what lies before this segment is not synced yet (ours; Kafka removes it)
 //! ```
 //!
 //! [`LogDirectory`] owns a directory, [`Log`] one partition. A log costs little until it is used: files are made at the
@@ -36,7 +38,9 @@ mod options;
 mod producers;
 mod segment;
 
-pub use directory::{FailedLog, Leftovers, LoadedLogs, LogDirectories, LogDirectory, RoomMarks, settle_duplicates};
+pub use directory::{
+    FailedLog, Leftovers, LoadedLogs, LogDirectories, LogDirectory, RoomMarks, load_all, settle_duplicates,
+};
 pub use epochs::{EpochEnd, EpochStart};
 pub use error::{DirectoryError, StorageError};
 pub use log::{

@@ -14,6 +14,8 @@ pub(crate) const DELETED: &str = ".deleted";
 pub(crate) const CLEANED: &str = ".cleaned";
 /// Compaction had finished it and was putting it in place.
 pub(crate) const SWAP: &str = ".swap";
+/// The segment of this offset was begun before the one in front of it was synced (`log/seams.rs`).
+pub(crate) const UNSYNCED: &str = "unsynced.deleted";
 /// A file that was being replaced.
 pub(crate) const TEMPORARY: &str = ".tmp";
 /// A snapshot of the metadata log that waits for its removal: its owner removes it.
@@ -88,11 +90,12 @@ pub(crate) fn stray_directory(partition: &TopicPartition, id: Uuid) -> String {
     directory_with(partition, id, STRAY_SUFFIX)
 }
 
+/// Of a name that would be too long the topic's end is left out, never the number: Kafka does not start on a directory without one.
 fn directory_with(partition: &TopicPartition, id: Uuid, suffix: &str) -> String {
-    let suffix = format!(".{}{suffix}", id.to_bytes().map(|byte| format!("{byte:02x}")).concat());
-    let mut name = partition_directory(partition);
-    name.truncate(LONGEST_NAME - suffix.len());
-    name + &suffix
+    let id = id.to_bytes().map(|byte| format!("{byte:02x}")).concat();
+    let rest = format!("-{}.{id}{suffix}", partition.partition);
+    let topic = partition.topic.get(..LONGEST_NAME - rest.len()).unwrap_or(&partition.topic);
+    format!("{topic}{rest}")
 }
 
 pub(crate) fn parse_directory(name: &str) -> DirectoryName {
@@ -103,7 +106,10 @@ pub(crate) fn parse_directory(name: &str) -> DirectoryName {
         {
             return match suffix {
                 DELETE_SUFFIX => DirectoryName::Deleted,
-                FUTURE_SUFFIX => DirectoryName::Future(parse_partition(partition)),
+                // As long as that, it may be the beginning of another topic's name.
+                FUTURE_SUFFIX => {
+                    DirectoryName::Future(parse_partition(partition).filter(|_| name.len() < LONGEST_NAME))
+                }
                 _ => DirectoryName::Stray,
             };
         }
@@ -158,6 +164,8 @@ mod tests {
     #[test]
     fn name_of_a_deleted_directory_is_never_too_long() {
         let partition = TopicPartition::new("t".repeat(249), 123);
-        assert_eq!(deleted_directory(&partition, Uuid::ZERO).len(), 255);
+        let name = deleted_directory(&partition, Uuid::ZERO);
+        assert_eq!(name.len(), 255);
+        assert!(name.starts_with("tttt") && name.ends_with("t-123.00000000000000000000000000000000-delete"), "{name}");
     }
 }

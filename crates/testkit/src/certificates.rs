@@ -1,10 +1,14 @@
 //! Certificates for tests: an authority and what it signs.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tls::rustls::ClientConfig;
 use tls::{Choice, ClientTls, client_config, store};
+
+/// The year 2100, in seconds since 1970.
+const FAR_AWAY: u64 = 4_102_444_800;
 
 /// An authority.
 pub struct Authority(CertifiedIssuer<'static, KeyPair>);
@@ -27,22 +31,31 @@ impl Authority {
 
     /// A private key and a certificate for a name, in PEM; `localhost` is also 127.0.0.1.
     pub fn issue(&self, name: &str) -> (String, String) {
+        self.issue_until(name, FAR_AWAY)
+    }
+
+    /// The same with a certificate that ends at this moment, in seconds since 1970.
+    pub fn issue_until(&self, name: &str, end: u64) -> (String, String) {
         let key = KeyPair::generate().expect("a key");
         let mut names = vec![name.to_owned()];
         names.extend((name == "localhost").then(|| "127.0.0.1".to_owned()));
         let mut params = CertificateParams::new(names).expect("names");
         params.distinguished_name = rcgen::DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, name);
+        params.not_after = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(end);
         let certificate = params.signed_by(&key, &self.0).expect("a certificate");
         (key.serialize_pem(), certificate.pem())
     }
 
     /// A client that trusts this authority, with a certificate for `name` where one is given.
     pub fn client(&self, name: Option<&str>) -> Arc<ClientConfig> {
-        let identity = name.map(|name| {
-            let (key, chain) = self.issue(name);
-            store::identity_of_pem(key.as_bytes(), chain.as_bytes(), None).expect("a pair")
-        });
+        self.client_with(name.map(|name| self.issue(name)))
+    }
+
+    /// The same with a private key and a certificate that the test has.
+    pub fn client_with(&self, pair: Option<(String, String)>) -> Arc<ClientConfig> {
+        let identity =
+            pair.map(|(key, chain)| store::identity_of_pem(key.as_bytes(), chain.as_bytes(), None).expect("a pair"));
         let roots = store::roots_of_pem(self.certificate().as_bytes()).expect("a certificate");
         client_config(ClientTls { identity, roots, checks_name: true, choice: Choice::all() }).expect("they fit")
     }

@@ -3,7 +3,8 @@
 //! [`TestBroker`] starts in milliseconds on free ports, with its files in memory or in a directory that removes itself.
 //! [`TransactionalProducer`] does what a client library does for transactions.
 //! [`IdentityProvider`] signs tokens and answers for its keys.
-//! [`eventually`] waits for what cannot be heard of otherwise.
+//! [`eventually`] waits for what cannot be heard of otherwise. [`skipped`] names what a machine does not let a test do.
+//! [`on_terminal`] shows what a program prints where somebody looks.
 //! [`history`] writes down what clients do and finds what is wrong with it; [`Proxy`] cuts their connections.
 //! [`Client`] speaks to any broker, one request at a time or several at once, in the version that the test names.
 
@@ -19,7 +20,9 @@ mod process;
 mod proxy;
 mod records;
 mod signing_key;
+mod skipped;
 mod small_disk;
+mod terminal;
 mod transactions;
 
 pub use broker::TestBroker;
@@ -27,9 +30,11 @@ pub use certificates::Authority;
 pub use client::{Client, ClientError};
 pub use eventually::eventually;
 pub use identity_provider::{AUDIENCE, ISSUER, IdentityProvider};
-pub use process::BrokerProcess;
+pub use process::{BrokerProcess, free_port};
 pub use proxy::Proxy;
 pub use records::{committed_values, produce_request, records_of, values_of};
 pub use signing_key::{SigningKey, jwk_set};
+pub use skipped::skipped;
 pub use small_disk::SmallDisk;
+pub use terminal::on_terminal;
 pub use transactions::{TransactionalProducer, Trouble, Versions};

@@ -221,8 +221,8 @@ fn port_of(listeners: &[(String, u16)], name: &str) -> u16 {
     listeners.iter().find(|(known, _)| known == name).map(|(_, port)| *port).expect("such a listener")
 }
 
-/// A port below those that the system gives away by itself: it must still be free when the process comes back.
-fn free_port() -> u16 {
+/// A port below those that the system gives away by itself: it must still be free when a process comes back to it.
+pub fn free_port() -> u16 {
     let random = Random::system();
     loop {
         let port = 10_000 + (random.next_u64() % 20_000) as u16;

@@ -1,5 +1,6 @@
 //! `SigningKey`: signs tokens as identity providers do, right ones and wrong ones.
 
+use aws_lc_rs::hmac;
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::rsa::KeySize;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair, RSA_PKCS1_SHA256, RsaKeyPair};
@@ -84,6 +85,14 @@ impl SigningKey {
             Pair::Ec(pair) => pair.sign(&random, signed.as_bytes()).expect("signed").as_ref().to_vec(),
         };
         format!("{signed}.{}", encode(&signature))
+    }
+
+    /// A token that anybody can make: its signature is an HMAC, and the secret of that is the public key.
+    pub fn sign_publicly(&self, claims: &str) -> String {
+        let header = format!(r#"{{"alg":"HS256","kid":"{}","typ":"JWT"}}"#, self.id);
+        let signed = format!("{}.{}", encode(header.as_bytes()), encode(claims.as_bytes()));
+        let secret = hmac::Key::new(hmac::HMAC_SHA256, self.public_key());
+        format!("{signed}.{}", encode(hmac::sign(&secret, signed.as_bytes()).as_ref()))
     }
 }
 

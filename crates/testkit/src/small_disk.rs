@@ -7,12 +7,14 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
+use crate::skipped;
+
 /// A small file system, unmounted when dropped.
 #[derive(Debug)]
 pub struct SmallDisk(TempDir);
 
 impl SmallDisk {
-    /// Mounts one of so many MiB; `None` where this user may not.
+    /// Mounts one of so many MiB; `None` where this user may not, which is told as a skip.
     pub fn mount(mebibytes: u32) -> Option<SmallDisk> {
         let directory = tempfile::tempdir().expect("a temporary directory can be made");
         let mounted = Command::new("mount")
@@ -20,6 +22,9 @@ impl SmallDisk {
             .arg(directory.path())
             .output()
             .is_ok_and(|output| output.status.success());
+        if !mounted {
+            skipped("only root can mount the small file system that it fills");
+        }
         mounted.then_some(SmallDisk(directory))
     }
 

@@ -131,6 +131,35 @@ async fn entries_decide_from_the_moment_they_are_answered_and_after_a_restart() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_connection_goes_by_changed_entries_from_its_next_request_on() {
+    let broker = TestBroker::secured_with(&[]).await;
+    let mut admin = Client::login(broker.sasl_address(), "admin").await;
+    let mut alice = Client::login(broker.sasl_address(), "alice").await;
+    topics(&mut admin, &["orders"]).await;
+    let allowed = entry("orders", LITERAL, "User:alice", WRITE, ALLOW);
+    let every_entry = Filter {
+        resource_type_filter: ANY,
+        resource_name_filter: None,
+        pattern_type_filter: ANY,
+        principal_filter: None,
+        host_filter: None,
+        operation: ANY,
+        permission_type: ANY,
+        ..Filter::default()
+    };
+    let delete = DeleteAclsRequest { filters: vec![every_entry], ..Default::default() };
+    for _ in 0..3 {
+        assert_eq!(write(&mut alice, "orders").await, ErrorCode::TopicAuthorizationFailed);
+        assert_eq!(write(&mut alice, "orders").await, ErrorCode::TopicAuthorizationFailed);
+        assert_eq!(create(&mut admin, vec![allowed.clone()]).await, [ErrorCode::None]);
+        assert_eq!(write(&mut alice, "orders").await, ErrorCode::None);
+        // The second time the connection remembers.
+        assert_eq!(write(&mut alice, "orders").await, ErrorCode::None);
+        assert_eq!(admin.ask(3, &delete).await.filter_results[0].matching_acls.len(), 1);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn entries_that_do_not_fit_are_refused_one_by_one() {
     let broker = TestBroker::secured_with(&[]).await;
     let mut admin = Client::login(broker.sasl_address(), "admin").await;

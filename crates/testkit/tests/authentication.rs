@@ -7,9 +7,11 @@ use security::sasl::{ScramClient, ScramHash, plain_token};
 use testkit::{Client, ClientError, TestBroker, eventually};
 use types::ErrorCode;
 use wire::alter_user_scram_credentials_request::{Deletion, Upsertion};
+use wire::incremental_alter_configs_request::{Config, Resource};
 use wire::{
-    AlterUserScramCredentialsRequest, ApiVersionsRequest, DescribeUserScramCredentialsRequest, MetadataRequest,
-    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+    AlterUserScramCredentialsRequest, ApiVersionsRequest, DescribeUserScramCredentialsRequest,
+    IncrementalAlterConfigsRequest, MetadataRequest, SaslAuthenticateRequest, SaslAuthenticateResponse,
+    SaslHandshakeRequest, SaslHandshakeResponse,
 };
 
 /// No delay behind failures: nothing here measures it.
@@ -76,6 +78,34 @@ async fn plain_opens_with_the_right_password_only() {
         assert!(answer.error_message.is_some_and(|message| !message.contains("alice-secret")));
         assert!(is_closed(&mut client).await);
     }
+}
+
+/// Does the user get in with PLAIN and his own password?
+async fn gets_in(broker: &TestBroker, user: &str) -> bool {
+    let mut client = Client::connect(broker.sasl_address()).await;
+    handshake(&mut client, "PLAIN").await;
+    token(&mut client, plain_token(user, &format!("{user}-secret"))).await.error_code == 0
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn users_of_plain_come_and_go_at_run_time() {
+    let broker = TestBroker::secured_with(&[QUICK]).await;
+    let mut alice = Client::login(broker.sasl_address(), "alice").await;
+    let users = "org.apache.kafka.common.security.plain.PlainLoginModule required user_admin=\"admin-secret\" \
+                 user_carol=\"carol-secret\";";
+    let config = Config {
+        name: "listener.name.sasl_plaintext.plain.sasl.jaas.config".into(),
+        value: Some(users.into()),
+        ..Config::default()
+    };
+    let node = Resource { resource_type: 4, resource_name: "1".into(), configs: vec![config], ..Resource::default() };
+    let request = IncrementalAlterConfigsRequest { resources: vec![node], ..Default::default() };
+    let answer = Client::login(broker.sasl_address(), "admin").await.ask(1, &request).await;
+    assert_eq!(answer.responses[0].error_code, 0, "{answer:?}");
+    assert!(gets_in(&broker, "carol").await && !gets_in(&broker, "alice").await);
+    assert!(can_ask(&mut alice).await, "who is logged in stays so");
+    let broker = broker.restart().await;
+    assert!(gets_in(&broker, "carol").await && !gets_in(&broker, "alice").await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -284,6 +314,10 @@ async fn a_session_ends_unless_it_is_renewed_by_the_same_user() {
     let answer = token(&mut other, plain_token("bob", "bob-secret")).await;
     assert_eq!(code(answer.error_code), ErrorCode::SaslAuthenticationFailed, "nobody becomes another");
     assert!(is_closed(&mut other).await);
+
+    let logins = |name: &str| broker.metric(&format!("kafka_server_socket_server_metrics_{name}_total"));
+    assert_eq!((logins("successful_authentication"), logins("failed_authentication")), (Some(3.0), Some(0.0)));
+    assert_eq!((logins("successful_reauthentication"), logins("failed_reauthentication")), (Some(1.0), Some(1.0)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -294,7 +328,8 @@ async fn strangers_may_not_announce_much() {
     assert!(is_closed(&mut client).await);
     // Whoever is known may.
     let mut client = Client::login(broker.sasl_address(), "alice").await;
-    let topics = (0..400).map(|_| wire::metadata_request::Topic { name: Some("abc".into()), ..Default::default() });
+    let topics = (0..400)
+        .map(|number| wire::metadata_request::Topic { name: Some(format!("t{number}").into()), ..Default::default() });
     let request = MetadataRequest { topics: Some(topics.collect()), ..Default::default() };
     assert_eq!(client.ask(9, &request).await.topics.len(), 400);
 }

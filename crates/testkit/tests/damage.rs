@@ -11,22 +11,32 @@ use types::ErrorCode;
 use wire::create_topics_request::Topic as NewTopic;
 use wire::offset_fetch_request::OffsetFetchRequestTopic;
 use wire::{
-    CreateTopicsRequest, FetchRequest, FindCoordinatorRequest, OffsetCommitRequest, OffsetFetchRequest, fetch_request,
-    offset_commit_request,
+    CreateTopicsRequest, DeleteTopicsRequest, FetchRequest, FindCoordinatorRequest, OffsetCommitRequest,
+    OffsetFetchRequest, fetch_request, offset_commit_request,
 };
 
 const CHECKPOINTS: [(&str, &str); 1] = [("log.flush.offset.checkpoint.interval.ms", "20")];
+const TWO_DIRECTORIES: [(&str, &str); 2] =
+    [("log.dirs", "/vltava-data/a,/vltava-data/b"), ("metadata.log.dir", "/vltava-data/metadata")];
 const FIRST_SEGMENT: &str = "t-0/00000000000000000000.log";
 /// Where a batch says in which format it is.
 const MAGIC: usize = 16;
 
-/// A topic with two partitions, each with three batches of one record.
-async fn broker_with_records(disk: Disk) -> TestBroker {
-    let broker = TestBroker::on(disk, &CHECKPOINTS).await;
-    let mut client = Client::connect(broker.address()).await;
+async fn create_topic(client: &mut Client) {
     let topic = NewTopic { name: "t".into(), num_partitions: 2, replication_factor: 1, ..NewTopic::default() };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..CreateTopicsRequest::default() };
     assert_eq!(client.ask(5, &request).await.topics[0].error_code, 0);
+}
+
+/// A topic with two partitions, each with three batches of one record.
+async fn broker_with_records(disk: Disk) -> TestBroker {
+    broker_set_to(disk, &CHECKPOINTS).await
+}
+
+async fn broker_set_to(disk: Disk, set: &[(&str, &str)]) -> TestBroker {
+    let broker = TestBroker::on(disk, set).await;
+    let mut client = Client::connect(broker.address()).await;
+    create_topic(&mut client).await;
     for value in ["a", "b", "c"] {
         for partition in 0..2 {
             let answer = client.ask(9, &produce_request("t", partition, &[value])).await;
@@ -43,6 +53,17 @@ fn rot(disk: &Disk, path: &Path) -> Vec<u8> {
     content[second + MAGIC] ^= 0x40;
     disk.write_durably(path, &content).expect("it can be written");
     content
+}
+
+/// Damages the first partition in a directory that nobody uses, and lets the next start read all of it.
+fn ruin(disk: &Disk, directory: &Path) {
+    rot(disk, &directory.join(FIRST_SEGMENT));
+    disk.remove_file(&directory.join(".kafka_cleanshutdown")).expect("the stop was clean");
+    for entry in disk.list(&directory.join("t-0")).expect("it can be listed") {
+        if entry.name.ends_with(".snapshot") {
+            disk.remove_file(&directory.join("t-0").join(&entry.name)).expect("it can be removed");
+        }
+    }
 }
 
 async fn read(client: &mut Client, partition: i32, offset: i64) -> (ErrorCode, Vec<String>) {
@@ -181,14 +202,83 @@ async fn power_cut_does_not_cut_off_what_was_synced_and_has_rotted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn damaged_log_makes_way_for_another_topic_of_its_name() {
+    let broker = broker_with_records(Disk::memory()).await;
+    let (disk, data) = (broker.disk().clone(), broker.data().to_owned());
+    broker.stop().await;
+    ruin(&disk, &data);
+    let broker = TestBroker::on(disk.clone(), &CHECKPOINTS).await;
+    let mut client = Client::connect(broker.address()).await;
+    assert_eq!(read(&mut client, 0, 0).await, (ErrorCode::CorruptMessage, vec![]));
+    let request = DeleteTopicsRequest { topic_names: vec!["t".into()], timeout_ms: 10_000, ..Default::default() };
+    assert_eq!(client.ask(5, &request).await.responses[0].error_code, 0);
+    create_topic(&mut client).await;
+    let written = client.ask(9, &produce_request("t", 0, &["new"])).await;
+    assert_eq!(written.responses[0].partition_responses[0].error_code, 0);
+    assert_eq!(read(&mut client, 0, 0).await, (ErrorCode::None, vec!["new".to_owned()]));
+    let is_kept = |name: &str| name.starts_with("t-0.") && name.ends_with("-stray");
+    assert!(disk.list(&data).expect("it can be listed").iter().any(|entry| is_kept(&entry.name)));
+}
+
+/// Somebody has restored the metadata log from a copy that is older than a topic, or named that of another cluster.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_outlive_a_metadata_log_that_does_not_know_their_topic() {
+    let broker = TestBroker::on(Disk::memory(), &[]).await;
+    let (disk, data) = (broker.disk().clone(), broker.data().to_owned());
+    broker.stop().await;
+    let metadata = data.join("__cluster_metadata-0");
+    let files_in = |path: &Path| {
+        let entries = disk.list(path).expect("it can be listed").into_iter().filter(|entry| !entry.is_dir);
+        let paths = entries.map(|entry| path.join(entry.name));
+        paths.map(|path| (disk.read(&path).expect("it can be read"), path)).collect::<Vec<_>>()
+    };
+    let copy = [files_in(&data), files_in(&metadata)].concat();
+
+    broker_with_records(disk.clone()).await.stop().await;
+    let records = disk.read(&data.join(FIRST_SEGMENT)).expect("the segment is there");
+    disk.remove_dir_all(&metadata).expect("it can be removed");
+    disk.create_dir_all(&metadata).expect("it can be made");
+    copy.iter().for_each(|(content, path)| disk.write_durably(path, content).expect("it can be written"));
+
+    let broker = TestBroker::on(disk.clone(), &[]).await;
+    let entries = disk.list(&data).expect("it can be listed");
+    let kept = entries.iter().find(|entry| entry.name.starts_with("t-0.")).expect("the log is kept aside");
+    assert!(kept.name.ends_with("-stray"), "{}", kept.name);
+    let segment = Path::new(FIRST_SEGMENT).file_name().expect("it has a name");
+    assert_eq!(disk.read(&data.join(&kept.name).join(segment)).expect("it can be read"), records);
+    broker.stop().await;
+}
+
+/// Somebody has put a copy into another directory, or a move was cut off between its last two steps.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn whole_copy_of_a_damaged_log_is_not_removed() {
+    let broker = broker_set_to(Disk::memory(), &TWO_DIRECTORIES).await;
+    let (disk, data) = (broker.disk().clone(), broker.data().to_owned());
+    let (damaged, whole) = (data.join("a"), data.join("b"));
+    broker.stop().await;
+    disk.create_dir_all(&whole.join("t-0")).expect("there is room");
+    for entry in disk.list(&damaged.join("t-0")).expect("the first partition is in the first directory") {
+        let content = disk.read(&damaged.join("t-0").join(&entry.name)).expect("it can be read");
+        disk.write_durably(&whole.join("t-0").join(&entry.name), &content).expect("there is room");
+    }
+    ruin(&disk, &damaged);
+    let broker = TestBroker::on(disk.clone(), &TWO_DIRECTORIES).await;
+    let mut client = Client::connect(broker.address()).await;
+    assert_eq!(read(&mut client, 0, 0).await, (ErrorCode::CorruptMessage, vec![]));
+    assert_eq!(read(&mut client, 1, 0).await.1, ["a", "b", "c"]);
+    broker.stop().await;
+    disk.remove_dir_all(&damaged.join("t-0")).expect("it can be removed");
+    let broker = TestBroker::on(disk, &TWO_DIRECTORIES).await;
+    let mut client = Client::connect(broker.address()).await;
+    assert_eq!(read(&mut client, 0, 0).await.1, ["a", "b", "c"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failed_directory_does_not_stop_the_others_and_the_last_one_stops_the_node() {
     let simulated = SimulatedDisk::new(1);
-    let set = [("log.dirs", "/vltava-data/a,/vltava-data/b"), ("metadata.log.dir", "/vltava-data/metadata")];
-    let broker = TestBroker::on(simulated.disk(), &set).await;
+    let broker = TestBroker::on(simulated.disk(), &TWO_DIRECTORIES).await;
     let mut client = Client::connect(broker.address()).await;
-    let topic = NewTopic { name: "t".into(), num_partitions: 2, replication_factor: 1, ..NewTopic::default() };
-    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..CreateTopicsRequest::default() };
-    assert_eq!(client.ask(5, &request).await.topics[0].error_code, 0);
+    create_topic(&mut client).await;
     let mut write = async |partition| {
         let answer = client.ask(9, &produce_request("t", partition, &["a"])).await;
         ErrorCode::from_code(answer.responses[0].partition_responses[0].error_code)

@@ -1,12 +1,15 @@
 //! Every served API in every version: an answer that can be read, or a closed connection where Kafka closes it; and the node
 //! goes on serving.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use testkit::{Client, TestBroker};
 use wire::{ApiKey, ApiVersionsRequest, Request, Sample, Sampler};
 
+/// The page that says what is served.
+const PAGE: &str = include_str!("../../../docs/compatibility.md");
 /// Samples of one version of one API.
 const SAMPLES: u64 = 6;
 
@@ -136,6 +139,28 @@ async fn every_version_of_every_api_is_answered() {
     })
     .await;
     assert_eq!(versions(&mut Client::connect(broker.address()).await).await, served);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_is_advertised_is_what_the_page_on_compatibility_lists() {
+    let broker = TestBroker::in_memory().await;
+    let advertised = versions(&mut Client::connect(broker.address()).await).await;
+    let by_controllers = versions(&mut Client::connect(broker.controller_address()).await).await;
+    let served = advertised.iter().map(|(key, range)| {
+        let api = ApiKey::from_code(*key).expect("an API of Kafka");
+        // Produce is advertised from 0 on, and served from its first version.
+        let (first, last) = (*api.stable_versions().start(), *range.end());
+        let versions = if first == last { first.to_string() } else { format!("{first}–{last}") };
+        let mark = if by_controllers.iter().any(|(other, _)| other == key) { "C" } else { "" };
+        [key.to_string(), api.name().to_owned(), versions, mark.to_owned()]
+    });
+    let served: BTreeSet<[String; 4]> = served.collect();
+    // Two APIs a line, four cells each.
+    let is_row = |line: &&str| line.strip_prefix("| ").is_some_and(|rest| rest.starts_with(char::is_numeric));
+    let cells: Vec<&str> = PAGE.lines().filter(is_row).flat_map(|line| line.split('|').skip(1).take(8)).collect();
+    let listed = cells.chunks_exact(4).map(|row| std::array::from_fn(|cell| row[cell].trim().to_owned()));
+    let listed: BTreeSet<[String; 4]> = listed.filter(|row: &[String; 4]| !row[0].is_empty()).collect();
+    assert_eq!(listed, served);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use testkit::{Client, ClientError, TestBroker, eventually, produce_request};
-use wire::FetchRequest;
 use wire::fetch_request::{Partition, Topic};
+use wire::offset_fetch_request::OffsetFetchRequestTopic;
+use wire::{CreateTopicsRequest, FetchRequest, OffsetFetchRequest, ProduceRequest, create_topics_request as topics};
 
 async fn still_serves(broker: &TestBroker) {
     let mut client = Client::connect(broker.address()).await;
@@ -99,6 +100,91 @@ async fn answers_that_nobody_reads_are_counted() {
     eventually("they go with the connection", async || waiting() == 0.0).await;
 }
 
+/// Fetches that were answered.
+const FETCHED: &str = "kafka_network_requestmetrics_requests_total{request=\"Fetch\",version=\"11\"}";
+/// Nearly all memory that there is for the requests of the next two tests.
+const MOST: usize = 1_000_000;
+
+/// A broker with little memory for requests. The answer with all records of `t` is longer than what it sends to somebody who does not read.
+async fn broker_with_little_memory() -> (TestBroker, Client) {
+    let memory = (1 << 20).to_string();
+    let set = [
+        ("socket.request.max.bytes", memory.as_str()),
+        ("socket.send.buffer.bytes", "65536"),
+        ("vltava.request.memory.bytes", &memory),
+        ("vltava.connection.answer.bytes", &memory),
+    ];
+    let broker = TestBroker::in_memory_with(&set).await;
+    let mut client = Client::connect(broker.address()).await;
+    let topic = topics::Topic { name: "t".into(), num_partitions: 1, replication_factor: 1, ..Default::default() };
+    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() };
+    assert_eq!(client.ask(5, &request).await.topics[0].error_code, 0);
+    for _ in 0..4 {
+        assert_eq!(write_much(&mut client).await, 0);
+    }
+    (broker, client)
+}
+
+/// A record of 900 kB, for which most of the memory is needed.
+fn much() -> ProduceRequest {
+    produce_request("t", 0, &[&"x".repeat(900_000)])
+}
+
+async fn write_much(client: &mut Client) -> i16 {
+    client.ask(9, &much()).await.responses[0].partition_responses[0].error_code
+}
+
+/// Everything in `t`, as soon as it is so much.
+fn all_records(min_bytes: i32, max_wait_ms: i32) -> FetchRequest {
+    let wanted = Partition { partition_max_bytes: 1 << 30, ..Partition::default() };
+    let topics = vec![Topic { topic: "t".into(), partitions: vec![wanted], ..Topic::default() }];
+    FetchRequest { min_bytes, max_bytes: 1 << 30, max_wait_ms, session_epoch: -1, topics, ..FetchRequest::default() }
+}
+
+/// Sends all but the end of a request that takes most of the memory, and returns when it has it.
+async fn hold_most(broker: &TestBroker, client: &mut Client) {
+    client.send_raw(&[&(MOST as i32).to_be_bytes()[..], &vec![0; MOST - 1]].concat()).await;
+    let held = || broker.metric("vltava_memory_used_bytes{for=\"requests\"}").expect("it is printed");
+    eventually("somebody has the memory", async || held() >= MOST as f64).await;
+}
+
+/// A connection that has a place among those who wait for memory, and stops itself, must give it up.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_does_not_read_its_answers_keeps_nobody_from_memory() {
+    let (broker, mut client) = broker_with_little_memory().await;
+    let mut holder = Client::connect(broker.address()).await;
+    hold_most(&broker, &mut holder).await;
+    let mut deaf = Client::connect(broker.address()).await;
+    let deaf = tokio::spawn(async move {
+        // The answer comes when the next request waits for its memory.
+        deaf.send(11, &all_records(1 << 30, 2_000)).await;
+        deaf.send(9, &much()).await;
+        std::future::pending::<()>().await;
+    });
+    eventually("it is answered", async || broker.metric(FETCHED) == Some(1.0)).await;
+    drop(holder);
+    let written = tokio::time::timeout(Duration::from_secs(20), write_much(&mut client)).await;
+    assert_eq!(written.expect("nobody is before it"), 0);
+    deaf.abort();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_holds_memory_and_does_not_read_its_answers_is_cut() {
+    let (broker, mut client) = broker_with_little_memory().await;
+    let mut deaf = Client::connect(broker.address()).await;
+    // A few small records are missing.
+    deaf.send(11, &all_records(4 * 900_000 + 1_000, 300_000)).await;
+    hold_most(&broker, &mut deaf).await;
+    let small = produce_request("t", 0, &["x"]);
+    eventually("it is answered", async || {
+        client.ask(9, &small).await;
+        broker.metric(FETCHED) == Some(1.0)
+    })
+    .await;
+    let written = tokio::time::timeout(Duration::from_secs(60), write_much(&mut client)).await;
+    assert_eq!(written.expect("the memory is given back"), 0);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn more_partitions_than_there_are_cannot_be_fetched() {
     let broker = TestBroker::in_memory().await;
@@ -107,6 +193,20 @@ async fn more_partitions_than_there_are_cannot_be_fetched() {
     let topic = Topic { topic: "nobody".into(), partitions: partitions.collect(), ..Topic::default() };
     let request = FetchRequest { topics: vec![topic], session_epoch: -1, ..FetchRequest::default() };
     assert!(matches!(client.try_ask(11, &request).await, Err(ClientError::Closed)));
+    still_serves(&broker).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn more_things_than_a_request_may_name_end_its_connection() {
+    let broker = TestBroker::in_memory().await;
+    let ask = async |count: i32| {
+        let (name, partition_indexes) = ("nobody".into(), (0..count).collect());
+        let topic = OffsetFetchRequestTopic { name, partition_indexes, ..Default::default() };
+        let request = OffsetFetchRequest { group_id: "g".into(), topics: Some(vec![topic]), ..Default::default() };
+        Client::connect(broker.address()).await.try_ask(7, &request).await
+    };
+    assert!(ask(400_000).await.is_ok());
+    assert!(matches!(ask(600_000).await, Err(ClientError::Closed)));
     still_serves(&broker).await;
 }
 

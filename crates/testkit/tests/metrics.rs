@@ -176,6 +176,31 @@ async fn dashboards_for_kafka_find_what_they_ask_for() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_it_costs_to_pack_records_anew_is_counted() {
+    let (broker, mut client) = broker_with_topic().await;
+    let config = create_topics_request::Config {
+        name: "compression.type".into(),
+        value: Some("gzip".into()),
+        ..Default::default()
+    };
+    let topic = create_topics_request::Topic {
+        name: "packed".into(),
+        num_partitions: 1,
+        replication_factor: 1,
+        configs: vec![config],
+        ..Default::default()
+    };
+    let create = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() };
+    assert_eq!(client.ask(7, &create).await.topics[0].error_code, 0);
+    for name in ["t", "packed"] {
+        assert_eq!(produce(&mut client, &produce_request(name, 0, &["a"])).await, ErrorCode::None);
+    }
+    let cost = |name: &str| broker.metric(&format!("kafka_network_requestmetrics_{name}{{request=\"Produce\"}}"));
+    assert_eq!(cost("messageconversionstimems_count"), Some(1.0));
+    assert!(cost("temporarymemorybytes_sum") > Some(0.0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_deleted_topic_has_counted_stays_in_the_sum() {
     const ALL: &str = "kafka_server_brokertopicmetrics_messagesin_total";
     let (broker, mut client) = broker_with_topic().await;

@@ -184,6 +184,35 @@ async fn records_are_deleted_only_when_the_disk_knows_it() {
     assert_eq!((answer.error_code, answer.low_watermark), (0, 2), "room was made, and the client asks again");
 }
 
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn old_segments_keep_no_files_open() {
+    let set = [
+        ("log.segment.bytes", "1048576"),
+        ("log.retention.ms", "-1"),
+        ("log.retention.check.interval.ms", "50"),
+        ("log.flush.offset.checkpoint.interval.ms", "50"),
+    ];
+    let broker = TestBroker::on_disk_with(&set).await;
+    let mut client = Client::connect(broker.address()).await;
+    create(&mut client, "segmented", 1).await;
+    // No two of them fit one segment.
+    let value = "x".repeat(600_000);
+    for offset in 0..5 {
+        let answer = client.ask(9, &produce_request("segmented", 0, &[&value])).await;
+        assert_eq!(answer.responses[0].partition_responses[0].base_offset, offset);
+        assert_eq!(values(&client.ask(11, &fetch("segmented", 0, offset, 0)).await), [value.as_str()]);
+    }
+    let open = || {
+        let own = std::path::Path::new("/proc/self/fd");
+        let files = broker.disk().list(own).expect("Linux tells them");
+        let names = files.iter().filter_map(|file| std::fs::read_link(own.join(&file.name)).ok());
+        let names = names.map(|name| name.display().to_string());
+        names.filter(|name| name.contains("/segmented-0/") && name.ends_with(".log")).count()
+    };
+    testkit::eventually("only the last segment is open", async || open() == 1).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 #[allow(clippy::disallowed_methods, reason = "timers of the runtime stand still with its only thread")]
 async fn a_partition_whose_disk_is_busy_keeps_nobody_else_waiting() {

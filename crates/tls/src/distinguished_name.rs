@@ -20,6 +20,14 @@ const SHORT_NAMES: &[(&str, &str)] = &[
     ("0.9.2342.19200300.100.1.25", "DC"),
 ];
 
+/// Types of values that are texts, by their tags.
+const UTF8_STRING: u32 = 0x0c;
+const PRINTABLE_STRING: u32 = 0x13;
+const T61_STRING: u32 = 0x14;
+const IA5_STRING: u32 = 0x16;
+const GENERAL_STRING: u32 = 0x1b;
+const BMP_STRING: u32 = 0x1e;
+
 /// The subject of a certificate (DER); nothing if it cannot be read.
 pub fn subject(certificate: &[u8]) -> Option<String> {
     let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
@@ -42,41 +50,66 @@ pub fn subject(certificate: &[u8]) -> Option<String> {
 fn write_attribute(text: &mut String, attribute: &AttributeTypeAndValue<'_>) -> Option<()> {
     let oid = attribute.attr_type().to_id_string();
     let short = SHORT_NAMES.iter().find(|(known, _)| *known == oid).map(|(_, short)| *short);
-    match (short, attribute.as_str()) {
-        (Some(short), Ok(value)) => {
-            write!(text, "{short}=").ok()?;
-            write_escaped(text, value);
-        }
-        (short, _) => {
+    let (tag, bytes) = (attribute.attr_value().header.tag().0, attribute.attr_value().data);
+    write!(text, "{}=", short.unwrap_or(&oid)).ok()?;
+    match short.and_then(|_| text_of(tag, bytes)) {
+        Some(value) => write_escaped(text, &value),
+        None => {
             // The value as it stands in the certificate: tag, length, bytes.
-            let value = attribute.attr_value();
-            let length = u8::try_from(value.data.len()).ok().filter(|length| *length < 0x80)?;
-            write!(text, "{}=#{:02x}{length:02x}", short.unwrap_or(&oid), value.header.tag().0).ok()?;
-            value.data.iter().try_for_each(|byte| write!(text, "{byte:02x}")).ok()?;
+            write!(text, "#{tag:02x}").ok()?;
+            length_of(bytes)?.iter().chain(bytes).try_for_each(|byte| write!(text, "{byte:02x}")).ok()?;
         }
     }
     Some(())
 }
 
-/// RFC 2253, section 2.4, as Java does it.
+/// A value as text, if it is of a type that Java takes for one.
+fn text_of(tag: u32, bytes: &[u8]) -> Option<String> {
+    match tag {
+        UTF8_STRING => String::from_utf8(bytes.to_vec()).ok(),
+        PRINTABLE_STRING | T61_STRING | IA5_STRING | GENERAL_STRING => {
+            Some(bytes.iter().map(|byte| char::from(*byte)).collect())
+        }
+        BMP_STRING if bytes.len().is_multiple_of(2) => {
+            let units = bytes.chunks_exact(2).map(|unit| u16::from_be_bytes([unit[0], unit[1]]));
+            char::decode_utf16(units).collect::<Result<String, _>>().ok()
+        }
+        _ => None,
+    }
+}
+
+/// The length of a DER element, as it stands before its content.
+fn length_of(content: &[u8]) -> Option<Vec<u8>> {
+    Some(match u16::try_from(content.len()).ok()?.to_be_bytes() {
+        [0, length @ ..=0x7f] => vec![length],
+        [0, length] => vec![0x81, length],
+        [high, low] => vec![0x82, high, low],
+    })
+}
+
+/// RFC 2253, section 2.4, and what Java escapes beside that: every `=` and `#`, every blank at the edges, and NUL.
 fn write_escaped(text: &mut String, value: &str) {
-    let last = value.chars().count().saturating_sub(1);
-    for (index, character) in value.chars().enumerate() {
-        let special = matches!(character, ',' | '+' | '"' | '\\' | '<' | '>' | ';');
-        let edge = (index == 0 && matches!(character, ' ' | '#')) || (index == last && character == ' ');
-        if special || edge {
+    let is_solid = |character: char| !matches!(character, ' ' | '\r');
+    let (first, last) = (value.find(is_solid).unwrap_or(value.len()), value.rfind(is_solid).unwrap_or(0));
+    for (index, character) in value.char_indices() {
+        let is_special = matches!(character, ',' | '=' | '+' | '<' | '>' | '#' | ';' | '"' | '\\');
+        if is_special || index < first || index > last {
             text.push('\\');
         }
-        text.push(character);
+        match character {
+            '\0' => text.push_str("\\00"),
+            _ => text.push(character),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
+    use rcgen::string::{BmpString, TeletexString};
+    use rcgen::{CertificateParams, DistinguishedName, DnType, DnValue, KeyPair};
 
-    fn subject_of(parts: Vec<(DnType, &str)>) -> String {
+    fn subject_of(parts: Vec<(DnType, impl Into<DnValue>)>) -> String {
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
         for (kind, value) in parts {
@@ -101,6 +134,10 @@ mod tests {
     fn special_characters_are_escaped() {
         assert_eq!(subject_of(vec![(DnType::CommonName, "a,b+c\"d")]), "CN=a\\,b\\+c\\\"d");
         assert_eq!(subject_of(vec![(DnType::CommonName, "#x ")]), "CN=\\#x\\ ");
+        assert_eq!(subject_of(vec![(DnType::CommonName, "a=b#c")]), "CN=a\\=b\\#c");
+        assert_eq!(subject_of(vec![(DnType::CommonName, "  x y\r ")]), "CN=\\ \\ x y\\\r\\ ");
+        assert_eq!(subject_of(vec![(DnType::CommonName, "  ")]), "CN=\\ \\ ");
+        assert_eq!(subject_of(vec![(DnType::CommonName, "alice\0.test")]), "CN=alice\\00.test");
     }
 
     #[test]
@@ -108,6 +145,16 @@ mod tests {
         let email = DnType::CustomDnType(vec![1, 2, 840, 113549, 1, 9, 1]);
         let text = subject_of(vec![(email, "a@b"), (DnType::CommonName, "alice")]);
         assert_eq!(text, "CN=alice,1.2.840.113549.1.9.1=#0c03614062");
+        let long = subject_of(vec![(DnType::CustomDnType(vec![1, 2, 3]), "a".repeat(200))]);
+        assert_eq!(long, format!("1.2.3=#0c81c8{}", "61".repeat(200)));
+    }
+
+    #[test]
+    fn old_certificates_have_other_types_of_text() {
+        let wide = DnValue::BmpString(BmpString::try_from("žluť").unwrap());
+        let narrow = DnValue::TeletexString(TeletexString::try_from("kun").unwrap());
+        let text = subject_of(vec![(DnType::OrganizationName, narrow), (DnType::CommonName, wide)]);
+        assert_eq!(text, "CN=žluť,O=kun");
     }
 
     #[test]

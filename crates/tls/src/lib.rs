@@ -8,6 +8,7 @@
 //! | whose certificate is believed | `trust.rs` |
 //! | which protocols and ciphers | `names.rs` |
 //! | how a certificate becomes a name | `distinguished_name.rs`, `mapping.rs` |
+//! | until when a certificate is valid, and how that is said | `validity.rs` |
 //!
 //! Nothing here reads files or opens sockets: bytes come in, settings for rustls come out. The cryptography is aws-lc-rs.
 
@@ -19,6 +20,7 @@ mod names;
 mod server;
 pub mod store;
 mod trust;
+mod validity;
 
 pub use client::{ClientTls, client_config};
 pub use client_keys::ClientKeys;
@@ -28,6 +30,7 @@ pub use names::{Choice, NamesError};
 pub use rustls;
 pub use server::{ClientAuth, ServerTls, Shared, server_config};
 pub use store::{Identity, Roots, StoreError, StoreKind};
+pub use validity::{day, reason, valid_until};
 
 /// Settings that rustls cannot work with.
 #[derive(Debug, thiserror::Error)]

@@ -79,7 +79,10 @@ fn rule(text: &str) -> Option<(Rule, &str)> {
         Some(b'U') => (Case::Upper, &rest[1..]),
         _ => (Case::Kept, rest),
     };
-    let pattern = RegexBuilder::new(&format!("^(?:{pattern})$")).size_limit(PATTERN_BYTES).build().ok()?;
+    let build = |pattern: &str| RegexBuilder::new(pattern).size_limit(PATTERN_BYTES).build().ok();
+    // Checked alone first: `a)|(b` would fit within what is put around it, and apply to names that only begin or end so.
+    build(pattern)?;
+    let pattern = build(&format!("^(?:{pattern})$"))?;
     Some((Rule::Pattern { pattern, replacement: replacement.to_owned(), case }, rest))
 }
 
@@ -159,7 +162,7 @@ mod tests {
 
     #[test]
     fn what_is_no_rule_is_refused() {
-        for wrong in ["RULE:a", "RULE:a/b", "RULE:(/b/", "default", "DEFAULT DEFAULT", "RULE:a/b/Lx"] {
+        for wrong in ["RULE:a", "RULE:a/b", "RULE:(/b/", "default", "DEFAULT DEFAULT", "RULE:a/b/Lx", "RULE:a)|(b/c/"] {
             assert!(MappingRules::parse(wrong).is_err(), "{wrong}");
         }
     }

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use rustls::ServerConfig;
-use rustls::server::{ServerSessionMemoryCache, WebPkiClientVerifier};
+use rustls::server::{NoServerSessionStorage, ServerSessionMemoryCache, WebPkiClientVerifier};
 
 use crate::trust::client_verifier;
 use crate::{Choice, Identity, Roots, TlsError};
 
-/// Sessions that can be resumed without the whole handshake.
+/// Sessions that can be resumed without the whole handshake, where clients show no certificates.
 const SESSIONS: usize = 10_000;
 
 /// Must clients show a certificate (`ssl.client.auth`)?
@@ -63,7 +63,11 @@ pub fn server_config(tls: ServerTls) -> Result<Arc<ServerConfig>, TlsError> {
         .with_client_cert_verifier(verifier)
         .with_single_cert(tls.identity.chain, tls.identity.key)
         .map_err(TlsError::Identity)?;
-    config.session_storage = ServerSessionMemoryCache::new(SESSIONS);
+    config.session_storage = match tls.client_auth {
+        ClientAuth::None => ServerSessionMemoryCache::new(SESSIONS),
+        // Whoever resumes a session shows no certificate again: one that has expired meanwhile would open the door for ever.
+        ClientAuth::Requested | ClientAuth::Required => Arc::new(NoServerSessionStorage {}),
+    };
     Ok(Arc::new(config))
 }
 

@@ -1,8 +1,10 @@
 //! Handshakes between the settings that this crate makes: who is believed, and who is not.
 
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use std::sync::Arc;
+
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
 use rustls::pki_types::ServerName;
-use rustls::{ClientConnection, ServerConnection};
+use rustls::{ClientConfig, ClientConnection, HandshakeKind, ServerConfig, ServerConnection};
 use tls::{Choice, ClientAuth, ClientTls, Identity, Roots, ServerTls, client_config, server_config};
 
 struct Authority(CertifiedIssuer<'static, KeyPair>);
@@ -20,8 +22,14 @@ impl Authority {
     }
 
     fn issue(&self, name: &str) -> Identity {
+        self.issue_until(name, 4096)
+    }
+
+    /// A certificate that ends with the first day of a year.
+    fn issue_until(&self, name: &str, year: i32) -> Identity {
         let key = KeyPair::generate().expect("it fits");
         let mut params = CertificateParams::new(vec![name.to_owned()]).expect("it fits");
+        params.not_after = date_time_ymd(year, 1, 1);
         params.distinguished_name.push(DnType::CommonName, name);
         let certificate = params.signed_by(&key, &self.0).expect("it fits");
         Identity { chain: vec![certificate.der().clone()], key: key.serialize_der().try_into().expect("it fits") }
@@ -46,10 +54,20 @@ fn client(identity: Option<Identity>, roots: Roots, checks_name: bool) -> Client
 
 /// Whether both sides are content; and the client's certificate as the server saw it.
 fn shake_hands(server: ServerTls, client: ClientTls, name: &'static str) -> Result<Option<Vec<u8>>, rustls::Error> {
-    let mut server = ServerConnection::new(server_config(server).expect("it fits")).expect("it fits");
-    let mut client =
-        ClientConnection::new(client_config(client).expect("it fits"), ServerName::try_from(name).expect("it fits"))
-            .expect("it fits");
+    let (server, client) = (server_config(server).expect("it fits"), client_config(client).expect("it fits"));
+    let server = connected(&server, &client, name)?;
+    Ok(server.peer_certificates().map(|chain| chain[0].as_ref().to_vec()))
+}
+
+/// The server's side of a connection, if both are content.
+fn connected(
+    server: &Arc<ServerConfig>,
+    client: &Arc<ClientConfig>,
+    name: &'static str,
+) -> Result<ServerConnection, rustls::Error> {
+    let mut server = ServerConnection::new(server.clone()).expect("it fits");
+    let name = ServerName::try_from(name).expect("it fits");
+    let mut client = ClientConnection::new(client.clone(), name).expect("it fits");
     while server.is_handshaking() || client.is_handshaking() || client.wants_write() {
         let mut bytes = Vec::new();
         while client.wants_write() {
@@ -70,7 +88,7 @@ fn shake_hands(server: ServerTls, client: ClientTls, name: &'static str) -> Resu
             client.process_new_packets()?;
         }
     }
-    Ok(server.peer_certificates().map(|chain| chain[0].as_ref().to_vec()))
+    Ok(server)
 }
 
 #[test]
@@ -109,6 +127,43 @@ fn a_certificate_in_the_trust_store_is_believed_without_an_authority() {
     // Another one of the same name is not.
     let offer = server(self_signed("localhost"), trusts_alice, ClientAuth::None);
     assert!(shake_hands(offer, client(None, trusts_broker, true), "localhost").is_err());
+}
+
+#[test]
+fn nobody_believes_a_certificate_that_has_expired() {
+    let authority = Authority::new();
+    let refused = |server, client| tls::reason(&shake_hands(server, client, "localhost").expect_err("it has expired"));
+    let old = authority.issue_until("localhost", 2020);
+    let itself = old.chain.clone();
+    let offer = server(old, Vec::new(), ClientAuth::None);
+    assert_eq!(refused(offer, client(None, authority.roots(), true)), "the certificate expired on 2020-01-01");
+    let alice = authority.issue_until("alice", 2021);
+    let offer = server(authority.issue("localhost"), authority.roots(), ClientAuth::Required);
+    let asks = client(Some(alice), authority.roots(), true);
+    assert_eq!(refused(offer, asks), "the certificate expired on 2021-01-01");
+    // Nor does it help to stand in the trust store.
+    let offer = server(authority.issue_until("localhost", 2020), Vec::new(), ClientAuth::None);
+    assert!(shake_hands(offer, client(None, itself, false), "localhost").is_err());
+}
+
+/// A resumed session would let somebody in whose certificate has expired since he showed it.
+#[test]
+fn certificates_are_shown_anew_for_each_connection() {
+    let authority = Authority::new();
+    let second = |protocol: &str, auth: ClientAuth| {
+        let choice = || Choice::read(&[protocol.to_owned()], &[]).expect("it fits");
+        let offer = server(authority.issue("localhost"), authority.roots(), auth);
+        let offer = server_config(ServerTls { choice: choice(), ..offer }).expect("it fits");
+        let asks = client(Some(authority.issue("alice")), authority.roots(), true);
+        let asks = client_config(ClientTls { choice: choice(), ..asks }).expect("it fits");
+        connected(&offer, &asks, "localhost").expect("it is good");
+        connected(&offer, &asks, "localhost").expect("it is good").handshake_kind()
+    };
+    for protocol in ["TLSv1.3", "TLSv1.2"] {
+        assert_eq!(second(protocol, ClientAuth::None), Some(HandshakeKind::Resumed), "{protocol}");
+        assert_eq!(second(protocol, ClientAuth::Requested), Some(HandshakeKind::Full), "{protocol}");
+        assert_eq!(second(protocol, ClientAuth::Required), Some(HandshakeKind::Full), "{protocol}");
+    }
 }
 
 #[test]

@@ -91,6 +91,10 @@ impl Turn<'_> {
         if !self.fits(&command.transactional_id, &added) {
             return Err(ErrorCode::UnknownServerError);
         }
+        let (id, before) = (&command.transactional_id, transaction);
+        if !self.has_memory_for(added.bytes(id).saturating_sub(before.bytes(id))) {
+            return Err(ErrorCode::PolicyViolation);
+        }
         Ok(Some(added))
     }
 

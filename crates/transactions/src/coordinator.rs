@@ -16,6 +16,8 @@ use crate::{Answer, Command, Decision, Soft, Transaction, TransactionOptions, Tr
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TransactionCoordinator {
     pub(crate) transactions: BTreeMap<Str, Transaction>,
+    /// About what they take.
+    bytes: usize,
 }
 
 impl TransactionCoordinator {
@@ -23,6 +25,7 @@ impl TransactionCoordinator {
     /// are ordered at the first call of `expire`.
     pub fn resume(&self, options: TransactionOptions, now: Now) -> Soft {
         let mut soft = Soft::new(options, now);
+        soft.bytes.set(self.bytes);
         for (id, transaction) in &self.transactions {
             soft.watch(id, transaction, now);
             if transaction.state.is_prepared() {
@@ -99,10 +102,13 @@ impl Ledger for TransactionCoordinator {
     fn apply(&mut self, record: &TransactionRecord) {
         match record {
             TransactionRecord::Transaction { transactional_id, transaction, .. } => {
-                self.transactions.insert(transactional_id.clone(), transaction.clone());
+                self.bytes += transaction.bytes(transactional_id);
+                let before = self.transactions.insert(transactional_id.clone(), transaction.clone());
+                self.bytes -= before.map_or(0, |before| before.bytes(transactional_id));
             }
             TransactionRecord::Removed { transactional_id } => {
-                self.transactions.remove(transactional_id.as_str());
+                let removed = self.transactions.remove(transactional_id.as_str());
+                self.bytes -= removed.map_or(0, |removed| removed.bytes(transactional_id));
             }
             TransactionRecord::Unknown { .. } => {}
         }
@@ -114,15 +120,22 @@ impl Ledger for TransactionCoordinator {
 
     fn expire(&self, soft: &mut Soft, now: Now) -> Decision {
         let mut turn = Turn::begin(self, soft, now);
-        // A timer that is set again for this very moment waits for the next call, so that this one ends.
+        let mut written = 0;
+        // A timer that is set again for this very moment waits for the next call, so that this one ends. After a long stop many are
+        // due at once: those whose records would make the batch too large follow in the next call as well.
         for _ in 0..turn.soft.timers.count_due(now.monotonic) {
+            if written > turn.soft.options.max_record_bytes / 2 {
+                break;
+            }
             let Some(timer) = turn.soft.timers.pop_due(now.monotonic) else { break };
+            let before = turn.out.records.len();
             match timer {
                 Timer::TimeOut(id) => turn.time_out(&id),
                 Timer::Markers(id) => turn.order_markers(&id, Ending::Resumed),
                 Timer::Held(id) => turn.stop_holding(&id),
                 Timer::Expiration => turn.remove_expired(),
             }
+            written += turn.out.records[before..].iter().map(TransactionRecord::estimated_bytes).sum::<usize>();
         }
         turn.out
     }
@@ -144,6 +157,7 @@ pub(crate) struct Turn<'a> {
 
 impl<'a> Turn<'a> {
     fn begin(durable: &'a TransactionCoordinator, soft: &'a mut Soft, now: Now) -> Turn<'a> {
+        soft.bytes.set(durable.bytes);
         Turn { durable, soft, now, out: Decision::default(), changed: BTreeMap::new() }
     }
 
@@ -200,6 +214,11 @@ impl<'a> Turn<'a> {
             self.changed.insert(id, transaction.clone());
         }
         self.out.records.push(record);
+    }
+
+    /// Is there memory for so much more?
+    pub(crate) fn has_memory_for(&self, bytes: usize) -> bool {
+        self.soft.bytes.total().get().saturating_add(bytes) <= self.soft.options.max_bytes
     }
 
     /// Would this state fit in one record?

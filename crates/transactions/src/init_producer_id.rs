@@ -66,18 +66,23 @@ impl Turn<'_> {
             return Err(ErrorCode::InvalidTransactionTimeout);
         }
         let Some(known) = self.transaction(&command.transactional_id) else {
-            if self.durable.transactions.len() >= self.soft.options.max_transactional_ids {
+            let fresh = command.fresh_producer_id;
+            let new = Transaction::new(fresh.unwrap_or(NO_PRODUCER_ID), command.timeout_ms, self.now.wall_ms);
+            if self.durable.transactions.len() >= self.soft.options.max_transactional_ids
+                || !self.has_memory_for(new.bytes(&command.transactional_id))
+            {
                 return Err(ErrorCode::PolicyViolation);
             }
-            return Ok(match command.fresh_producer_id {
-                Some(fresh) => Next::Write(Box::new(Transaction::new(fresh, command.timeout_ms, self.now.wall_ms))),
-                None => Next::NeedsProducerId,
-            });
+            return Ok(if fresh.is_some() { Next::Write(Box::new(new)) } else { Next::NeedsProducerId });
         };
         if !command.expected.is_none_or(|expected| is_expected(expected, known)) {
             return Err(ErrorCode::ProducerFenced);
         }
         match known.state {
+            // What the present incarnation has open is aborted for itself, or for a producer that starts, but not for an older one.
+            TransactionState::Ongoing if command.expected.is_some_and(|expected| expected != known.producer) => {
+                return Err(ErrorCode::ProducerFenced);
+            }
             TransactionState::Ongoing => return Ok(Next::Fence),
             state if !state.is_idle() => return Ok(Next::Wait),
             _ => {}

@@ -15,6 +15,9 @@ pub struct TransactionOptions {
     pub max_record_bytes: usize,
     /// Transactional ids in one partition of the transaction topic; more are refused with POLICY_VIOLATION.
     pub max_transactional_ids: usize,
+    /// Bytes that the transactional ids of all coordinators take together, with the partitions of open transactions. What would take
+    /// more is refused with POLICY_VIOLATION.
+    pub max_bytes: usize,
     /// How long a request waits for the transaction before it to be finished, before it is told CONCURRENT_TRANSACTIONS.
     pub hold_ms: i64,
     /// Requests of one transactional id that wait so; more are told at once.
@@ -30,6 +33,7 @@ impl Default for TransactionOptions {
             transaction_version: 2,
             max_record_bytes: 1_048_588,
             max_transactional_ids: 1_000_000,
+            max_bytes: 1024 * 1024 * 1024,
             hold_ms: 1_000,
             max_held: 16,
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use machine::{Now, Ticket};
+use machine::{Now, Share, Ticket, Total};
 use types::{ErrorCode, Str};
 
 use crate::hold::Held;
@@ -19,13 +19,22 @@ pub struct Soft {
     /// The epoch that a producer had before its present one, where it may still say so: a retry whose answer was lost
     /// (KIP-360). At most one entry a transactional id.
     pub(crate) last_epochs: BTreeMap<Str, i16>,
+    /// About what the transactions that are here take, as a part of what those of all coordinators do.
+    pub(crate) bytes: Share,
 }
 
 impl Soft {
     pub(crate) fn new(options: TransactionOptions, now: Now) -> Soft {
         let mut timers = Timers::default();
         timers.schedule(Timer::Expiration, now.after_ms(options.expiration_check_interval_ms));
-        Soft { options, timers, held: BTreeMap::new(), last_epochs: BTreeMap::new() }
+        Soft { options, timers, held: BTreeMap::new(), last_epochs: BTreeMap::new(), bytes: Share::default() }
+    }
+
+    /// Counts what is here with what other coordinators have, so that the limit holds for all of them together.
+    #[must_use]
+    pub fn with_total(mut self, total: &Total) -> Soft {
+        self.bytes.move_to(total);
+        self
     }
 
     /// Changes the settings; timers that run keep their time.

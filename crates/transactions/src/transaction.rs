@@ -13,6 +13,11 @@ pub(crate) const NO_PRODUCER_ID: i64 = -1;
 /// The highest epoch that a producer gets. One is kept back, so that it can always be fenced.
 pub(crate) const LAST_EPOCH: i16 = i16::MAX - 1;
 
+/// About what a transactional id takes beside its name, its deadline included; a topic of its transaction, and a partition of that.
+const ID_BYTES: usize = 1_024;
+const TOPIC_BYTES: usize = 256;
+const PARTITION_BYTES: usize = 8;
+
 /// Partitions by topic.
 pub type Partitions = BTreeMap<Str, BTreeSet<i32>>;
 
@@ -75,6 +80,13 @@ impl Transaction {
     /// May no further epoch be given to a client under this producer id?
     pub(crate) fn is_exhausted(&self) -> bool {
         self.producer.epoch >= LAST_EPOCH
+    }
+
+    /// About how many bytes it takes in memory under this id.
+    pub(crate) fn bytes(&self, transactional_id: &str) -> usize {
+        let topics = self.partitions.iter();
+        let topics = topics.map(|(topic, numbers)| TOPIC_BYTES + topic.len() + PARTITION_BYTES * numbers.len());
+        ID_BYTES + transactional_id.len() + topics.sum::<usize>()
     }
 
     /// Does it contain all these partitions?

@@ -23,6 +23,9 @@ pub enum DecodeError {
     /// An array with so many elements would take many times the memory of the input.
     #[error("an array of {0} elements takes too much memory")]
     CountBeyondMemory(usize),
+    /// With so many more elements there would be more than the reader accepts.
+    #[error("{0} more elements are more than the message may have")]
+    TooManyElements(usize),
     /// A text that is not UTF-8.
     #[error("a text is not UTF-8")]
     NotUtf8,

@@ -18,6 +18,9 @@ pub const DEFAULT_MAX_REQUEST_SIZE: usize = 100 * 1024 * 1024;
 /// The longest frame that its length can say.
 pub const MAX_FRAME_SIZE: usize = i32::MAX as usize;
 
+/// The most tagged fields in a request's header; Kafka has none yet.
+const MOST_HEADER_TAGS: usize = 1_000;
+
 /// What a frame's buffer begins with; header and body of most answers fit.
 const TYPICAL_SIZE: usize = 512;
 
@@ -74,7 +77,9 @@ pub fn decode_request_header(frame: Bytes) -> Result<(ApiKey, RequestHeader, Rea
     let version = i16::from_be_bytes([version_high, version_low]);
     let api = ApiKey::from_code(code).ok_or(DecodeError::UnknownApi(code))?;
     let mut reader = Reader::new(frame);
+    reader.limit_elements(MOST_HEADER_TAGS);
     let header = RequestHeader::decode(&mut reader, api.request_header_version(version))?;
+    reader.limit_elements(usize::MAX);
     Ok((api, header, reader))
 }
 

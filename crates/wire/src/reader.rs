@@ -22,8 +22,10 @@ pub struct Reader {
     position: usize,
     end: usize,
     flexible: bool,
-    /// Bytes that elements of arrays may still take in memory.
+    /// Bytes that elements of arrays, and tagged fields that nobody knows, may still take in memory.
     room: usize,
+    /// How many of them there may still be.
+    elements: usize,
 }
 
 /// Elements may take so many times their input's length in memory, and `ROOM_FOR_ANY`: a text of one byte takes 32.
@@ -35,7 +37,13 @@ impl Reader {
     pub fn new(bytes: Bytes) -> Reader {
         let end = bytes.len();
         let room = ROOM_FOR_ANY.saturating_add(end.saturating_mul(ROOM_FACTOR));
-        Reader { bytes, position: 0, end, flexible: false, room }
+        Reader { bytes, position: 0, end, flexible: false, room, elements: usize::MAX }
+    }
+
+    /// From here on there may be so many elements of arrays and unknown tagged fields, all of them together. Who answers a message has work and
+    /// memory for each, however short it is.
+    pub fn limit_elements(&mut self, most: usize) {
+        self.elements = most;
     }
 
     /// How many bytes are left.
@@ -180,13 +188,19 @@ impl Reader {
         if count > self.remaining() / minimum {
             return Err(DecodeError::CountBeyondInput(count));
         }
-        let size = count.saturating_mul(size_of::<T>());
-        self.room = self.room.checked_sub(size).ok_or(DecodeError::CountBeyondMemory(count))?;
+        self.take_room::<T>(count)?;
         let mut elements = Vec::with_capacity(initial_capacity(count, size_of::<T>()));
         for _ in 0..count {
             elements.push(T::read(self, version)?);
         }
         Ok(elements)
+    }
+
+    fn take_room<T>(&mut self, count: usize) -> Result<(), DecodeError> {
+        self.elements = self.elements.checked_sub(count).ok_or(DecodeError::TooManyElements(count))?;
+        let size = count.saturating_mul(size_of::<T>());
+        self.room = self.room.checked_sub(size).ok_or(DecodeError::CountBeyondMemory(count))?;
+        Ok(())
     }
 
     /// The tagged fields of a struct that knows none; nothing at all where the version has no tagged fields.
@@ -217,6 +231,7 @@ impl Reader {
             let (outer, value_end) = (self.end, self.position + size);
             self.end = value_end;
             if !known(tag, self)? {
+                self.take_room::<(u32, Bytes)>(1)?;
                 unknown.push(tag, self.take(size)?);
             }
             if self.position != value_end {
@@ -291,6 +306,18 @@ mod tests {
         let mut compact = reader(&[0x81, 0x80, 0x02]);
         compact.set_flexible(true);
         assert_eq!(compact.get::<Str>(0), Err(DecodeError::TextTooLong(0x8000)));
+    }
+
+    #[test]
+    fn elements_of_all_arrays_and_unknown_tags_are_counted_together() {
+        let mut arrays = reader(&[0, 0, 0, 1, 7, 0, 0, 0, 2, 7, 7]);
+        arrays.limit_elements(2);
+        assert_eq!(arrays.get::<Vec<i8>>(0), Ok(vec![7]));
+        assert_eq!(arrays.get::<Vec<i8>>(0), Err(DecodeError::TooManyElements(2)));
+        let mut tags = reader(&[2, 1, 0, 2, 0]);
+        tags.set_flexible(true);
+        tags.limit_elements(1);
+        assert_eq!(tags.unknown_tags(), Err(DecodeError::TooManyElements(1)));
     }
 
     #[test]

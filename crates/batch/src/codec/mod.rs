@@ -153,6 +153,8 @@ pub(crate) struct Unpacker<'a> {
     limit: u64,
     left: u64,
     stream: Stream<'a>,
+    /// What follows the end is not looked at: the LZ4 decoder would go on with another frame.
+    is_over: bool,
 }
 
 enum Stream<'a> {
@@ -173,11 +175,14 @@ impl<'a> Unpacker<'a> {
             Codec::Lz4 => Stream::Lz4(Box::new(lz4::unpacker(input))),
             Codec::Zstd => Stream::Zstd(zstd::unpacker(input).map_err(|error| unpack_error(codec, &error))?),
         };
-        Ok(Unpacker { codec, limit: limit.0, left: limit.0, stream })
+        Ok(Unpacker { codec, limit: limit.0, left: limit.0, stream, is_over: false })
     }
 
     /// Unpacks into the buffer; 0 is the end.
     pub(crate) fn read(&mut self, buffer: &mut [u8]) -> Result<usize, BatchError> {
+        if self.is_over {
+            return Ok(0);
+        }
         let read = loop {
             let read = match &mut self.stream {
                 Stream::Plain(stream) => stream.read(buffer),
@@ -199,6 +204,7 @@ impl<'a> Unpacker<'a> {
             Some(left) => self.left = left,
             None => return Err(BatchError::UnpacksTooLarge { limit: self.limit }),
         }
+        self.is_over = read == 0 && !buffer.is_empty();
         Ok(read)
     }
 

@@ -203,6 +203,27 @@ fn bomb_of_records_is_refused_within_the_limit() {
     assert!(validate_produce(&batch.into(), &ProduceRules::default(), NOW).is_err());
 }
 
+/// A validation that went on behind the end of an LZ4 frame let batches in that no reader and no compaction could read.
+#[test]
+fn records_in_two_pieces_are_refused_or_can_be_read() {
+    let whole = three().build().unwrap();
+    let (header, records) = whole.split_at(HEADER_LENGTH);
+    for codec in Codec::ALL {
+        for cut in 1..records.len() {
+            let pack = |piece| crate::codec::pack(Compression::new(codec), piece).unwrap();
+            let mut batch = [header, &pack(&records[..cut]), &pack(&records[cut..])].concat();
+            let length = (batch.len() - 12) as i32;
+            batch[8..12].copy_from_slice(&length.to_be_bytes());
+            batch[22] = codec.id();
+            seal(&mut batch);
+            match validate_produce(&batch.into(), &ProduceRules::default(), NOW) {
+                Ok(valid) => assert_eq!(Records::new(&valid.to_bytes()).unwrap().flatten().count(), 3, "{codec} {cut}"),
+                Err(error) => assert_eq!((codec, error.code()), (Codec::Lz4, ErrorCode::InvalidRecord), "{cut}"),
+            }
+        }
+    }
+}
+
 proptest! {
     #[test]
     fn conversion_keeps_records_and_producer(values in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..200), 1..30)) {

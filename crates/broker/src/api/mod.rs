@@ -6,9 +6,11 @@
 pub(crate) mod cluster;
 pub(crate) mod configs;
 pub(crate) mod groups;
+mod once;
 pub(crate) mod quorum;
 pub(crate) mod records;
 pub(crate) mod security;
+mod together;
 pub(crate) mod topics;
 pub(crate) mod transactions;
 
@@ -125,6 +127,12 @@ pub(crate) fn row(api: ApiKey) -> Option<&'static Row> {
     ROWS.iter().find(|row| row.api == api)
 }
 
+/// So many things may one request name, all its lists together, and `NAMED_PER_PARTITION` for each partition that there is: a thing takes a few bytes
+/// here, and many times as much in the work on it and in the answer. The largest request to create topics has as many.
+const NAMED: usize = 500_000;
+/// A request may speak of every partition, and name its replicas.
+const NAMED_PER_PARTITION: usize = 8;
+
 /// Decodes, handles, encodes. A body that cannot be read ends the connection, as in Kafka: what follows it cannot be trusted.
 async fn serve<R, O, F>(context: Context, mut body: Reader, handler: impl FnOnce(Context, R) -> F) -> Answer
 where
@@ -132,6 +140,11 @@ where
     O: Into<Outcome<R::Response>>,
     F: Future<Output = O>,
 {
+    // Each thing has at least one byte.
+    if context.bytes() > NAMED {
+        let partitions = context.node.cluster.image().partition_count();
+        body.limit_elements(NAMED + NAMED_PER_PARTITION * partitions);
+    }
     // Bytes behind the body are passed over, as in Kafka: librdkafka 2.16 sends some behind a request for all topics.
     let request = match R::decode(&mut body, context.version()) {
         Ok(request) => request,

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use config::{Listener, SecurityProtocol, Settings};
 use runtime::Disk;
 use security::Principal;
-use security::jaas::{LoginModule, OAUTH_LOGIN_MODULE, PLAIN_LOGIN_MODULE, SCRAM_LOGIN_MODULE};
+use security::jaas::LoginModule;
 use security::jwt::{Accepted, TokenError};
 use security::sasl::{Mechanism, PlainServer, PlainUsers, SaslServer, ScramServer};
 use tls::MappingRules;
@@ -18,11 +19,13 @@ use super::encryption::Encryption;
 /// What a listener asks of those who connect.
 #[derive(Debug)]
 pub(crate) struct Door {
+    listener: String,
     pub(crate) protocol: SecurityProtocol,
     /// `connection.failed.authentication.delay.ms`.
     pub(crate) failure_delay: Duration,
     mechanisms: Vec<Enabled>,
-    plain_users: Arc<PlainUsers>,
+    /// Who may log in with PLAIN.
+    plain_users: ArcSwap<PlainUsers>,
     /// Where OAUTHBEARER is enabled.
     bearer: Option<Bearer>,
     /// The TLS of the listener, if it has it.
@@ -52,6 +55,7 @@ impl Door {
         let mapping = MappingRules::parse(rules.text().unwrap_or_default())
             .map_err(|error| format!("ssl.principal.mapping.rules: {error}"))?;
         let mut door = Door {
+            listener: listener.name.clone(),
             protocol,
             encryption,
             mapping,
@@ -59,7 +63,7 @@ impl Door {
                 settings.get_int("connection.failed.authentication.delay.ms").max(0) as u64
             ),
             mechanisms: Vec::new(),
-            plain_users: Arc::default(),
+            plain_users: ArcSwap::default(),
             bearer: None,
             decoy_secret: runtime::random_bytes(),
         };
@@ -84,17 +88,30 @@ impl Door {
                 self.bearer = Some(Bearer::of(settings, listener, handler, module.as_ref(), disk)?);
             }
             if mechanism == Mechanism::Plain {
-                let Some(module) = module else {
-                    return Err(format!(
-                        "PLAIN is enabled for listener {listener}, but it has no users: set listener.name.{}.plain.sasl.jaas.config",
-                        listener.to_lowercase()
-                    ));
-                };
-                self.plain_users = Arc::new(PlainUsers::of(&module));
+                self.plain_users.store(Arc::new(plain_users(settings, listener)?));
             }
             self.mechanisms.push(Enabled { mechanism, lifetime });
         }
         Ok(())
+    }
+
+    /// Takes up what can change at run time: the TLS, and who may log in with PLAIN. Whoever is logged in stays so. Waits for the disk.
+    pub(crate) fn take_up(&self, settings: &Arc<Settings>) {
+        if let Some(encryption) = &self.encryption {
+            encryption.take_up(settings.clone());
+        }
+        if !self.mechanisms.iter().any(|enabled| enabled.mechanism == Mechanism::Plain) {
+            return;
+        }
+        let listener = self.listener.as_str();
+        match plain_users(settings, listener) {
+            Ok(users) if users == **self.plain_users.load() => {}
+            Ok(users) => {
+                self.plain_users.store(Arc::new(users));
+                tracing::info!(listener, "the users of PLAIN have changed");
+            }
+            Err(error) => tracing::warn!(listener, %error, "PLAIN goes on with the users it has"),
+        }
     }
 
     /// Does the listener ask for SASL?
@@ -134,7 +151,7 @@ impl Door {
     /// A server for one exchange.
     pub(super) fn server(&self, mechanism: Mechanism) -> SaslServer {
         match mechanism {
-            Mechanism::Plain => SaslServer::Plain(PlainServer::new(self.plain_users.clone())),
+            Mechanism::Plain => SaslServer::Plain(PlainServer::new(self.plain_users.load_full())),
             Mechanism::Scram(hash) => SaslServer::Scram(Box::new(ScramServer::new(hash, nonce(), self.decoy_secret))),
             Mechanism::OAuthBearer => SaslServer::OAuthBearer,
         }
@@ -179,16 +196,23 @@ fn login_module(settings: &Settings, listener: &str, mechanism: Mechanism) -> Re
     let key = format!("listener.name.{}.{}.sasl.jaas.config", listener.to_lowercase(), mechanism.name().to_lowercase());
     let Some(text) = settings.explicit(&key) else { return Ok(None) };
     let modules = LoginModule::parse(text).map_err(|error| format!("{key}: {error}"))?;
-    let expected = match mechanism {
-        Mechanism::Plain => PLAIN_LOGIN_MODULE,
-        Mechanism::Scram(_) => SCRAM_LOGIN_MODULE,
-        Mechanism::OAuthBearer => OAUTH_LOGIN_MODULE,
-    };
+    let expected = mechanism.login_module();
     let [module] = modules.as_slice() else { return Err(format!("{key}: one login module is expected")) };
     if module.class != expected {
         return Err(format!("{key}: the login module of {mechanism} is {expected}, not {}", module.class));
     }
     Ok(Some(module.clone()))
+}
+
+/// Who may log in at a listener with PLAIN.
+fn plain_users(settings: &Settings, listener: &str) -> Result<PlainUsers, String> {
+    let module = login_module(settings, listener, Mechanism::Plain)?;
+    module.as_ref().map(PlainUsers::of).ok_or_else(|| {
+        let of_listener = listener.to_lowercase();
+        format!(
+            "PLAIN is enabled for listener {listener}, but it has no users: set listener.name.{of_listener}.plain.sasl.jaas.config"
+        )
+    })
 }
 
 /// Kafka's class that answers a mechanism's questions; only the key with listener and mechanism in front counts, as in Kafka. One of somebody's own would let

@@ -9,6 +9,10 @@ use config::{Settings, Value};
 use parking_lot::Mutex;
 use runtime::Disk;
 use tls::{Choice, ClientAuth, ServerTls, StoreKind, server_config, store};
+use types::TimestampMs;
+
+/// A certificate that ends within this time is told, in seconds.
+const SOON: i64 = 30 * 86_400;
 
 /// The TLS of a listener.
 #[derive(Debug)]
@@ -20,10 +24,16 @@ pub(crate) struct Encryption {
     loaded: Mutex<Loaded>,
 }
 
-/// What the settings in force were made of.
+/// What the TLS in force was made of.
 struct Loaded {
     settings: Arc<Settings>,
+    /// What it shall be made of, which may name files that are not there yet.
+    wanted: Arc<Settings>,
     files: Files,
+    /// The end of the own certificate, in seconds since 1970.
+    end: Option<i64>,
+    /// Why what is wanted cannot be used.
+    failure: Option<String>,
 }
 
 impl std::fmt::Debug for Loaded {
@@ -49,13 +59,19 @@ impl Encryption {
     ) -> Result<Encryption, String> {
         let source = Source { settings, listener, with_sasl };
         let files = source.files(disk)?;
-        let config = source.config(&files)?;
+        let (config, end) = source.config(&files)?;
         Ok(Encryption {
             listener: listener.to_owned(),
             with_sasl,
             disk: disk.clone(),
             shared: tls::Shared::new(config),
-            loaded: Mutex::new(Loaded { settings: settings.clone(), files }),
+            loaded: Mutex::new(Loaded {
+                settings: settings.clone(),
+                wanted: settings.clone(),
+                files,
+                end,
+                failure: None,
+            }),
         })
     }
 
@@ -64,30 +80,58 @@ impl Encryption {
         self.shared.clone()
     }
 
+    /// What to say of the own certificate if it has expired, or will soon.
+    pub(crate) fn ending(&self, now_ms: TimestampMs) -> Option<String> {
+        let loaded = self.loaded.lock();
+        let end = loaded.end?;
+        let left = end.saturating_sub(now_ms / 1000);
+        let source = Source { settings: &loaded.settings, listener: &self.listener, with_sasl: self.with_sasl };
+        (left < SOON).then(|| {
+            format!(
+                "listener {}: the certificate in {} {} on {}; clients refuse it from then on, and a new one is taken up without a restart",
+                self.listener,
+                source.place_of_certificate(),
+                if left < 0 { "expired" } else { "expires" },
+                tls::day(end),
+            )
+        })
+    }
+
     /// Takes up files that have changed; waits for the disk.
     pub(crate) fn look_at_files(&self) {
-        let settings = self.loaded.lock().settings.clone();
-        self.take_up(settings);
+        self.renew(&mut self.loaded.lock());
     }
 
     /// Takes up settings that were changed at run time; waits for the disk.
     pub(crate) fn take_up(&self, settings: Arc<Settings>) {
-        let source = Source { settings: &settings, listener: &self.listener, with_sasl: self.with_sasl };
         let mut loaded = self.loaded.lock();
+        loaded.wanted = settings;
+        self.renew(&mut loaded);
+    }
+
+    /// Puts in force what is wanted, if it can be read.
+    fn renew(&self, loaded: &mut Loaded) {
         let listener = self.listener.as_str();
-        let changed = source.files(&self.disk).and_then(|files| {
-            let before = Source { settings: &loaded.settings, ..source };
-            let is_same = files == loaded.files && before.values() == source.values();
-            if is_same { Ok(None) } else { source.config(&files).map(|config| Some((files, config))) }
+        let wanted = Source { settings: &loaded.wanted, listener, with_sasl: self.with_sasl };
+        let present = Source { settings: &loaded.settings, ..wanted };
+        let changed = wanted.files(&self.disk).and_then(|files| {
+            let is_same = files == loaded.files && present.values() == wanted.values();
+            if is_same { Ok(None) } else { wanted.config(&files).map(|config| Some((files, config))) }
         });
         match changed {
-            Ok(None) => {}
-            Ok(Some((files, config))) => {
+            Ok(None) => loaded.failure = None,
+            Ok(Some((files, (config, end)))) => {
                 self.shared.replace(config);
-                *loaded = Loaded { settings, files };
+                let wanted = loaded.wanted.clone();
+                *loaded = Loaded { settings: wanted.clone(), wanted, files, end, failure: None };
                 tracing::info!(listener, "TLS settings and certificates were read again");
             }
-            Err(error) => tracing::warn!(listener, %error, "TLS goes on with the certificates it has"),
+            // Said once, and not each time that the files are looked at.
+            Err(error) if loaded.failure.as_ref() == Some(&error) => {}
+            Err(error) => {
+                tracing::warn!(listener, %error, "TLS goes on with the certificates it has");
+                loaded.failure = Some(error);
+            }
         }
     }
 }
@@ -148,21 +192,26 @@ impl Source<'_> {
         StoreKind::parse(&name).ok_or_else(|| self.failed(key, format_args!("{name} is none of PEM, PKCS12, JKS")))
     }
 
-    fn config(&self, files: &Files) -> Result<Arc<tls::rustls::ServerConfig>, String> {
+    /// What connections need, and the end of the own certificate.
+    fn config(&self, files: &Files) -> Result<(Arc<tls::rustls::ServerConfig>, Option<i64>), String> {
         let client_auth = self.client_auth();
         let roots = if client_auth == ClientAuth::None { Vec::new() } else { self.roots(files)? };
         let (protocols, ciphers) = (self.value("ssl.enabled.protocols"), self.value("ssl.cipher.suites"));
         let choice = Choice::read(protocols.items(), ciphers.items())
             .map_err(|error| self.failed("ssl.enabled.protocols, ssl.cipher.suites", error))?;
-        for name in &choice.passed_over {
+        let identity = self.identity(files)?;
+        let end = identity.chain.first().and_then(|own| tls::valid_until(own));
+        let passed_over = choice.passed_over.clone();
+        let config = server_config(ServerTls { identity, roots, client_auth, choice })
+            .map_err(|error| self.failed("ssl.keystore.*, ssl.truststore.*", error))?;
+        for name in passed_over {
             tracing::warn!(
                 listener = self.listener,
                 name,
                 "a protocol or cipher suite is passed over: it is not served"
             );
         }
-        let tls = ServerTls { identity: self.identity(files)?, roots, client_auth, choice };
-        server_config(tls).map_err(|error| self.failed("ssl.keystore.*, ssl.truststore.*", error))
+        Ok((config, end))
     }
 
     /// On listeners with SASL only the key with the listener in front counts, as in Kafka (KIP-684).
@@ -174,9 +223,20 @@ impl Source<'_> {
         self.text("ssl.client.auth").and_then(|text| ClientAuth::parse(&text)).unwrap_or_default()
     }
 
+    /// Key and certificates where they stand in the configuration itself.
+    fn inline_identity(&self) -> Option<(String, String)> {
+        self.text("ssl.keystore.key").zip(self.text("ssl.keystore.certificate.chain"))
+    }
+
+    /// The file or the key that holds the own certificate.
+    fn place_of_certificate(&self) -> String {
+        let file = self.text("ssl.keystore.location").filter(|_| self.inline_identity().is_none());
+        file.unwrap_or_else(|| "ssl.keystore.certificate.chain".to_owned())
+    }
+
     fn identity(&self, files: &Files) -> Result<tls::Identity, String> {
         let key_password = self.text("ssl.key.password");
-        if let (Some(key), Some(chain)) = (self.text("ssl.keystore.key"), self.text("ssl.keystore.certificate.chain")) {
+        if let Some((key, chain)) = self.inline_identity() {
             let identity = store::identity_of_pem(key.as_bytes(), chain.as_bytes(), key_password.as_deref());
             return identity.map_err(|error| self.failed("ssl.keystore.key", error));
         }
@@ -201,5 +261,42 @@ impl Source<'_> {
         };
         let (kind, password) = (self.kind("ssl.truststore.type")?, self.text("ssl.truststore.password"));
         store::roots(bytes, kind, password.as_deref()).map_err(|error| self.failed("ssl.truststore.location", error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    const FIRST: &[u8] = include_bytes!("../../../tls/tests/data/keys.p12");
+    const SECOND: &[u8] = include_bytes!("../../../tls/tests/data/keys.jks");
+
+    fn settings(location: &str) -> Arc<Settings> {
+        let mut pairs = Settings::zero_configuration_properties();
+        let own = [
+            ("ssl.keystore.location", location),
+            ("ssl.keystore.password", "store-secret"),
+            ("ssl.key.password", "key-secret"),
+        ];
+        pairs.extend(own.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        Arc::new(Settings::from_properties(&pairs).unwrap().0)
+    }
+
+    #[test]
+    fn a_certificate_may_come_after_the_setting_that_names_it() {
+        let disk = Disk::memory();
+        disk.create_dir_all(Path::new("/")).unwrap();
+        disk.write_replacing(Path::new("/first"), FIRST).unwrap();
+        let encryption = Encryption::load(&settings("/first"), "SSL", false, &disk).unwrap();
+        let first = encryption.shared().now();
+        encryption.take_up(settings("/second"));
+        assert!(Arc::ptr_eq(&first, &encryption.shared().now()), "a file that is missing closes no port");
+        assert!(encryption.loaded.lock().failure.as_ref().is_some_and(|told| told.contains("/second")));
+        disk.write_replacing(Path::new("/second"), SECOND).unwrap();
+        encryption.look_at_files();
+        assert!(!Arc::ptr_eq(&first, &encryption.shared().now()));
+        assert_eq!(encryption.loaded.lock().failure, None);
     }
 }

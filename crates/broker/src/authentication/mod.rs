@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Until a connection is open it may ask for ApiVersions, SaslHandshake and SaslAuthenticate alone, in frames of
-//! `sasl.server.max.receive.size` at the most, and for [`PATIENCE`] at the longest.
+//! `sasl.server.max.receive.size` at the most, and for `vltava.unauthenticated.timeout.ms` at the longest.
 
 mod bearer;
 mod door;
@@ -15,13 +15,8 @@ mod encryption;
 mod progress;
 mod tokens;
 
-use std::time::Duration;
-
 pub(crate) use bearer::Bearer;
 pub(crate) use door::Door;
 pub(crate) use encryption::Encryption;
 pub(crate) use progress::{Authentication, Handshake, Heard, TokenOwner};
 pub(crate) use tokens::Tokens;
-
-/// Whoever is not authenticated after this time is sent away.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);

@@ -65,6 +65,11 @@ pub(crate) fn prepare(parts: DriverParts, publisher: Publisher) -> Result<(Clust
     for record in &replayed.snapshot {
         published.apply(record).map_err(|error| StartError(error.to_string()))?;
     }
+    let deleted = replayed.records.iter().filter_map(|(_, record)| match record {
+        MetadataRecord::RemoveTopic(removed) => Some(removed.topic_id),
+        _ => None,
+    });
+    publisher.directories.expect_deleted(deleted);
     let (sender, receiver) = sync_channel(QUEUE);
     let shared = Arc::new(Published {
         image: ArcSwap::from_pointee(published.clone()),
@@ -73,7 +78,8 @@ pub(crate) fn prepare(parts: DriverParts, publisher: Publisher) -> Result<(Clust
         broker_epoch: AtomicI64::new(-1),
         status: Status::default(),
     });
-    let cluster = Cluster { published: shared.clone(), sender, supported: parts.supported.clone() };
+    let (supported, clock) = (parts.supported.clone(), parts.clock.clone());
+    let cluster = Cluster { published: shared.clone(), sender, supported, clock };
     let mut out = Vec::new();
     let now = Now { monotonic: parts.clock.monotonic(), wall_ms: parts.clock.now_ms() };
     let machine = Quorum::start(parts.quorum.clone(), stored, &replayed.facts, now, &mut out);
@@ -205,13 +211,18 @@ impl Driver {
         let ticket = self.next_ticket;
         self.next_ticket += 1;
         match message {
-            Message::Command(command, sender) => {
+            Message::Command(command, asked, sender) => {
                 if !self.leading.is_some_and(|leading| leading.active) {
                     // Dropping the sender tells the asker that nobody is there.
                     return;
                 }
                 self.waiting.insert(ticket, sender);
-                self.shared.status.commands.add(1);
+                let (status, now) = (&self.shared.status, self.parts.clock.monotonic());
+                status.commands.add(1);
+                status.waits.record(now.saturating_sub(asked).as_micros() as u64);
+                if matches!(*command, Command::BrokerHeartbeat(_)) {
+                    self.notes.heard(now);
+                }
                 self.decide(ticket, *command);
             }
             Message::Quorum(listener, request, sender) => {
@@ -404,8 +415,9 @@ impl Driver {
     /// Everything below is committed: it goes into the published image, and this node acts on it.
     fn commit(&mut self, high_watermark: Offset) {
         self.log.committed(high_watermark);
-        let before = if self.announced { self.published.clone() } else { ClusterImage::new() };
-        self.announced = true;
+        let (began, uncommitted) = (self.parts.clock.monotonic(), self.uncommitted.len());
+        let is_replay = !std::mem::replace(&mut self.announced, true);
+        let before = if is_replay { ClusterImage::new() } else { self.published.clone() };
         while self.uncommitted.front().is_some_and(|(offset, _)| *offset < high_watermark) {
             let Some((offset, record)) = self.uncommitted.pop_front() else { break };
             if let Err(error) = self.published.apply(&record) {
@@ -422,12 +434,15 @@ impl Driver {
         self.shared.status.count_elections(&changes, before.published(), &image);
         let image = Arc::new(image);
         // This node acts first: whoever reads the new image finds the partitions it speaks of.
-        self.publisher.publish(&changes, before.published(), &image);
+        self.publisher.publish(&changes, before.published(), &image, is_replay);
         self.shared.image.store(image.clone());
         // Only now: no commit for a deleted topic passes its checks any more.
         self.publisher.tell_groups(&changes, before.published(), &image);
         self.shared.kraft_version.store(self.machine.kraft_version(), Ordering::Release);
         self.shared.offset.store(high_watermark - 1, Ordering::Release);
+        let (status, took) = (&self.shared.status, self.parts.clock.monotonic().saturating_sub(began));
+        status.batches.record((uncommitted - self.uncommitted.len()) as u64);
+        status.applications.record(took.as_micros() as u64);
     }
 
     /// The controller decides from the moment at which everything before its own epoch is committed and applied.

@@ -246,8 +246,22 @@ impl MetadataLog {
         if let Some(latest) = replayed.facts.snapshots.iter().map(|snapshot| snapshot.id).max() {
             self.read_snapshot(latest, &mut replayed)?;
         }
+        self.check_start(&replayed)?;
         self.read_log(&mut replayed)?;
         Ok(replayed)
+    }
+
+    /// What lies before the log's start must be in the snapshot. Without it topics would be missing, and their records would go.
+    fn check_start(&self, replayed: &Replayed) -> Result<(), String> {
+        let (start, known) = (replayed.facts.start_offset, replayed.snapshot_end);
+        if start <= known {
+            return Ok(());
+        }
+        Err(format!(
+            "{} begins at offset {start}, and its snapshots end at {known}: a file that ends in .checkpoint is missing; restore it from a \
+             copy, or the whole directory",
+            self.path.display()
+        ))
     }
 
     fn read_snapshot(&self, id: SnapshotId, replayed: &mut Replayed) -> Result<(), String> {
@@ -365,5 +379,34 @@ fn note_control(record: ControlRecord, offset: Offset, facts: &mut LogFacts) {
         ControlRecord::KRaftVersion(level) => facts.kraft_versions.push((offset, level)),
         ControlRecord::Voters(voters) => facts.voters.push((offset, voters)),
         _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use records::NoOpRecord;
+    use runtime::Clock;
+    use storage::LogOptions;
+    use types::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn a_log_without_the_snapshot_that_it_begins_with_is_not_believed() {
+        let (disk, path) = (Disk::memory(), Path::new("/d"));
+        LogDirectory::format(&disk, path, "c", 1).unwrap();
+        let directory = Arc::new(LogDirectory::open(&disk, path, "c", 1, Clock::manual(0)).unwrap());
+        let name = TopicPartition::new(CLUSTER_METADATA, 0);
+        let log = directory.create_log(name, Uuid::METADATA_TOPIC, Arc::new(LogOptions::default()));
+        let metadata = MetadataLog::new(disk.clone(), directory, log.clone());
+        let records: Vec<_> = (0..5).map(|_| (MetadataRecord::NoOp(NoOpRecord::default()), 0)).collect();
+        metadata.append_records(&records, 1, 0).unwrap();
+        metadata.committed(5);
+        let id = SnapshotId { end_offset: 3, epoch: 1 };
+        metadata.store_snapshot(id, &Checkpoint::default(), 30, 0, 0).unwrap();
+        assert_eq!(metadata.replay().map(|replayed| replayed.records.len()), Ok(2));
+        disk.remove_file(&log.path().join(id.file_name())).unwrap();
+        let refusal = metadata.replay().map(|_| ()).unwrap_err();
+        assert!(refusal.contains("begins at offset 3") && refusal.contains(".checkpoint"), "{refusal}");
     }
 }

@@ -12,6 +12,8 @@
 
 mod auto_create;
 pub(crate) mod checkpoint;
+#[cfg(test)]
+mod crash_tests;
 mod driver;
 mod log;
 mod publish;
@@ -27,11 +29,13 @@ pub(crate) use rules::KeyTable;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI16, AtomicI64, Ordering};
 use std::sync::mpsc::{SyncSender, TrySendError};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use metadata::features::KRAFT_VERSION;
 use metadata::image::FeatureRange;
 use metadata::{Answer, ClusterImage, Command};
+use runtime::Clock;
 use tokio::sync::oneshot;
 use types::{ErrorCode, Offset, Str};
 
@@ -43,8 +47,8 @@ const QUEUE: usize = 10_000;
 /// Something for the driver.
 #[derive(Debug)]
 pub(crate) enum Message {
-    /// A question to the controller.
-    Command(Box<Command>, oneshot::Sender<Answer>),
+    /// A question to the controller, and when it was asked.
+    Command(Box<Command>, Duration, oneshot::Sender<Answer>),
     /// A question to the quorum, and the listener it came through.
     Quorum(Str, Box<quorum::message::Request>, oneshot::Sender<Result<quorum::message::Response, ErrorCode>>),
     /// Nothing more will come.
@@ -67,6 +71,7 @@ pub(crate) struct Cluster {
     published: Arc<Published>,
     sender: SyncSender<Message>,
     supported: Arc<[FeatureRange]>,
+    clock: Clock,
 }
 
 impl Cluster {
@@ -85,10 +90,15 @@ impl Cluster {
         &self.published.status
     }
 
+    /// The finalised level of `kraft.version`: from 1 on the voters stand in the metadata log.
+    pub(crate) fn kraft_version(&self) -> i16 {
+        self.published.kraft_version.load(Ordering::Acquire)
+    }
+
     /// The finalised levels of features. That of `kraft.version` is the quorum's; the others stand in the image.
     pub(crate) fn finalized_features(&self) -> Vec<(Str, i16)> {
         let image = self.image();
-        let quorum = (Str::from_static(KRAFT_VERSION), self.published.kraft_version.load(Ordering::Acquire));
+        let quorum = (Str::from_static(KRAFT_VERSION), self.kraft_version());
         let others = image.features().iter().map(|(name, &level)| (name.clone(), level));
         others.chain([quorum]).filter(|(_, level)| *level > 0).collect()
     }
@@ -110,7 +120,12 @@ impl Cluster {
     /// Asks the controller; the answer comes when what it says is committed and published.
     pub(crate) async fn ask(&self, command: Command) -> Result<Answer, ErrorCode> {
         let (sender, answer) = oneshot::channel();
-        self.send(Message::Command(Box::new(command), sender))?;
+        let is_heartbeat = matches!(command, Command::BrokerHeartbeat(_));
+        let sent = self.send(Message::Command(Box::new(command), self.clock.monotonic(), sender));
+        if is_heartbeat && sent == Err(ErrorCode::RequestTimedOut) {
+            self.published.status.lost_heartbeats.add(1);
+        }
+        sent?;
         answer.await.map_err(|_| ErrorCode::BrokerNotAvailable)
     }
 

@@ -13,12 +13,12 @@ use metadata::{Changes, ClusterImage, ConfigResource};
 use replication::LeaderView;
 use runtime::Clock;
 use storage::LogOptions;
-use types::{CONSUMER_OFFSETS, NodeId, TRANSACTION_STATE, TopicPartition};
+use types::{CONSUMER_OFFSETS, NodeId, TRANSACTION_STATE, TopicPartition, Uuid};
 
 use crate::authentication::{Door, Tokens};
 use crate::authorization::Authorization;
 use crate::coordinator::{GroupCoordinators, TransactionCoordinators};
-use crate::directories::Directories;
+use crate::directories::{Directories, Place};
 use crate::live_config::{LiveConfig, set_for};
 use crate::partition::{Partition, Partitions, TopicRules};
 use crate::quotas::{Connections, Quotas};
@@ -47,8 +47,8 @@ struct TopicConfig {
 }
 
 impl Publisher {
-    /// Acts on the difference between two images.
-    pub(crate) fn publish(&self, changes: &Changes, before: &ClusterImage, image: &Arc<ClusterImage>) {
+    /// Acts on the difference between two images. In a replay that is everything there was when the node started.
+    pub(crate) fn publish(&self, changes: &Changes, before: &ClusterImage, image: &Arc<ClusterImage>, is_replay: bool) {
         self.groups.show(image.clone());
         self.authorization.follow(changes, image);
         self.tokens.follow(changes, image);
@@ -61,10 +61,16 @@ impl Publisher {
         self.directories.drop_later(partitions);
         for change in changes.topics.iter().filter(|change| change.event != TopicEvent::Deleted) {
             if let Some(topic) = image.topic_by_id(change.id) {
-                self.update_topic(topic, &change.partitions, &live, image);
+                let config = self.topic_config(&topic.name, &live, image);
+                let before = before.topic_by_id(change.id).map(Arc::as_ref);
+                self.update_topic(topic, &change.partitions, before, is_replay, &config);
             }
         }
-        self.update_configs(changes, before, image, &live);
+        let brokers_changed = self.update_configs(changes, before, image, &live);
+        // At a start every partition was opened a moment ago, with what holds for it.
+        if !is_replay {
+            self.update_topic_configs(changes, brokers_changed, image, &live);
+        }
     }
 
     /// Groups hear of topics that have changed, once the image is published. The offsets committed for deleted ones go.
@@ -82,7 +88,7 @@ impl Publisher {
         }
     }
 
-    fn delete_topic(&self, id: types::Uuid) -> Vec<Arc<Partition>> {
+    fn delete_topic(&self, id: Uuid) -> Vec<Arc<Partition>> {
         let Some(topic) = self.partitions.remove(id) else { return Vec::new() };
         let partitions = topic.partitions();
         for partition in &partitions {
@@ -93,8 +99,18 @@ impl Publisher {
         partitions
     }
 
-    fn update_topic(&self, topic: &TopicImage, numbers: &[i32], live: &LiveConfig, image: &ClusterImage) {
-        let config = self.topic_config(&topic.name, live, image);
+    fn update_topic(
+        &self,
+        topic: &TopicImage,
+        numbers: &[i32],
+        before: Option<&TopicImage>,
+        is_replay: bool,
+        config: &TopicConfig,
+    ) {
+        let was_here = |number: i32| {
+            let earlier = before.and_then(|topic| topic.partitions.get(&number));
+            earlier.is_some_and(|earlier| earlier.replicas.contains(&self.node))
+        };
         let known = self.partitions.topic_by_id(topic.id);
         let mut fresh = Vec::new();
         let mut changed: Vec<(Arc<Partition>, &PartitionImage)> = Vec::new();
@@ -103,8 +119,13 @@ impl Publisher {
                 continue;
             }
             let here = known.as_ref().and_then(|topic| topic.partition(number)).or_else(|| {
+                // What could not be opened once stays offline until the next start.
+                if was_here(number) {
+                    return None;
+                }
                 let name = TopicPartition::new(topic.name.as_str(), number);
-                let made = self.open(name, topic.id, &config)?;
+                let assigned = partition.directory_of(self.node).unwrap_or(Uuid::DIRECTORY_UNASSIGNED);
+                let made = self.open(name, topic.id, Place { assigned, is_new: !is_replay }, config)?;
                 fresh.push(made.clone());
                 Some(made)
             });
@@ -118,14 +139,14 @@ impl Publisher {
         }
     }
 
-    fn open(&self, name: TopicPartition, topic_id: types::Uuid, config: &TopicConfig) -> Option<Arc<Partition>> {
-        match self.directories.open(&name, topic_id, config.options.clone()) {
+    fn open(&self, name: TopicPartition, topic_id: Uuid, place: Place, config: &TopicConfig) -> Option<Arc<Partition>> {
+        match self.directories.open(&name, topic_id, place, config.options.clone()) {
             Ok((log, directory)) => {
                 let (rules, clock, turns) = (config.rules.clone(), self.clock.clone(), self.directories.sync_turns());
                 Some(Arc::new(Partition::new(topic_id, log, directory, rules, clock, turns)))
             }
             Err(error) => {
-                tracing::error!(partition = %name, %error, "a partition cannot be opened");
+                tracing::error!(partition = %name, %error, "a partition is offline: nobody can read or write it");
                 None
             }
         }
@@ -166,7 +187,14 @@ impl Publisher {
         }
     }
 
-    fn update_configs(&self, changes: &Changes, before: &ClusterImage, image: &ClusterImage, live: &LiveConfig) {
+    /// True where settings of this broker have changed.
+    fn update_configs(
+        &self,
+        changes: &Changes,
+        before: &ClusterImage,
+        image: &ClusterImage,
+        live: &LiveConfig,
+    ) -> bool {
         let brokers_changed = changes.configs.iter().any(|it| it.kind == ResourceType::BROKER)
             && LiveConfig::of(before, self.node) != *live;
         let groups_changed = changes.configs.iter().any(|it| it.kind == ResourceType::GROUP);
@@ -180,18 +208,23 @@ impl Publisher {
             let level = image.feature_level(TRANSACTION_VERSION);
             self.transactions.set_options(crate::node::transaction_options(&settings, level));
             self.connections.take_up(&settings);
-            for encryption in self.doors.iter().filter_map(|door| door.encryption()) {
-                encryption.take_up(settings.clone());
-            }
+            self.doors.iter().for_each(|door| door.take_up(&settings));
         }
-        for topic in self.partitions.topics() {
-            let own = changes.configs.iter().any(|it| it.kind == ResourceType::TOPIC && it.name == *topic.name());
-            if own || brokers_changed {
-                let config = self.topic_config(topic.name(), live, image);
-                for partition in topic.partitions() {
-                    partition.set_rules(config.rules.clone());
-                    partition.log().update_options(config.options.clone());
-                }
+        brokers_changed
+    }
+
+    /// Topics follow their own settings, and all of them the broker's.
+    fn update_topic_configs(&self, changes: &Changes, all: bool, image: &ClusterImage, live: &LiveConfig) {
+        let own = changes.configs.iter().filter(|it| it.kind == ResourceType::TOPIC);
+        let topics = match all {
+            true => self.partitions.topics(),
+            false => own.filter_map(|it| self.partitions.topic(&it.name)).collect(),
+        };
+        for topic in topics {
+            let config = self.topic_config(topic.name(), live, image);
+            for partition in topic.partitions() {
+                partition.set_rules(config.rules.clone());
+                partition.log().update_options(config.options.clone());
             }
         }
     }
@@ -269,6 +302,21 @@ fn rules(options: &TopicOptions) -> TopicRules {
             allow_zstd: true,
         },
         min_in_sync: options.min_insync_replicas.max(1) as usize,
-        deletes: options.cleanup_policy.delete,
+        // Without any policy everything is kept until somebody asks for its removal.
+        deletes: options.cleanup_policy.delete || !options.cleanup_policy.compact,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_are_deleted_by_request_unless_the_topic_is_only_compacted() {
+        let deletes = |policy: &str| {
+            let set = BTreeMap::from([("cleanup.policy".to_owned(), policy.to_owned())]);
+            rules(&TopicOptions::resolve(&set, |_| None)).deletes
+        };
+        assert!(deletes("delete") && deletes("compact,delete") && deletes("") && !deletes("compact"));
     }
 }

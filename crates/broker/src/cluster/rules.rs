@@ -6,8 +6,12 @@ use std::sync::Arc;
 use config::{BrokerLayers, ConfigError, Scope, Settings};
 use metadata::controller::{ConfigRules, EffectiveConfig};
 use metadata::image::{Configs, ResourceType};
-use metadata::{ConfigResource, Refusal};
+use metadata::{ClusterImage, ConfigResource, Refusal};
+use security::jaas::LoginModule;
+use security::sasl::Mechanism;
 use types::{ErrorCode, Str};
+
+use crate::live_config::LiveConfig;
 
 /// The table of keys, with this node's settings for the defaults.
 #[derive(Debug)]
@@ -39,6 +43,25 @@ fn plain(configs: &Configs) -> BTreeMap<String, String> {
     configs.iter().map(|(name, value)| (String::from(name.clone()), String::from(value.clone()))).collect()
 }
 
+/// A login module must be Kafka's own: that of the mechanism in the key, or of any that is served where the key names none. With others, whoever
+/// could change settings had Kafka's nodes fetch code and run it (CVE-2025-27819). The refusal shows no option: there are passwords among them.
+fn check_login(name: &str, value: &str) -> Result<(), Refusal> {
+    let Some(before) = name.strip_suffix("sasl.jaas.config").filter(|it| it.is_empty() || it.ends_with('.')) else {
+        return Ok(());
+    };
+    let of_key = before.split('.').rev().nth(1).and_then(|name| Mechanism::parse(&name.to_uppercase()));
+    let refused = |reason: String| Refusal::new(ErrorCode::InvalidConfig, format!("{name}: {reason}"));
+    let modules = LoginModule::parse(value).map_err(|error| refused(error.to_string()))?;
+    let is_served = |module: &LoginModule| {
+        let mut meant = Mechanism::ALL.iter().filter(|it| of_key.is_none_or(|mechanism| mechanism == **it));
+        meant.any(|it| it.login_module() == module.class)
+    };
+    match modules.iter().find(|module| !is_served(module)) {
+        Some(module) => Err(refused(format!("the login module {} is not served here", module.class))),
+        None => Ok(()),
+    }
+}
+
 impl ConfigRules for KeyTable {
     fn check(&self, resource: &ConfigResource, configs: &Configs) -> Result<(), Refusal> {
         let refused = |error: ConfigError| Refusal::new(ErrorCode::InvalidConfig, error.to_string());
@@ -55,6 +78,16 @@ impl ConfigRules for KeyTable {
                 // Kafka keeps broker keys that it does not know: plug-ins read them.
                 Err(ConfigError::Unknown { .. }) if scope == Scope::Broker => {}
                 checked => checked.map_err(refused)?,
+            }
+            if scope == Scope::Broker {
+                check_login(name, value)?;
+            }
+        }
+        if scope == Scope::Broker {
+            // Each value fits its key; all of them must fit together, or the node would pass some over.
+            let together = self.settings.overlaid(&plain(configs), &BTreeMap::new());
+            if let Some(error) = together.err().and_then(|errors| errors.into_iter().next()) {
+                return Err(refused(error));
             }
         }
         if scope == Scope::Group {
@@ -84,9 +117,9 @@ impl ConfigRules for KeyTable {
         }
     }
 
-    fn effective_topic_configs(&self, configs: &Configs) -> Vec<EffectiveConfig> {
-        let nothing = BTreeMap::new();
-        let layers = BrokerLayers { dynamic_broker: &nothing, dynamic_default: &nothing, settings: &self.settings };
+    fn effective_topic_configs(&self, configs: &Configs, image: &ClusterImage) -> Vec<EffectiveConfig> {
+        let live = LiveConfig::of(image, self.settings.node_id());
+        let layers = live.layers(&self.settings);
         let set = plain(configs);
         let mut effective: Vec<EffectiveConfig> = config::keys(Scope::Topic)
             .filter(|key| key.importance != config::Importance::Internal)
@@ -101,5 +134,45 @@ impl ConfigRules for KeyTable {
             .collect();
         effective.sort_by(|one, other| one.name.cmp(&other.name));
         effective
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_of_a_node_fit_together() {
+        let rules = KeyTable::new(Arc::new(Settings::zero_configuration()));
+        let check = |pairs: &[(&str, &str)]| {
+            let configs = pairs.iter().map(|(name, value)| (Str::from(*name), Str::from(*value))).collect();
+            rules.check(&ConfigResource::cluster(), &configs).map_err(|refusal| refusal.code)
+        };
+        let nobody = ("max.connections.per.ip", "0");
+        assert_eq!(check(&[nobody]), Err(ErrorCode::InvalidConfig), "it would turn everybody away");
+        assert_eq!(check(&[nobody, ("max.connections.per.ip.overrides", "127.0.0.1:5")]), Ok(()));
+    }
+
+    #[test]
+    fn a_login_module_is_one_of_kafkas_for_what_is_served() {
+        let rules = KeyTable::new(Arc::new(Settings::zero_configuration()));
+        let check = |name: &str, value: &str| {
+            rules.check(&ConfigResource::broker(1), &Configs::from([(Str::from(name), Str::from(value))]))
+        };
+        let key = "listener.name.outside.plain.sasl.jaas.config";
+        let own = "org.apache.kafka.common.security.plain.PlainLoginModule required user_a=\"a-secret\";";
+        assert_eq!(check(key, own), Ok(()));
+        let fetched = "com.sun.security.auth.module.JndiLoginModule required user.provider.url=\"ldap://a-secret\";";
+        for (name, value) in [
+            (key, fetched.to_owned()),
+            ("sasl.jaas.config", fetched.to_owned()),
+            (key, own.replace("plain.Plain", "scram.Scram")),
+            (key, format!("{own} {fetched}")),
+            (key, own.replace(';', "")),
+        ] {
+            let refused = check(name, &value).expect_err("it is refused");
+            assert_eq!(refused.code, ErrorCode::InvalidConfig);
+            assert!(refused.message.contains(name) && !refused.message.contains("a-secret"), "{}", refused.message);
+        }
     }
 }

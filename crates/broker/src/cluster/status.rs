@@ -20,12 +20,20 @@ pub(crate) struct Status {
     pub(crate) commands: Counter,
     /// What it was not asked, because too many questions waited.
     pub(crate) refused: Counter,
+    /// Heartbeats of brokers that the controller never saw, for the same reason.
+    pub(crate) lost_heartbeats: Counter,
+    /// Microseconds that questions to the controller waited for their turn.
+    pub(crate) waits: Summary,
     /// Records that were written.
     pub(crate) records: Counter,
     /// Microseconds from a write until it was committed.
     pub(crate) commits: Summary,
     /// Microseconds of work at a time.
     pub(crate) turns: Summary,
+    /// Records that were committed together.
+    pub(crate) batches: Summary,
+    /// Microseconds that it took to act on them.
+    pub(crate) applications: Summary,
     /// Leaders that were elected although they may lack records.
     pub(crate) unclean_elections: Counter,
     /// Leaders that were out of the in-sync set and lack nothing (KIP-966).
@@ -48,6 +56,10 @@ pub(crate) struct Report {
     pub(crate) applied_ms: TimestampMs,
     /// How often this node became the active controller.
     pub(crate) activations: u64,
+    /// When the broker of this node was last heard of, on the monotonic clock.
+    pub(crate) heartbeat_at: Duration,
+    /// Snapshots that were read since the start.
+    pub(crate) snapshots_read: u64,
     /// Bytes of the latest snapshot.
     pub(crate) snapshot_bytes: i64,
     /// When it was made, on the monotonic clock; zero: before the start.
@@ -101,8 +113,13 @@ impl Notes {
     /// Begins with what the log says: when its last record was written, and its latest snapshot.
     pub(super) fn of(last_ms: TimestampMs, snapshots: &[SnapshotFacts]) -> Notes {
         let latest = snapshots.iter().max_by_key(|snapshot| snapshot.id);
-        let snapshot_bytes = latest.map_or(0, |snapshot| snapshot.size_bytes);
-        Notes { report: Report { applied_ms: last_ms, snapshot_bytes, ..Report::default() }, written: VecDeque::new() }
+        let report = Report {
+            applied_ms: last_ms,
+            snapshot_bytes: latest.map_or(0, |snapshot| snapshot.size_bytes),
+            snapshots_read: u64::from(latest.is_some()),
+            ..Report::default()
+        };
+        Notes { report, written: VecDeque::new() }
     }
 
     /// Records were written, up to here.
@@ -116,6 +133,11 @@ impl Notes {
             status.commits.record(now.saturating_sub(wrote.monotonic).as_micros() as u64);
             self.report.applied_ms = wrote.wall_ms;
         }
+    }
+
+    /// The broker of this node says that it is alive.
+    pub(super) fn heard(&mut self, now: Duration) {
+        self.report.heartbeat_at = now;
     }
 
     pub(super) fn activated(&mut self) {

@@ -103,7 +103,10 @@ enum Done {
 fn clean(node: &Node, choice: &Choice, options: &Options, stop: &CancellationToken) -> Done {
     let partition = choice.log.partition();
     let started = node.clock.monotonic();
-    let pace = |bytes| node.compaction.pace.take(bytes, options.bytes_per_second, &node.clock, stop);
+    let pace = |bytes| {
+        node.compaction.stats.moved(bytes);
+        node.compaction.pace.take(bytes, options.bytes_per_second, &node.clock, stop)
+    };
     let replaced = |removal| node.directories.later(removal);
     match choice.log.clean(&choice.cleanable, &options.cleaner(), node.clock.now_ms(), &pace, &replaced) {
         Ok(Some(cleaned)) => {

@@ -6,6 +6,7 @@ use storage::CleanerOptions;
 
 use crate::live_config::LiveConfig;
 use crate::node::Node;
+use crate::partition::Durability;
 
 /// A table of keys is never smaller: Kafka refuses to start below.
 const SMALLEST_TABLE_BYTES: usize = 1024 * 1024;
@@ -19,6 +20,8 @@ pub(super) struct Options {
     dedupe_bytes: usize,
     load_factor: f64,
     io_bytes: usize,
+    /// Not where acknowledgements never wait for the disk either (`vltava.durability=kafka`).
+    syncs_first: bool,
 }
 
 impl Options {
@@ -34,6 +37,7 @@ impl Options {
             dedupe_bytes: size(settings.get_long("log.cleaner.dedupe.buffer.size")),
             load_factor: settings.get_double("log.cleaner.io.buffer.load.factor"),
             io_bytes: size(i64::from(settings.get_int("log.cleaner.io.buffer.size"))),
+            syncs_first: node.durability != Durability::Kafka,
         }
     }
 
@@ -45,6 +49,7 @@ impl Options {
             load_factor: self.load_factor,
             // One half to read, one to write.
             io_bytes: self.io_bytes / threads / 2,
+            syncs_first: self.syncs_first,
         }
     }
 }

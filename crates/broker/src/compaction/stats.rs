@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use observe::Page;
+use observe::{Counter, Page};
 use parking_lot::Mutex;
 use storage::CleanStats;
 use types::TimestampMs;
@@ -11,7 +11,11 @@ use super::choose::uncleanable;
 use crate::node::Node;
 
 #[derive(Debug, Default)]
-pub(crate) struct Stats(Mutex<Numbers>);
+pub(crate) struct Stats {
+    numbers: Mutex<Numbers>,
+    /// Bytes that all runs have read and written.
+    bytes: Counter,
+}
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Numbers {
@@ -25,18 +29,24 @@ struct Numbers {
 impl Stats {
     /// All logs were looked at.
     pub(super) fn looked(&self, now_ms: TimestampMs, dirtiest: f64, longest_delay_ms: i64) {
-        let mut numbers = self.0.lock();
+        let mut numbers = self.numbers.lock();
         (numbers.last_look_ms, numbers.dirtiest, numbers.longest_delay_ms) = (now_ms, dirtiest, longest_delay_ms);
+    }
+
+    /// A run reads or writes so many bytes.
+    pub(super) fn moved(&self, bytes: u64) {
+        self.bytes.add(bytes);
     }
 
     /// A run is over.
     pub(super) fn record(&self, stats: &CleanStats, took: Duration) {
-        let mut numbers = self.0.lock();
+        let mut numbers = self.numbers.lock();
         (numbers.last, numbers.last_took) = (*stats, took);
     }
 
     pub(crate) fn print(&self, node: &Node, page: &mut Page) {
-        let numbers = *self.0.lock();
+        let numbers = *self.numbers.lock();
+        page.counter("kafka_utils_throttler_cleaner_io_count", &[], self.bytes.value());
         let mut cleaner = |name: &str, value: f64| page.gauge(&format!("kafka_log_logcleaner_{name}"), &[], value);
         let share = |part: u64, all: u64| if all == 0 { 0.0 } else { (100.0 * part as f64 / all as f64).trunc() };
         // The threads are the runtime's, which replaces them.

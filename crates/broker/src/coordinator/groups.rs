@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use batch::{BatchBuilder, BatchError, BatchView, EndTransactionMarker, NO_SEQUENCE, Record, Records};
 use bytes::Bytes;
-use groups::{Answer, GroupCoordinator, GroupOptions, GroupRecord, Producer, Soft, Tally, Topics};
+use groups::{Answer, Command, GroupCoordinator, GroupOptions, GroupRecord, Producer, Soft, Tally, Topics};
 use machine::{Now, Ticket};
-use observe::{Counter, Page};
+use observe::Counter;
 use storage::Origin;
 use types::ErrorCode;
 
@@ -34,6 +34,11 @@ impl Hosted for GroupCoordinator {
 
     fn abandon(soft: &mut Soft, code: ErrorCode) -> Vec<(Ticket, Answer)> {
         soft.abandon(code)
+    }
+
+    /// Nobody says again that a topic is deleted, and one of the same name must not begin with its offsets.
+    fn unfinished(soft: &mut Soft) -> Option<Command> {
+        Some(soft.take_deleted_topics()).filter(|topics| !topics.is_empty()).map(Command::TopicsDeleted)
     }
 
     fn set_options(soft: &mut Soft, options: GroupOptions) {
@@ -92,17 +97,15 @@ impl GroupCounts {
         self.consumer_rebalances.add(tally.consumer_rebalances);
     }
 
-    /// Prints them under Kafka's names.
-    pub(crate) fn print(&self, page: &mut Page) {
-        for (name, count) in [
-            ("offset_commit", &self.committed),
-            ("offset_expiration", &self.expired),
-            ("offset_deletion", &self.deleted),
-            ("group_completed_rebalance", &self.classic_rebalances),
-            ("consumer_group_rebalance", &self.consumer_rebalances),
-        ] {
-            page.counter(&format!("kafka_server_group_coordinator_metrics_{name}_count"), &[], count.value());
-        }
+    /// Every count, under Kafka's name for what is counted.
+    pub(crate) fn named(&self) -> [(&'static str, u64); 5] {
+        [
+            ("offset_commit", self.committed.value()),
+            ("offset_expiration", self.expired.value()),
+            ("offset_deletion", self.deleted.value()),
+            ("group_completed_rebalance", self.classic_rebalances.value()),
+            ("consumer_group_rebalance", self.consumer_rebalances.value()),
+        ]
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use batch::Batches;
 use machine::{DRIVER, Decision, Now, Ticket};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use runtime::Clock;
 use tokio::sync::{Notify, oneshot};
 use types::{ErrorCode, LeaderEpoch, Offset};
@@ -17,7 +17,7 @@ use crate::tasks;
 
 /// What a ledger is told while it is being loaded, at most; of more it hears nothing, and finds out when it looks.
 const MOST_TOLD: usize = 10_000;
-/// The pause before a ledger is rebuilt whose log has refused; it doubles with each refusal in a row.
+/// The pause after which a ledger goes on whose log has refused; it doubles with each refusal in a row.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 /// That pause at the most.
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
@@ -59,6 +59,8 @@ struct State<L: Hosted> {
 #[derive(Debug)]
 enum Phase<L: Hosted> {
     Loading,
+    /// The log has refused: nothing is decided for a while. The ledger still is what the log says.
+    Pausing(Box<L>),
     Ready(Box<(L, L::Soft)>),
     Gone,
 }
@@ -145,23 +147,28 @@ impl<L: Hosted> Host<L> {
                 let mut state = self.state.lock();
                 if matches!(state.phase, Phase::Loading) {
                     tracing::error!(partition = %self.partition, %error, "{} cannot be loaded, and are refused until they are", L::HOLDS);
-                    self.load_later(&mut state);
+                    self.go_on_later(&mut state);
                 }
                 return;
             }
         };
         let took = self.clock.monotonic().saturating_sub(began);
         self.counted.loads.record(took.as_micros() as u64);
-        let mut state = self.state.lock();
+        let state = self.state.lock();
         if matches!(state.phase, Phase::Loading) {
-            let soft = ledger.resume(state.options.clone(), &self.world, self.now());
             tracing::debug!(partition = %self.partition, "{} loaded", L::HOLDS);
-            state.phase = Phase::Ready(Box::new((ledger, soft)));
-            self.arm(&mut state);
-            let told = std::mem::take(&mut state.told_meanwhile);
-            drop(state);
-            told.into_iter().for_each(|command| self.tell(command));
+            self.begin(state, ledger);
         }
+    }
+
+    /// The ledger decides from now on, first of all on what it was told meanwhile.
+    fn begin(self: &Arc<Host<L>>, mut state: MutexGuard<'_, State<L>>, ledger: L) {
+        let soft = ledger.resume(state.options.clone(), &self.world, self.now());
+        state.phase = Phase::Ready(Box::new((ledger, soft)));
+        self.arm(&mut state);
+        let told = std::mem::take(&mut state.told_meanwhile);
+        drop(state);
+        told.into_iter().for_each(|command| self.tell(command));
     }
 
     fn replay(&self) -> Result<L, String> {
@@ -203,7 +210,7 @@ impl<L: Hosted> Host<L> {
     fn ask_now(self: &Arc<Host<L>>, command: L::Command, terms: &Terms) -> Result<Asked<L>, ErrorCode> {
         let mut state = self.state.lock();
         match &state.phase {
-            Phase::Loading => return Err(ErrorCode::CoordinatorLoadInProgress),
+            Phase::Loading | Phase::Pausing(_) => return Err(ErrorCode::CoordinatorLoadInProgress),
             Phase::Gone => return Err(ErrorCode::NotCoordinator),
             Phase::Ready(_) => {}
         }
@@ -221,11 +228,11 @@ impl<L: Hosted> Host<L> {
         Ok(Asked { ticket, answer })
     }
 
-    /// Tells the ledger something that nobody waits for; one that is being loaded hears it afterwards.
+    /// Tells the ledger something that nobody waits for; one that is being loaded, or pauses, hears it afterwards.
     pub(super) fn tell(self: &Arc<Host<L>>, command: L::Command) {
         {
             let mut state = self.state.lock();
-            if matches!(state.phase, Phase::Loading) {
+            if matches!(state.phase, Phase::Loading | Phase::Pausing(_)) {
                 if state.told_meanwhile.len() < MOST_TOLD {
                     state.told_meanwhile.push(command);
                 }
@@ -312,7 +319,7 @@ impl<L: Hosted> Host<L> {
 
     /// Must records be on this node's disk before they are answered?
     fn syncs(&self) -> bool {
-        self.durability.needs_sync(self.partition.in_sync_count())
+        self.partition.awaits_disk(self.durability, true, self.clock.now_ms())
     }
 
     /// Everything before it is as safe as `acks=all` promises.
@@ -354,35 +361,52 @@ impl<L: Hosted> Host<L> {
         }
     }
 
-    /// The log did not take the records: what was decided is refused, and the ledger is rebuilt, so that memory agrees with disk. It
-    /// may decide the same again at once (a time is over), so a log that goes on refusing is given more and more time.
+    /// The log did not take the records: what was decided is refused. The ledger never heard of them and stays; what need not survive was
+    /// changed by the decision and begins anew. The same may be decided again at once (a time is over), so a log that goes on refusing is
+    /// given more and more time.
     fn start_over(
         self: &Arc<Host<L>>,
         state: &mut State<L>,
         decision: Decision<L::Record, L::Answer>,
         code: ErrorCode,
     ) {
-        let Phase::Ready(mut ready) = std::mem::replace(&mut state.phase, Phase::Loading) else { return };
+        let Phase::Ready(ready) = std::mem::replace(&mut state.phase, Phase::Loading) else { return };
+        let (ledger, mut soft) = *ready;
+        state.phase = Phase::Pausing(Box::new(ledger));
         state.armed = None;
-        let abandoned = L::abandon(&mut ready.1, code);
+        state.told_meanwhile.extend(L::unfinished(&mut soft));
+        let abandoned = L::abandon(&mut soft, code);
         let refused = decision.answers.into_iter().map(|(ticket, answer)| (ticket, L::refuse(answer, code)));
         for (ticket, answer) in abandoned.into_iter().chain(refused) {
             if let Some(sender) = state.waiting.remove(&ticket) {
                 let _ = sender.send(answer);
             }
         }
-        self.load_later(state);
+        self.go_on_later(state);
     }
 
     /// Each time in a row it takes longer.
-    fn load_later(self: &Arc<Host<L>>, state: &mut State<L>) {
+    fn go_on_later(self: &Arc<Host<L>>, state: &mut State<L>) {
         let pause = (FIRST_PAUSE * 2_u32.pow(state.refusals.min(10))).min(LONGEST_PAUSE);
         state.refusals = state.refusals.saturating_add(1);
         let host = self.clone();
         tasks::spawn(async move {
             tasks::sleep(pause).await;
-            tasks::spawn_blocking(move || host.load());
+            tasks::spawn_blocking(move || host.go_on());
         });
+    }
+
+    fn go_on(self: &Arc<Host<L>>) {
+        let mut state = self.state.lock();
+        let phase = std::mem::replace(&mut state.phase, Phase::Loading);
+        match phase {
+            Phase::Pausing(ledger) => self.begin(state, *ledger),
+            Phase::Loading => {
+                drop(state);
+                self.load();
+            }
+            other => state.phase = other,
+        }
     }
 
     /// The partition moves away: whoever waits is told.
@@ -418,7 +442,7 @@ impl<L: Hosted> Host<L> {
     /// How far it is, in Kafka's words.
     pub(super) fn phase(&self) -> &'static str {
         match &self.state.lock().phase {
-            Phase::Loading => "loading",
+            Phase::Loading | Phase::Pausing(_) => "loading",
             Phase::Ready(_) => "active",
             Phase::Gone => "failed",
         }

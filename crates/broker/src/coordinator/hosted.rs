@@ -40,6 +40,9 @@ pub(crate) trait Hosted:
     /// Answers all who wait, because the partition moves away or its log failed.
     fn abandon(soft: &mut Self::Soft, code: ErrorCode) -> Vec<(Ticket, Self::Answer)>;
 
+    /// What the last decision was to do without being asked again, now that the log has refused it.
+    fn unfinished(soft: &mut Self::Soft) -> Option<Self::Command>;
+
     /// Changes the settings.
     fn set_options(soft: &mut Self::Soft, options: Self::Options);
 

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use batch::{BatchBuilder, EndTransactionMarker};
 use groups::{Answer as GroupAnswer, Command as GroupCommand};
+use machine::Total;
 use parking_lot::Mutex;
 use runtime::Clock;
 use storage::Origin;
@@ -68,6 +69,8 @@ pub(crate) struct MarkerWriter {
     durability: Durability,
     /// Known once the node has started.
     cluster: OnceLock<Cluster>,
+    /// What the transactions of all coordinators take in memory, in bytes.
+    remembered: Total,
     /// As many as there are transactions that have ended and are not complete.
     orders: mpsc::UnboundedSender<Order>,
     waiting: Mutex<Option<mpsc::UnboundedReceiver<Order>>>,
@@ -117,6 +120,7 @@ impl MarkerWriter {
             clock,
             durability,
             cluster: OnceLock::new(),
+            remembered: Total::default(),
             orders,
             waiting: Mutex::new(Some(waiting)),
             in_work: Mutex::default(),
@@ -128,6 +132,11 @@ impl MarkerWriter {
     /// The node has started: this is the cluster it belongs to.
     pub(crate) fn connect(&self, cluster: Cluster) {
         self.cluster.get_or_init(|| cluster);
+    }
+
+    /// What the transactions of all coordinators take in memory, in bytes.
+    pub(crate) fn remembered(&self) -> &Total {
+        &self.remembered
     }
 
     /// How many transactions have ended and are not complete.
@@ -280,7 +289,7 @@ impl MarkerWriter {
         // All syncs run beside each other; only then each is waited for.
         for written in &written {
             if let Written::Appended(partition, end) = written
-                && self.durability.needs_sync(partition.in_sync_count())
+                && partition.awaits_disk(self.durability, true, self.clock.now_ms())
             {
                 partition.begin_sync_up_to(*end);
             }
@@ -338,7 +347,7 @@ impl MarkerWriter {
 
     async fn safe(&self, partition: &Arc<Partition>, end: Offset, deadline: Instant) -> ErrorCode {
         let code = partition.committed(end, deadline).await;
-        if code.is_none() && self.durability.needs_sync(partition.in_sync_count()) {
+        if code.is_none() && partition.awaits_disk(self.durability, true, self.clock.now_ms()) {
             return partition.synced(end, deadline).await;
         }
         code

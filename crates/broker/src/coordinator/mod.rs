@@ -7,6 +7,8 @@
 //!                                         ... and so are orders to the node: `markers` writes those of transactions
 //! ```
 
+#[cfg(test)]
+mod crash_tests;
 mod groups;
 mod host;
 mod hosted;
@@ -27,7 +29,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::groups::{Census, Command, DeletedTopic, GroupCoordinator};
+use ::groups::{Census, Command, DeletedTopic, GroupCoordinator, Usage};
 use ::transactions::{TransactionCoordinator, TransactionState};
 use metadata::ClusterImage;
 use parking_lot::RwLock;
@@ -179,9 +181,9 @@ impl GroupCoordinators {
         all
     }
 
-    /// About how many bytes their members take.
-    pub(crate) fn member_bytes(&self) -> usize {
-        self.world.usage().member_bytes()
+    /// What the groups of all of them take.
+    pub(crate) fn usage(&self) -> &Usage {
+        self.world.usage()
     }
 }
 

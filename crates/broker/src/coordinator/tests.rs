@@ -4,18 +4,19 @@ use std::path::Path;
 use std::sync::Arc;
 
 use batch::ProduceRules;
-use groups::GroupOptions;
+use groups::{DeletedTopic, GroupOptions};
 use replication::LeaderView;
-use runtime::{Clock, Disk};
-use storage::LogDirectory;
+use runtime::{Clock, Disk, SimulatedDisk};
+use storage::{LogDirectory, LogOptions};
 use tokio::time::{Duration, sleep};
 use tokio_util::sync::CancellationToken;
 use transactions::{
     AddPartitions, Answer, Command, EndTransaction, InitProducerId, Partitions as Included, Producer,
     TransactionOptions, TransactionState,
 };
-use types::{ErrorCode, Str, TRANSACTION_STATE, TopicPartition, Uuid};
+use types::{CONSUMER_OFFSETS, ErrorCode, Str, TRANSACTION_STATE, TopicPartition, Uuid};
 
+use super::crash_tests::commit;
 use super::{ClusterTopics, GroupCoordinators, MarkerWriter, Terms, TransactionCoordinators};
 use crate::partition::{Durability, Partition, Partitions, SyncTurns, TopicRules};
 
@@ -25,24 +26,26 @@ const PAUSES: Duration = Duration::from_secs(5);
 struct World {
     directory: LogDirectory,
     partitions: Arc<Partitions>,
+    groups: Arc<GroupCoordinators>,
     transactions: TransactionCoordinators,
     markers: Arc<MarkerWriter>,
 }
 
 impl World {
-    fn new() -> World {
-        let (disk, path, clock) = (Disk::memory(), Path::new("/d"), Clock::manual(0));
-        LogDirectory::format(&disk, path, "c", 1).unwrap();
-        let directory = LogDirectory::open(&disk, path, "c", 1, clock.clone()).unwrap();
+    fn on(disk: &Disk) -> World {
+        let (path, clock) = (Path::new("/d"), Clock::manual(0));
+        LogDirectory::format(disk, path, "c", 1).unwrap();
+        let directory = LogDirectory::open(disk, path, "c", 1, clock.clone()).unwrap();
         let partitions = Arc::new(Partitions::default());
         let topics = Arc::new(ClusterTopics::new());
         let groups = GroupCoordinators::new(GroupOptions::default(), topics, clock.clone(), Durability::Kafka);
-        let markers = MarkerWriter::new(partitions.clone(), Arc::new(groups), clock.clone(), Durability::Kafka);
+        let groups = Arc::new(groups);
+        let markers = MarkerWriter::new(partitions.clone(), groups.clone(), clock.clone(), Durability::Kafka);
         let markers = Arc::new(markers);
         let options = TransactionOptions::default();
         let transactions = TransactionCoordinators::new(options, markers.clone(), clock, Durability::Kafka);
         tokio::spawn(markers.clone().run(CancellationToken::new()));
-        World { directory, partitions, transactions, markers }
+        World { directory, partitions, groups, transactions, markers }
     }
 
     /// The first partition of a topic, which nobody leads yet.
@@ -60,6 +63,17 @@ impl World {
         self.transactions.ask_at(0, command, &Terms::default()).expect("there is a coordinator").answer().await
     }
 
+    /// A producer takes a transactional id that nobody has had.
+    async fn begin(&self, id: &Str, producer_id: i64) -> Answer {
+        let asked = InitProducerId {
+            transactional_id: id.clone(),
+            timeout_ms: 60_000,
+            expected: None,
+            fresh_producer_id: Some(producer_id),
+        };
+        self.ask(Command::InitProducerId(asked)).await
+    }
+
     async fn state(&self, id: &Str) -> TransactionState {
         match self.ask(Command::Describe(id.clone())).await {
             Answer::Described(Ok(transaction)) => transaction.state,
@@ -75,18 +89,12 @@ fn lead(partition: &Partition, epoch: i32) {
 
 #[tokio::test(start_paused = true)]
 async fn markers_are_not_forgotten_where_the_coordinator_leads_on_in_a_new_epoch() {
-    let world = World::new();
+    let world = World::on(&Disk::memory());
     let (state, written) = (world.partition(TRANSACTION_STATE), world.partition("t"));
     lead(&state, 1);
     world.transactions.lead(state.clone());
     let (id, producer) = (Str::from("id"), Producer { id: 7, epoch: 0 });
-    let began = InitProducerId {
-        transactional_id: id.clone(),
-        timeout_ms: 60_000,
-        expected: None,
-        fresh_producer_id: Some(producer.id),
-    };
-    assert_eq!(world.ask(Command::InitProducerId(began)).await, Answer::Producer(Ok(producer)));
+    assert_eq!(world.begin(&id, producer.id).await, Answer::Producer(Ok(producer)));
     let partitions = Included::from([(Str::from("t"), [0].into())]);
     let added = AddPartitions { transactional_id: id.clone(), producer, client_version: 2, partitions };
     assert_eq!(world.ask(Command::AddPartitions(added)).await, Answer::Done(ErrorCode::None));
@@ -105,4 +113,62 @@ async fn markers_are_not_forgotten_where_the_coordinator_leads_on_in_a_new_epoch
     lead(&written, 1);
     sleep(PAUSES).await;
     assert_eq!((world.state(&id).await, world.markers.in_work()), (TransactionState::CompleteCommit, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_coordinator_goes_on_after_a_full_disk_without_reading_its_log_again() {
+    let simulated = SimulatedDisk::new(1);
+    let world = World::on(&simulated.disk());
+    let partition = world.partition(TRANSACTION_STATE);
+    lead(&partition, 1);
+    world.transactions.lead(partition);
+    let (before, after) = (Str::from("before"), Str::from("after"));
+    assert_eq!(world.begin(&before, 7).await, Answer::Producer(Ok(Producer { id: 7, epoch: 0 })));
+    simulated.set_full(true);
+    for _ in 0..3 {
+        assert!(matches!(world.begin(&after, 8).await, Answer::Producer(Err(_))), "there is no room for it");
+        sleep(PAUSES).await;
+    }
+    simulated.set_full(false);
+    assert_eq!(world.begin(&after, 8).await, Answer::Producer(Ok(Producer { id: 8, epoch: 0 })));
+    assert_eq!(world.state(&before).await, TransactionState::Empty);
+    assert_eq!(world.transactions.counted().loads.count(), 1);
+}
+
+/// `log.flush.interval.messages` counts for the cluster's own topics, too, in every mode.
+#[tokio::test(start_paused = true)]
+async fn a_commit_waits_for_the_sync_that_the_offsets_topic_asks_for() {
+    for flush_messages in [i64::MAX, 1] {
+        let world = World::on(&Disk::memory());
+        let partition = world.partition(CONSUMER_OFFSETS);
+        partition.log().update_options(Arc::new(LogOptions { flush_messages, ..LogOptions::default() }));
+        lead(&partition, 1);
+        world.groups.lead(partition.clone());
+        for offset in 1..4 {
+            let asked = world.groups.ask_at(0, commit("g", 0, offset, None), &Terms::default());
+            asked.expect("there is a coordinator").answer().await;
+            let (synced, end) = (partition.log().synced_offset(), partition.log_end());
+            assert_eq!(synced, if flush_messages == 1 { end } else { 0 }, "{flush_messages}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn offsets_go_with_their_topic_though_the_disk_was_full() {
+    let simulated = SimulatedDisk::new(1);
+    let world = World::on(&simulated.disk());
+    let partition = world.partition(CONSUMER_OFFSETS);
+    lead(&partition, 1);
+    world.groups.lead(partition);
+    let asked = world.groups.ask_at(0, commit("g", 0, 7, None), &Terms::default());
+    asked.expect("there is a coordinator").answer().await;
+    let committed =
+        || world.groups.all()[0].look(|ledger, _| Some(ledger.offset("g", "t", 0).map(|committed| committed.offset)));
+    assert_eq!(committed(), Some(Some(7)));
+    simulated.set_full(true);
+    world.groups.topics_deleted(&[DeletedTopic { name: Str::from("t"), topic_id: Uuid::from_bytes([7; 16]) }]);
+    sleep(PAUSES).await;
+    simulated.set_full(false);
+    sleep(3 * PAUSES).await;
+    assert_eq!(committed(), Some(None));
 }

@@ -6,7 +6,7 @@ use batch::{BatchBuilder, BatchError, BatchView, Records};
 use bytes::Bytes;
 use machine::{Now, Ticket};
 use storage::Origin;
-use transactions::{Answer, Soft, TransactionCoordinator, TransactionOptions, TransactionRecord};
+use transactions::{Answer, Command, Soft, TransactionCoordinator, TransactionOptions, TransactionRecord};
 use types::ErrorCode;
 
 use super::host::Host;
@@ -24,12 +24,17 @@ impl Hosted for TransactionCoordinator {
         Answer::Done(ErrorCode::NotCoordinator)
     }
 
-    fn resume(&self, options: TransactionOptions, _: &Arc<MarkerWriter>, now: Now) -> Soft {
-        TransactionCoordinator::resume(self, options, now)
+    fn resume(&self, options: TransactionOptions, world: &Arc<MarkerWriter>, now: Now) -> Soft {
+        TransactionCoordinator::resume(self, options, now).with_total(world.remembered())
     }
 
     fn abandon(soft: &mut Soft, code: ErrorCode) -> Vec<(Ticket, Answer)> {
         soft.abandon(code)
+    }
+
+    /// Markers are ordered again when the ledger goes on.
+    fn unfinished(_: &mut Soft) -> Option<Command> {
+        None
     }
 
     fn set_options(soft: &mut Soft, options: TransactionOptions) {

@@ -1,6 +1,5 @@
 //! Putting a node together: its directories are read, the metadata log is replayed, and every part knows the others. It serves nobody yet.
 
-use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
@@ -12,12 +11,12 @@ use observe::Registry;
 use quorum::{QuorumOptions, ReplicaKey, VoterSet};
 use records::MetadataRecord;
 use runtime::{Disk, Random};
-use storage::{DirectoryError, Log, LogDirectories, LogDirectory, LogOptions, StorageError, settle_duplicates};
+use storage::LogDirectories;
 use tokio::sync::watch;
-use types::{CLUSTER_METADATA, NO_TIMESTAMP, TopicPartition, Uuid};
+use types::{NO_TIMESTAMP, Uuid};
 
-use super::identity;
 use super::start::{ServerOptions, StartError};
+use super::{identity, open};
 use crate::api::records::fetch_session::FetchSessions;
 use crate::authentication::{Door, Tokens};
 use crate::authorization::Authorization;
@@ -56,7 +55,7 @@ pub(crate) fn assemble(
 ) -> Result<Assembled, StartError> {
     let authorization = Authorization::of(&settings).map_err(StartError::Configuration)?;
     let identity = identity::establish(&options.disk, &settings, &options.clock, options.formats_itself)?;
-    let opened = open_directories(&options, &settings, &identity)?;
+    let opened = open::open(&options, &settings, &identity)?;
     let durability = Durability::named(settings.get_str("vltava.durability"));
     let partitions = Arc::new(Partitions::default());
     let clock = options.clock.clone();
@@ -144,99 +143,10 @@ pub(crate) fn assemble(
     Ok(Assembled { node, driver, failure, clean_broker_epoch: opened.clean_broker_epoch })
 }
 
-/// The directories of a node that is starting, and what was found in them.
-struct Opened {
-    for_topics: Vec<Arc<LogDirectory>>,
-    metadata_directory: Arc<LogDirectory>,
-    metadata_log: Arc<Log>,
-    logs: HashMap<TopicPartition, (Arc<Log>, usize)>,
-    damaged: HashSet<TopicPartition>,
-    clean_broker_epoch: i64,
-}
-
-fn open_directories(
-    options: &ServerOptions,
-    settings: &Settings,
-    identity: &identity::Identity,
-) -> Result<Opened, StartError> {
-    let mut all = Vec::new();
-    for path in &identity.paths {
-        let (disk, clock) = (&options.disk, options.clock.clone());
-        all.push(Arc::new(LogDirectory::open(disk, path, &identity.cluster_id, settings.node_id(), clock)?));
-    }
-    let metadata_path = PathBuf::from(settings.metadata_log_dir());
-    let is_topic_path =
-        |path: &std::path::Path| settings.log_dirs().iter().any(|dir| std::path::Path::new(dir) == path);
-    let for_topics: Vec<_> = all.iter().filter(|directory| is_topic_path(directory.path())).cloned().collect();
-    let metadata_name = TopicPartition::new(CLUSTER_METADATA, 0);
-    let metadata_options = Arc::new(metadata_log_options(settings));
-    let topic_options = Arc::new(LogOptions::default());
-    let options_of = |name: &TopicPartition| {
-        if *name == metadata_name { metadata_options.clone() } else { topic_options.clone() }
-    };
-    let threads = settings.get_int("num.recovery.threads.per.data.dir").max(1) as usize;
-    let mut logs = HashMap::new();
-    let mut metadata_log = None;
-    let mut damaged = HashSet::new();
-    let mut clean_epochs = Vec::new();
-    let load = |directory: &Arc<LogDirectory>| {
-        let loaded = directory.load(&options_of, threads)?;
-        Ok((directory.clone(), loaded))
-    };
-    let mut found = all.iter().map(load).collect::<Result<Vec<_>, DirectoryError>>()?;
-    settle_duplicates(&mut found).map_err(|error| StartError::Metadata(error.to_string()))?;
-    for (directory, loaded) in found {
-        clean_epochs.push(loaded.clean_broker_epoch);
-        for failed in loaded.failed {
-            // Nothing is wrong with such a log: it only could not be brought into order.
-            if let StorageError::DiskFull { path } = &failed.error {
-                return Err(StartError::NoSpace(path.clone()));
-            }
-            if failed.partition == metadata_name {
-                return Err(StartError::Metadata(cluster::damaged(failed.error)));
-            }
-            tracing::error!(partition = %failed.partition, error = %failed.error, "a damaged log stays out of use");
-            damaged.insert(failed.partition);
-        }
-        let index = for_topics.iter().position(|other| Arc::ptr_eq(other, &directory));
-        for log in loaded.logs {
-            if *log.partition() == metadata_name {
-                if directory.path() == metadata_path {
-                    metadata_log = Some(log);
-                }
-            } else if let Some(index) = index {
-                logs.insert(log.partition().clone(), (log, index));
-            }
-        }
-    }
-    let metadata_directory = all
-        .iter()
-        .find(|directory| directory.path() == metadata_path)
-        .cloned()
-        .ok_or_else(|| StartError::Configuration("metadata.log.dir is not among the log directories".to_owned()))?;
-    let metadata_log = metadata_log.unwrap_or_else(|| {
-        metadata_directory.create_log(metadata_name, Uuid::METADATA_TOPIC, metadata_options.clone())
-    });
-    let clean = clean_epochs.iter().copied().collect::<Option<Vec<i64>>>();
-    let clean_broker_epoch = clean.and_then(|epochs| epochs.into_iter().max()).unwrap_or(-1);
-    Ok(Opened { for_topics, metadata_directory, metadata_log, logs, damaged, clean_broker_epoch })
-}
-
 /// As many as there are directories, where nothing else is set.
 fn moves_at_a_time(settings: &Settings) -> usize {
     let set = settings.get_optional_long("num.replica.alter.log.dirs.threads");
     set.and_then(|threads| usize::try_from(threads).ok()).unwrap_or_else(|| settings.log_dirs().len())
-}
-
-/// The metadata log keeps everything until a snapshot makes it superfluous.
-fn metadata_log_options(settings: &Settings) -> LogOptions {
-    LogOptions {
-        segment_bytes: settings.get_int("metadata.log.segment.bytes").max(1024) as u32,
-        segment_ms: settings.get_long("metadata.log.segment.ms"),
-        delete: false,
-        transaction_verification: false,
-        ..LogOptions::default()
-    }
 }
 
 fn quorum_options(
@@ -272,6 +182,7 @@ fn controller_options(settings: &Arc<Settings>, cluster_id: &str) -> ControllerO
         leader_rebalance: settings.get_bool("auto.leader.rebalance.enable"),
         delete_topics: settings.get_bool("delete.topic.enable"),
         max_partitions: settings.get_int("vltava.max.partitions") as usize,
+        max_entry_bytes: settings.get_long("vltava.metadata.memory.bytes") as usize,
         token_max_lifetime_ms: settings.get_long("delegation.token.max.lifetime.ms"),
         token_expiry_ms: settings.get_long("delegation.token.expiry.time.ms"),
         token_check_interval_ms: settings.get_long("delegation.token.expiry.check.interval.ms"),

@@ -4,10 +4,12 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use storage::{Log, LogDirectory, StorageError};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::advertised::unresolved;
+use super::ports::ending_certificates;
 use super::{register, room};
 
 use crate::authentication::{Bearer, Encryption};
@@ -20,6 +22,9 @@ const FLUSH_CHECK: Duration = Duration::from_secs(1);
 
 /// How often the files of key stores and trust stores are looked at.
 const STORES_CHECK: Duration = Duration::from_secs(10);
+
+/// How often certificates are told that have expired, or will soon.
+const CERTIFICATES_CHECK: Duration = Duration::from_secs(86_400);
 
 /// Starts everything that runs beside the requests.
 pub(super) fn spawn(node: &Arc<Node>, tasks: &TaskTracker, stop: &CancellationToken) {
@@ -46,6 +51,10 @@ pub(super) fn spawn(node: &Arc<Node>, tasks: &TaskTracker, stop: &CancellationTo
     if node.doors.iter().any(|door| door.encryption().is_some()) {
         repeat_blocking(node, tasks, stop, STORES_CHECK, |node| {
             node.doors.iter().filter_map(|door| door.encryption()).for_each(Encryption::look_at_files);
+        });
+        repeat_blocking(node, tasks, stop, CERTIFICATES_CHECK, |node| {
+            let ending = ending_certificates(&node.doors, node.clock.now_ms());
+            ending.iter().for_each(|told| tracing::warn!("{told}"));
         });
     }
     for keys in node.doors.iter().filter_map(|door| door.bearer().and_then(Bearer::keys)) {
@@ -110,17 +119,23 @@ fn repeat_blocking(node: &Arc<Node>, tasks: &TaskTracker, stop: &CancellationTok
     });
 }
 
+/// All logs by their directory. One that is offline takes nothing any more, and has said so when it failed.
+fn usable(node: &Node) -> impl Iterator<Item = (Arc<LogDirectory>, Vec<Arc<Log>>)> {
+    let grouped = node.directories.grouped(&node.partitions.all());
+    grouped.into_iter().filter(|(directory, _)| directory.failure().is_none())
+}
+
 fn retain(node: &Node) {
     let now_ms = node.clock.now_ms();
-    let partitions = node.partitions.all();
-    let logs = partitions.iter().map(|partition| partition.log()).chain([node.directories.metadata_log()]);
-    for log in logs {
-        node.directories.retain(log, now_ms);
+    for log in usable(node).flat_map(|(_, logs)| logs) {
+        node.directories.retain(&log, now_ms);
+        // Whoever read an old segment has opened its file, and nobody else closes it.
+        log.release_files();
     }
 }
 
 fn checkpoint(node: &Node) {
-    for (directory, logs) in node.directories.grouped(&node.partitions.all()) {
+    for (directory, logs) in usable(node) {
         if let Err(error) = directory.checkpoint(&logs) {
             tracing::error!(directory = %directory.path().display(), %error, "recovery points cannot be written");
         }
@@ -128,7 +143,7 @@ fn checkpoint(node: &Node) {
 }
 
 fn high_watermarks(node: &Node) {
-    for (directory, logs) in node.directories.grouped(&node.partitions.all()) {
+    for (directory, logs) in usable(node) {
         if let Err(error) = directory.write_high_watermarks(&logs) {
             tracing::error!(directory = %directory.path().display(), %error, "high watermarks cannot be written");
         }
@@ -140,6 +155,7 @@ fn flush(node: &Node) {
     for partition in node.partitions.all() {
         if partition.log().needs_sync(now_ms)
             && let Err(error) = partition.log().sync()
+            && !matches!(error, StorageError::Offline { .. })
         {
             tracing::error!(%partition, %error, "a log cannot be synced");
         }

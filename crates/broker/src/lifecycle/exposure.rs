@@ -6,6 +6,7 @@ use config::{Listener, SecurityProtocol, Settings};
 pub(super) fn of(settings: &Settings, listener: &Listener) -> Option<&'static str> {
     let has_authorizer = !settings.get_str("authorizer.class.name").is_empty();
     let value = |key: &str| settings.listener_value(&listener.name, None, key);
+    let takes = |mechanism: &str| value("sasl.enabled.mechanisms").items().iter().any(|it| it == mechanism);
     match listener.security_protocol {
         SecurityProtocol::Plaintext if has_authorizer => {
             Some("everything passes in the clear, and nobody can show who he is: use SASL_SSL")
@@ -16,8 +17,11 @@ pub(super) fn of(settings: &Settings, listener: &Listener) -> Option<&'static st
         SecurityProtocol::Ssl if !has_authorizer && value("ssl.client.auth").text() != Some("required") => Some(
             "whoever reaches it can read and send without showing who he is: set ssl.client.auth=required, or use SASL_SSL",
         ),
-        SecurityProtocol::SaslPlaintext if value("sasl.enabled.mechanisms").items().iter().any(|it| it == "PLAIN") => {
+        SecurityProtocol::SaslPlaintext if takes("PLAIN") => {
             Some("passwords and records pass in the clear: use SASL_SSL")
+        }
+        SecurityProtocol::SaslPlaintext if takes("OAUTHBEARER") => {
+            Some("tokens and records pass in the clear, and whoever has a token can log in with it: use SASL_SSL")
         }
         SecurityProtocol::SaslPlaintext => Some("records pass in the clear: use SASL_SSL"),
         SecurityProtocol::Ssl | SecurityProtocol::SaslSsl => None,
@@ -50,6 +54,7 @@ mod tests {
         assert!(told("SSL", &[]).contains("ssl.client.auth=required"));
         assert!(told("SSL", &[authorizer]).is_empty() && told("SSL", &[certificates]).is_empty());
         assert!(told("SASL_PLAINTEXT", &[("sasl.enabled.mechanisms", "PLAIN")]).starts_with("passwords"));
+        assert!(told("SASL_PLAINTEXT", &[("sasl.enabled.mechanisms", "OAUTHBEARER")]).starts_with("tokens"));
         assert!(told("SASL_PLAINTEXT", &[("sasl.enabled.mechanisms", "SCRAM-SHA-512")]).starts_with("records"));
         assert!(told("SASL_SSL", &[]).is_empty());
     }

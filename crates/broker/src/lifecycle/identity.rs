@@ -1,13 +1,14 @@
 //! Which cluster and node the directories belong to.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use config::Settings;
 use runtime::{Clock, Disk};
 use storage::{DirectoryError, LogDirectory};
-use types::Uuid;
+use types::{CLUSTER_METADATA, TopicPartition, Uuid};
 
 use super::StartError;
+use super::failures::Failures;
 use crate::format::{Format, directories};
 
 /// What the directories say.
@@ -24,30 +25,111 @@ pub(super) fn establish(
     formats_itself: bool,
 ) -> Result<Identity, StartError> {
     let paths = directories(settings);
-    let mut cluster_id: Option<String> = None;
-    let mut empty = Vec::new();
+    let survey = survey(disk, settings, |path| LogDirectory::identity(disk, path))?;
+    if survey.would_be_formatted(formats_itself)? {
+        let cluster_id = Uuid::from_random(runtime::random_bytes()).to_string();
+        let format = Format { cluster_id: cluster_id.clone(), standalone: true, ..Format::default() };
+        format.run(disk, settings, clock)?;
+        tracing::info!(cluster_id, "formatted the log directories for a new cluster");
+        return Ok(Identity { cluster_id, paths });
+    }
+    let nothing = || StartError::Configuration("log.dirs names no directory".to_owned());
+    Ok(Identity { cluster_id: survey.cluster_id.ok_or_else(nothing)?, paths })
+}
+
+/// The directories of a node, as they are found.
+pub(super) struct Survey {
+    /// The cluster that they belong to; `None`: none of them is formatted.
+    pub(super) cluster_id: Option<String>,
+    /// One that is not formatted.
+    unformatted: Option<PathBuf>,
+    /// Those that the node would start without, and why.
+    pub(super) failed: Vec<(PathBuf, DirectoryError)>,
+}
+
+/// Asks every directory for its cluster, by `look`. An error: a node cannot start with them.
+pub(super) fn survey(
+    disk: &Disk,
+    settings: &Settings,
+    look: impl Fn(&Path) -> Result<Option<String>, DirectoryError>,
+) -> Result<Survey, StartError> {
+    let paths = directories(settings);
+    let mut failures = Failures::none(settings);
+    let mut survey = Survey { cluster_id: None, unformatted: None, failed: Vec::new() };
     for path in &paths {
-        match LogDirectory::identity(disk, path)? {
-            None => empty.push(path.clone()),
-            Some(found) => match &cluster_id {
-                Some(known) if *known != found => {
-                    let (path, expected) = (path.clone(), known.clone());
-                    return Err(DirectoryError::Foreign { path, what: "cluster", found, expected }.into());
-                }
-                _ => cluster_id = Some(found),
-            },
+        let found = match look(path) {
+            Ok(Some(found)) => found,
+            Ok(None) => {
+                survey.unformatted = Some(path.clone());
+                continue;
+            }
+            Err(error) => {
+                survey.failed.push((path.clone(), failures.take(path, error)?));
+                continue;
+            }
+        };
+        match &survey.cluster_id {
+            Some(expected) if *expected != found => {
+                let (path, expected) = (path.clone(), expected.clone());
+                return Err(DirectoryError::Foreign { path, what: "cluster", found, expected }.into());
+            }
+            _ => survey.cluster_id = Some(found),
         }
     }
-    match (cluster_id, empty.first()) {
-        (Some(cluster_id), None) => Ok(Identity { cluster_id, paths }),
-        (None, Some(_)) if formats_itself => {
-            let cluster_id = Uuid::from_random(runtime::random_bytes()).to_string();
-            let format = Format { cluster_id: cluster_id.clone(), standalone: true, ..Format::default() };
-            format.run(disk, settings, clock)?;
-            tracing::info!(cluster_id, "formatted the log directories for a new cluster");
-            Ok(Identity { cluster_id, paths })
+    check_metadata(disk, Path::new(settings.metadata_log_dir()), &paths)?;
+    Ok(survey)
+}
+
+impl Survey {
+    /// Would a start format the directories for a new cluster? An error names one that somebody must format.
+    pub(super) fn would_be_formatted(&self, formats_itself: bool) -> Result<bool, StartError> {
+        match &self.unformatted {
+            None => Ok(false),
+            Some(_) if formats_itself && self.cluster_id.is_none() && self.failed.is_empty() => Ok(true),
+            Some(path) => Err(DirectoryError::Unformatted(path.clone()).into()),
         }
-        (_, Some(path)) => Err(DirectoryError::Unformatted(path.clone()).into()),
-        (None, None) => Err(StartError::Configuration("log.dirs names no directory".to_owned())),
+    }
+}
+
+/// Without the metadata log every topic would count as deleted, and its records would be removed. The same with one that was only formatted, in
+/// the place of a disk that was lost.
+fn check_metadata(disk: &Disk, metadata: &Path, paths: &[PathBuf]) -> Result<(), StartError> {
+    let log = metadata.join(TopicPartition::new(CLUSTER_METADATA, 0).to_string());
+    if disk.list(&log).is_ok_and(|files| files.iter().any(|file| file.name.ends_with(".log"))) {
+        return Ok(());
+    }
+    match paths.iter().find(|path| LogDirectory::has_partitions_besides(disk, path, &log)) {
+        None => Ok(()),
+        Some(path) => Err(StartError::Metadata(format!(
+            "{} holds partitions, but the cluster's metadata, {}, is missing or empty: metadata.log.dir must be the directory that has it; \
+             where that is not set, it is the first of log.dirs. If it is lost, restore it from a backup, or begin anew with empty directories",
+            path.display(),
+            log.display()
+        ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partitions_need_the_metadata_that_names_them() {
+        let mut pairs = Settings::zero_configuration_properties();
+        pairs.push(("log.dirs".to_owned(), "/a,/b".to_owned()));
+        let (settings, _) = Settings::from_properties(&pairs).unwrap();
+        let disk = Disk::memory();
+        let refusal = || {
+            let surveyed = survey(&disk, &settings, |path| LogDirectory::identity(&disk, path));
+            surveyed.err().map(|error| error.to_string())
+        };
+        assert_eq!(refusal(), None);
+        let format = Format { cluster_id: "c".to_owned(), standalone: true, ..Format::default() };
+        format.run(&disk, &settings, &Clock::manual(0)).unwrap();
+        assert_eq!(refusal(), None);
+        disk.create_dir_all(Path::new("/b/t-0")).unwrap();
+        assert!(refusal().is_some_and(|told| told.contains("/b holds partitions")), "the disk at /a is a new one");
+        disk.write_durably(Path::new("/a/__cluster_metadata-0/00000000000000000000.log"), b"").unwrap();
+        assert_eq!(refusal(), None);
     }
 }

@@ -13,7 +13,9 @@ mod advertised;
 pub(crate) mod assemble;
 mod background;
 mod exposure;
+mod failures;
 mod identity;
+mod open;
 pub(crate) mod ports;
 mod preview;
 pub(crate) mod register;
@@ -21,5 +23,5 @@ mod room;
 mod shutdown;
 mod start;
 
-pub use preview::{Preview, preview};
+pub use preview::{DirectoryPreview, Preview, preview};
 pub use start::{Server, ServerOptions, StartError};

@@ -7,12 +7,16 @@ use std::time::Duration;
 
 use config::Settings;
 use net::{Admission, Limits, Listener, ListenerError};
-use runtime::Disk;
+use runtime::{Disk, Port};
+use types::TimestampMs;
 
 use super::exposure;
 use super::start::StartError;
-use crate::authentication::{self, Door};
+use crate::authentication::Door;
 use crate::memory::Memory;
+
+/// Those who collect metrics are few.
+const METRICS_BACKLOG: u32 = 128;
 
 /// Opens every port, or none.
 pub(super) async fn open_listeners(settings: &Settings, memory: &Memory) -> Result<Vec<Listener>, ListenerError> {
@@ -42,17 +46,24 @@ pub(crate) fn doors(settings: &Arc<Settings>, disk: &Disk) -> Result<Arc<[Arc<Do
     all.map(|listener| Door::of(settings, listener, disk).map(Arc::new).map_err(StartError::Configuration)).collect()
 }
 
+/// What to say of certificates that have expired, or will soon.
+pub(super) fn ending_certificates(doors: &[Arc<Door>], now_ms: TimestampMs) -> Vec<String> {
+    doors.iter().filter_map(|door| door.encryption()?.ending(now_ms)).collect()
+}
+
 fn limits(settings: &Settings, memory: &Memory) -> Limits {
+    let count = |name: &str| usize::try_from(settings.get_int(name)).unwrap_or(0).max(1);
     let buffer = |name: &str| usize::try_from(settings.get_int(name)).ok().filter(|&bytes| bytes > 0);
     let idle = settings.get_long("connections.max.idle.ms");
     Limits {
-        frame_bytes: settings.get_int("socket.request.max.bytes").max(1) as usize,
+        frame_bytes: count("socket.request.max.bytes"),
         admission: Admission {
-            frame_bytes: settings.get_int("sasl.server.max.receive.size").max(1) as usize,
-            patience: authentication::PATIENCE,
+            frame_bytes: count("sasl.server.max.receive.size"),
+            patience: Duration::from_millis(count("vltava.unauthenticated.timeout.ms") as u64),
             budget: memory.strangers.clone(),
         },
-        pipeline: settings.get_int("vltava.connection.pipeline").max(1) as usize,
+        pipeline: count("vltava.connection.pipeline"),
+        outbox_bytes: count("vltava.connection.answer.bytes"),
         idle: u64::try_from(idle).ok().map(Duration::from_millis),
         backlog: settings.get_int("socket.listen.backlog.size").max(1) as u32,
         // The system adjusts its buffers by itself; Kafka's default of 100 KiB would hold it back.
@@ -65,24 +76,23 @@ fn limits(settings: &Settings, memory: &Memory) -> Limits {
     }
 }
 
-pub(super) async fn open_metrics(settings: &Settings) -> Result<Option<tokio::net::TcpListener>, StartError> {
-    let address = settings.get_str("vltava.metrics.listener");
-    if address.is_empty() {
-        return Ok(None);
-    }
-    tokio::net::TcpListener::bind(address).await.map(Some).map_err(|source| {
+pub(super) async fn open_metrics(settings: &Settings) -> Result<Option<Port>, StartError> {
+    let Some((host, port)) = settings.metrics_listener() else { return Ok(None) };
+    Port::open(&host, port, METRICS_BACKLOG).await.map(Some).map_err(|source| {
+        let address = settings.get_str("vltava.metrics.listener");
         StartError::Configuration(format!(
             "vltava.metrics.listener cannot listen on {address}: {source}; choose another port, or leave it empty to serve no metrics"
         ))
     })
 }
 
-/// Says once what strangers can do at the ports that other machines reach.
-pub(super) fn warn_of_open_ports(settings: &Settings, addresses: &[(String, SocketAddr)]) {
+/// What strangers can do at the ports that other machines reach: a line for each.
+pub(super) fn exposures(settings: &Settings, addresses: &[(String, SocketAddr)]) -> Vec<String> {
     let all = settings.listeners().all.iter().zip(addresses);
-    for (listener, (name, address)) in all.filter(|(_, (_, address))| !address.ip().to_canonical().is_loopback()) {
-        if let Some(exposure) = exposure::of(settings, listener) {
-            tracing::warn!(listener = name.as_str(), %address, "{exposure}; see docs/security.md");
-        }
-    }
+    let reached = all.filter(|(_, (_, address))| !address.ip().to_canonical().is_loopback());
+    let told = reached.filter_map(|(listener, (name, address))| {
+        let exposure = exposure::of(settings, listener)?;
+        Some(format!("listener {name} on {address}: {exposure}; see docs/security.md"))
+    });
+    told.collect()
 }

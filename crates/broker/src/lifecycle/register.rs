@@ -59,7 +59,7 @@ pub(crate) async fn register(
         endpoints: endpoints.collect(),
         features,
         rack,
-        log_dirs: node.directories.ids(),
+        log_dirs: node.directories.ids_where(false),
         previous_broker_epoch,
         next_offset: 0,
     };
@@ -148,12 +148,7 @@ pub(super) async fn beat(node: &Node, want_shut_down: bool) -> Result<HeartbeatR
         current_metadata_offset: node.cluster.published_offset(),
         want_fence: false,
         want_shut_down,
-        offline_log_dirs: node
-            .directories
-            .iter()
-            .zip(node.directories.ids())
-            .filter_map(|(directory, id)| directory.is_offline().then_some(id))
-            .collect(),
+        offline_log_dirs: node.directories.ids_where(true),
         cordoned_log_dirs: None,
         next_offset: 0,
     };

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::{Server, register};
+use crate::moves;
 
 /// Requests that are being worked on get so long; longer waits are cut.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -25,6 +26,7 @@ impl Server {
             tracing::warn!("background work did not end in time");
         }
         let epoch = self.node.cluster.broker_epoch();
+        moves::report_now(&self.node).await;
         register::leave(&self.node).await;
         self.node.cluster.stop();
         let controller = self.controller.take();

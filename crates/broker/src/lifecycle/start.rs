@@ -7,7 +7,7 @@ use std::sync::Arc;
 use config::Settings;
 use net::{Listener, ListenerError, Stops};
 use observe::Loggers;
-use runtime::{Clock, Disk, Random};
+use runtime::{Clock, Disk, Port, Random};
 use storage::DirectoryError;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -15,7 +15,7 @@ use tokio_util::task::TaskTracker;
 
 use super::advertised::advertised;
 use super::assemble::{Assembled, assemble};
-use super::ports::{self, doors, open_listeners, open_metrics, warn_of_open_ports};
+use super::ports::{self, doors, ending_certificates, exposures, open_listeners, open_metrics};
 use super::{background, register};
 use crate::authentication::{Door, Encryption};
 use crate::authorization::Authorization;
@@ -106,10 +106,12 @@ impl Server {
         runtime::raise_open_file_limit();
         let memory = Memory::of(&settings);
         let listeners = open_listeners(&settings, &memory).await?;
-        let metrics_listener = open_metrics(&settings).await?;
+        let metrics_port = open_metrics(&settings).await?;
         let addresses: Vec<(String, SocketAddr)> =
             listeners.iter().map(|listener| (listener.name().to_owned(), listener.address())).collect();
-        warn_of_open_ports(&settings, &addresses);
+        let mut warnings = exposures(&settings, &addresses);
+        warnings.extend(ending_certificates(&doors, options.clock.now_ms()));
+        warnings.iter().for_each(|told| tracing::warn!("{told}"));
         let assembled = tasks::block_in_place(|| assemble(options, settings, doors.clone(), memory))?;
         let Assembled { node, driver, failure, clean_broker_epoch } = assembled;
         let controller = driver.run_on_thread(tokio::runtime::Handle::current());
@@ -120,7 +122,7 @@ impl Server {
         let mut server = Server {
             node: node.clone(),
             addresses,
-            metrics_address: metrics_listener.as_ref().and_then(|listener| listener.local_addr().ok()),
+            metrics_address: metrics_port.as_ref().and_then(|port| port.address().ok()),
             serving: Stops::default(),
             stop_background: CancellationToken::new(),
             connections: TaskTracker::new(),
@@ -128,15 +130,11 @@ impl Server {
             controller: Some(controller),
             failure,
         };
-        server.serve(listeners.into_iter().zip(doors.iter().cloned()), metrics_listener);
+        server.serve(listeners.into_iter().zip(doors.iter().cloned()), metrics_port);
         Ok(server)
     }
 
-    fn serve(
-        &mut self,
-        listeners: impl Iterator<Item = (Listener, Arc<Door>)>,
-        metrics: Option<tokio::net::TcpListener>,
-    ) {
+    fn serve(&mut self, listeners: impl Iterator<Item = (Listener, Arc<Door>)>, metrics: Option<Port>) {
         for (listener, door) in listeners {
             let for_controllers = self.node.settings.listeners().is_controller(listener.name());
             let traffic = self.node.metrics.traffic(listener.name());
@@ -145,8 +143,8 @@ impl Server {
             let tasks = self.connections.clone();
             self.connections.spawn(listener.serve(router, self.serving.clone(), tasks));
         }
-        if let Some(metrics) = metrics {
-            self.background.spawn(http::serve(metrics, self.node.clone(), self.stop_background.clone()));
+        for socket in metrics.into_iter().flat_map(Port::into_sockets) {
+            self.background.spawn(http::serve(socket, self.node.clone(), self.stop_background.clone()));
         }
         background::spawn(&self.node, &self.background, &self.stop_background);
     }
@@ -189,6 +187,12 @@ impl Server {
     /// The node's id.
     pub fn node_id(&self) -> i32 {
         self.node.id
+    }
+
+    /// Log directories that are offline, and why.
+    pub fn offline_directories(&self) -> Vec<(PathBuf, Arc<str>)> {
+        let all = self.node.directories.iter();
+        all.filter_map(|directory| Some((directory.path().to_owned(), directory.failure()?))).collect()
     }
 
     /// Features that the cluster has finalised and that this program does not serve yet.

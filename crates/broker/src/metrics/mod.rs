@@ -7,55 +7,66 @@
 //! Names become lower case, `…PerSec` becomes `…_total` and `…Percent` becomes `…_percent`, a share of 1. Labels keep the case of
 //! the bean's keys: `logDirectory`, `delayedOperation`.
 
+mod conversions;
 mod delayed;
 pub(crate) mod gauges;
+mod logins;
 mod refusals;
 mod requests;
 mod software;
 mod topics;
+mod verifications;
 
 use std::sync::Arc;
 
 use observe::{Counter, Registry};
 
+pub(crate) use conversions::Conversion;
 pub(crate) use delayed::Delayed;
 pub(crate) use requests::Answered;
 pub(crate) use software::{Introduced, Software};
 pub(crate) use topics::TopicCounts;
 
+use conversions::Conversions;
+use logins::Logins;
 use refusals::Refusals;
 use requests::Requests;
+use verifications::Verifications;
 
 /// What is counted while the node works.
 #[derive(Debug)]
 pub(crate) struct Metrics {
     pub(crate) registry: Registry,
     pub(crate) requests: Requests,
+    /// What it costs to pack records anew.
+    pub(crate) conversions: Conversions,
     /// What was wrong with records that were not written.
     pub(crate) refusals: Refusals,
     /// Fetches that wait for records.
     pub(crate) fetches: Delayed,
     /// Produce requests whose records are not safe yet.
     pub(crate) produces: Delayed,
+    /// What transaction coordinators were asked before records were written.
+    pub(crate) verifications: Verifications,
     /// Which clients are connected.
     pub(crate) software: Software,
-    pub(crate) authentications: Arc<Counter>,
-    pub(crate) failed_authentications: Arc<Counter>,
+    /// Who has shown who he is, and who could not.
+    pub(crate) logins: Logins,
     /// Connections that went on after their session had ended (KIP-368).
     pub(crate) expired_sessions: Counter,
 }
 
 impl Metrics {
     pub(crate) fn new(registry: Registry) -> Metrics {
-        let sockets = |name: &str| registry.counter(&format!("kafka_server_socket_server_metrics_{name}"), &[]);
         Metrics {
             requests: Requests::default(),
+            conversions: Conversions::default(),
             refusals: Refusals::new(&registry),
             fetches: Delayed::default(),
             produces: Delayed::default(),
+            verifications: Verifications::default(),
             software: Software::default(),
-            authentications: sockets("successful_authentication_total"),
-            failed_authentications: sockets("failed_authentication_total"),
+            logins: Logins::default(),
             expired_sessions: Counter::default(),
             registry,
         }

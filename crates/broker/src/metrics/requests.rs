@@ -104,6 +104,18 @@ impl Requests {
         }
     }
 
+    /// How long the work on requests of these APIs took, without what they waited for.
+    pub(crate) fn work_on(&self, apis: &[ApiKey]) -> Summary {
+        let all = Summary::default();
+        let slots = apis.iter().filter_map(|api| self.0.get(usize::try_from(api.code()).ok()?));
+        for counts in slots.filter_map(OnceLock::get) {
+            let [_, local, _] = &counts.waited;
+            all.record_all(&counts.at_once);
+            all.record_all(local);
+        }
+        all
+    }
+
     /// Prints what is known of each API that was asked for.
     pub(crate) fn print(&self, page: &mut Page) {
         for counts in self.0.iter().filter_map(OnceLock::get) {
@@ -112,6 +124,7 @@ impl Requests {
             if counts.api == ApiKey::Fetch {
                 // Kafka has the fetches of consumers and those of replicas apart as well; here no replica fetches.
                 counts.print("FetchConsumer", page);
+                OfApi::new(ApiKey::Fetch).print("FetchFollower", page);
             }
         }
     }
@@ -160,6 +173,10 @@ impl OfApi {
         times("remotetimems", &with_zeros(remote));
         times("throttletimems", &with_zeros(&self.pauses));
         times("responsesendtimems", &with_zeros(&self.sent_late));
+        // A request is worked on where it was read, and its answer leaves from there: no queue stands in between.
+        let never = with_zeros(&Summary::default());
+        times("requestqueuetimems", &never);
+        times("responsequeuetimems", &never);
     }
 
     fn print_errors(&self, page: &mut Page) {
@@ -207,6 +224,8 @@ mod tests {
         let held = Answered { version: 12, took: ms(500), worked: Some(ms(2)), pause: ms(30), ..quick };
         requests.answered(ApiKey::Fetch, &held);
         requests.sent_late(ApiKey::Fetch.code(), ms(7));
+        let work = requests.work_on(&[ApiKey::Fetch, ApiKey::Produce]);
+        assert_eq!((work.count(), work.sum()), (2, 3_000));
         let page = printed(requests);
         for line in [
             "requests_total{request=\"Fetch\",version=\"11\"} 1",
@@ -219,6 +238,9 @@ mod tests {
             "throttletimems_sum{request=\"Fetch\"} 30",
             "responsesendtimems_sum{request=\"Fetch\"} 7",
             "responsesendtimems_count{request=\"Fetch\"} 2",
+            "requestqueuetimems_count{request=\"Fetch\"} 2",
+            "responsequeuetimems_sum{request=\"Fetch\"} 0",
+            "totaltimems_count{request=\"FetchFollower\"} 0",
         ] {
             assert!(page.contains(&format!("kafka_network_requestmetrics_{line}\n")), "{line} in\n{page}");
         }

@@ -12,7 +12,7 @@
 
 mod report;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -28,7 +28,7 @@ use crate::node::Node;
 use crate::pace::Pace;
 use crate::partition::Partition;
 
-pub(crate) use report::keep_reported;
+pub(crate) use report::{keep_reported, report_now, unreported};
 
 /// The moves of a node: no more than it has partitions.
 #[derive(Debug)]
@@ -47,7 +47,10 @@ pub(crate) struct Moves {
 struct Table {
     next: u64,
     moving: HashMap<TopicPartition, Moving>,
+    /// Moves that failed since the start.
     failed: u64,
+    /// Partitions whose last move failed.
+    left_behind: HashSet<TopicPartition>,
 }
 
 #[derive(Debug)]
@@ -102,6 +105,17 @@ impl Moves {
         self.table.lock().failed
     }
 
+    /// Has the last move of this partition failed?
+    pub(crate) fn has_left_behind(&self, partition: &TopicPartition) -> bool {
+        self.table.lock().left_behind.contains(partition)
+    }
+
+    fn fail(&self, partition: &TopicPartition) {
+        let mut table = self.table.lock();
+        table.failed += 1;
+        table.left_behind.insert(partition.clone());
+    }
+
     /// Ends all moves, and returns when nothing is copied any more.
     pub(crate) async fn stop(&self) {
         self.stop.cancel();
@@ -115,6 +129,7 @@ pub(crate) fn begin(node: &Arc<Node>, partition: &Arc<Partition>, target: usize)
     let moves = &node.moves;
     let name = partition.log().partition().clone();
     let mut table = moves.table.lock();
+    table.left_behind.remove(&name);
     match table.moving.get(&name) {
         Some(moving) if moving.target == target => return ErrorCode::None,
         None if partition.directory() == target => return ErrorCode::None,
@@ -192,11 +207,11 @@ async fn run(
         Ok(Ok(())) => node.moves.changed.notify_one(),
         Ok(Err(StorageError::Deleted { .. })) => tracing::debug!(%partition, "deleted while it moved"),
         Ok(Err(error)) => {
-            node.moves.table.lock().failed += 1;
+            node.moves.fail(partition.log().partition());
             tracing::error!(%partition, %error, "a replica cannot be moved, and stays where it is");
         }
         // The panic was reported when it happened.
-        Err(_) => node.moves.table.lock().failed += 1,
+        Err(_) => node.moves.fail(partition.log().partition()),
     }
 }
 

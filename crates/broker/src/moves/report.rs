@@ -17,12 +17,9 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// No offset of the metadata log was looked at.
 const NEVER: Offset = -1;
 
-/// Tells the controller as long as the node runs. A node with one directory has nothing to tell: where its replicas are is known.
+/// Tells the controller as long as the node runs. A node with one directory tells it once: new replicas are assigned to that one.
 pub(crate) async fn keep_reported(node: Arc<Node>) {
     let ids = node.directories.ids();
-    if ids.len() < 2 {
-        return;
-    }
     let mut seen = NEVER;
     loop {
         // Where neither the cluster's metadata nor a directory has changed, there is no news.
@@ -30,12 +27,26 @@ pub(crate) async fn keep_reported(node: Arc<Node>) {
         if offset != seen && report(&node, &ids).await {
             seen = offset;
         }
+        if ids.len() == 1 && seen != NEVER {
+            return;
+        }
         tokio::select! {
             biased;
             () = node.moves.changed.notified() => seen = NEVER,
             () = tokio::time::sleep(LOOK_EVERY) => {}
         }
     }
+}
+
+/// Tells it now: a node that has stopped cleanly leaves no replica of which nobody knows the directory.
+pub(crate) async fn report_now(node: &Node) {
+    report(node, &node.directories.ids()).await;
+}
+
+/// Replicas of which the controller does not know yet in which directory they are.
+pub(crate) fn unreported(node: &Node) -> usize {
+    let is_told = node.cluster.image().metadata_version().has_directories();
+    if is_told { news(node, &node.directories.ids()).len() } else { 0 }
 }
 
 /// False: it must be said again.

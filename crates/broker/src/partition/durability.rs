@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::time::Instant;
-use types::{ErrorCode, Offset, canary};
+use types::{ErrorCode, Offset, TimestampMs, canary};
 
 use super::{Partition, Waiter, Waiters};
 use crate::tasks;
@@ -52,6 +52,12 @@ pub(super) struct Syncing {
 }
 
 impl Partition {
+    /// Must what was appended be on this node's disk before it is answered? The rule counts for answers that speak for all in-sync
+    /// replicas, `flush.messages` and `flush.ms` for every one.
+    pub(crate) fn awaits_disk(&self, durability: Durability, for_all: bool, now_ms: TimestampMs) -> bool {
+        for_all && durability.needs_sync(self.in_sync_count()) || self.log.needs_sync(now_ms)
+    }
+
     /// Waits until everything before `end` is on disk.
     pub(crate) async fn synced(self: &Arc<Partition>, end: Offset, deadline: Instant) -> ErrorCode {
         if self.log.synced_offset() >= end || canary::planted("acknowledged-before-sync") {
@@ -118,7 +124,52 @@ fn sync_in_turn(partition: Arc<Partition>, directory: usize) {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
+    use batch::{BatchBuilder, ProduceRules};
+    use replication::LeaderView;
+    use runtime::{Clock, Disk};
+    use storage::{LogDirectory, LogOptions, Origin};
+    use types::{TopicPartition, Uuid};
+
     use super::*;
+    use crate::partition::{SyncTurns, TopicRules};
+
+    /// A partition with one record, of which this node has the only replica.
+    fn partition(options: LogOptions) -> Partition {
+        let (disk, path, clock) = (Disk::memory(), Path::new("/d"), Clock::manual(1_000));
+        LogDirectory::format(&disk, path, "c", 1).unwrap();
+        let directory = LogDirectory::open(&disk, path, "c", 1, clock.clone()).unwrap();
+        let log = directory.create_log(TopicPartition::new("t", 0), Uuid::ZERO, Arc::new(options));
+        let rules = TopicRules { produce: ProduceRules::default(), min_in_sync: 1, deletes: true };
+        let partition = Partition::new(Uuid::ZERO, log, 0, Arc::new(rules), clock, Arc::new(SyncTurns::new(1)));
+        let (replicas, in_sync) = (vec![1], vec![1]);
+        partition.become_leader(LeaderView { node: 1, epoch: 0, replicas, in_sync, partition_epoch: 0 }, 1);
+        let mut builder = BatchBuilder::new(0);
+        builder.append(1, None, Some(b"v"), &[]);
+        let origin = Origin::Coordinator { transaction_version: 0 };
+        partition.append_own(&builder.build().unwrap(), origin, None).unwrap();
+        partition
+    }
+
+    #[test]
+    fn acknowledgements_wait_for_the_disk_as_the_rule_and_the_topic_say() {
+        use Durability::{Kafka, ReplicatedOrSynced, Synced};
+        let usual = partition(LogOptions::default());
+        let awaits = |durability, for_all| usual.awaits_disk(durability, for_all, 1_000);
+        assert!(awaits(ReplicatedOrSynced, true) && awaits(Synced, true) && !awaits(Kafka, true));
+        assert!(!awaits(ReplicatedOrSynced, false) && !awaits(Synced, false) && !awaits(Kafka, false), "acks=1");
+        let every_message = partition(LogOptions { flush_messages: 1, ..LogOptions::default() });
+        let every_second = partition(LogOptions { flush_ms: 1_000, ..LogOptions::default() });
+        for for_all in [false, true] {
+            assert!(every_message.awaits_disk(Kafka, for_all, 1_000));
+            assert!(
+                !every_second.awaits_disk(Kafka, for_all, 1_999) && every_second.awaits_disk(Kafka, for_all, 2_000)
+            );
+        }
+        every_message.log().sync().unwrap();
+        assert!(!every_message.awaits_disk(Kafka, false, 1_000), "all of it is there");
+    }
 
     #[test]
     fn one_replica_syncs_two_do_not() {

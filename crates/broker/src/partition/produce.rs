@@ -9,6 +9,7 @@ use storage::{Append, Origin, Queued, VerificationGuard};
 use types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
 
 use super::{AppendError, Partition, Precedence, Role};
+use crate::metrics::Conversion;
 use crate::tasks;
 
 /// What the topic's configuration says about appends.
@@ -16,7 +17,7 @@ use crate::tasks;
 pub(crate) struct TopicRules {
     pub(crate) produce: ProduceRules,
     pub(crate) min_in_sync: usize,
-    /// Records may be deleted by request and by age.
+    /// Records may be deleted by request.
     pub(crate) deletes: bool,
 }
 
@@ -47,9 +48,15 @@ pub(crate) struct QueuedBatch {
     queued: Queued,
     records: i32,
     repacked: bool,
+    conversion: Option<Conversion>,
 }
 
 impl QueuedBatch {
+    /// What it cost to pack the records anew, where the topic has a compression of its own.
+    pub(crate) fn conversion(&self) -> Option<Conversion> {
+        self.conversion
+    }
+
     /// Where it is, after [`Partition::write_queued`].
     pub(crate) fn written(self) -> Result<Appended, AppendError> {
         let info = self.queued.written()?;
@@ -74,13 +81,19 @@ impl Partition {
     ) -> Result<QueuedBatch, AppendError> {
         let leader_epoch = self.epoch_to_append(from.acks == -1)?;
         let rules = self.rules.load();
+        // Others are packed anew only where their producer has counted wrongly: for those nobody looks at the clock.
+        let began = rules.produce.compression.is_some().then(|| self.clock.monotonic());
         let batch = if from.allows_zstd == rules.produce.allow_zstd {
             validate_produce(records, &rules.produce, from.now_ms)?
         } else {
             let rules = ProduceRules { allow_zstd: from.allows_zstd, ..rules.produce.clone() };
             validate_produce(records, &rules, from.now_ms)?
         };
-        self.queue_batch(Append { guard, ..Append::from_client(batch, leader_epoch) })
+        let conversion = began
+            .filter(|_| batch.is_repacked())
+            .map(|began| Conversion { took: self.clock.monotonic().saturating_sub(began), bytes: batch.size() });
+        let queued = self.queue_batch(Append { guard, ..Append::from_client(batch, leader_epoch) })?;
+        Ok(QueuedBatch { conversion, ..queued })
     }
 
     /// Begins to verify that a producer's transaction includes this partition; `None` where it is open here already. `adds`
@@ -102,7 +115,8 @@ impl Partition {
 
     fn queue_batch(&self, append: Append) -> Result<QueuedBatch, AppendError> {
         let (records, repacked) = (append.batch.header().count(), append.batch.is_repacked());
-        Ok(QueuedBatch { queued: self.with_patience(|| self.log.queue(&append))?, records, repacked })
+        let queued = self.with_patience(|| self.log.queue(&append))?;
+        Ok(QueuedBatch { queued, records, repacked, conversion: None })
     }
 
     /// Writes what is queued, whoever queued it; the high watermark may move, and those who wait for that go first.

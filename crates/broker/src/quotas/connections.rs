@@ -12,7 +12,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use config::Settings;
 use net::Entrance;
-use observe::Page;
+use observe::{Page, Recent};
 use parking_lot::Mutex;
 
 use super::Quotas;
@@ -62,7 +62,12 @@ struct Count {
     /// How many there were, those that are open included.
     created: u64,
     rate: Rate,
+    /// How fast they end.
+    ended: Recent,
+    /// How long the last one waited to be accepted.
     waits: Duration,
+    /// How long the last one waited because too many came from its address.
+    waits_for_address: Duration,
 }
 
 /// The place of an open connection, free again when it is dropped.
@@ -117,6 +122,7 @@ impl Connections {
         let place =
             Place { shared: shared.clone(), listener: listener.clone(), counts_for_node: !for_controllers, address };
         let too_fast = shared.pause_of(address, now);
+        on_listener.waits_for_address = too_fast;
         if !too_fast.is_zero() {
             return Entrance::Later(place, too_fast);
         }
@@ -134,16 +140,17 @@ impl Connections {
         let rate = open.node.rate.per_second(now, windows);
         page.gauge(&format!("{GROUP}_broker_connection_accept_rate"), &[], rate);
         for (listener, count) in &mut open.listeners {
-            let labels = [("listener", &**listener)];
-            page.gauge(&format!("{GROUP}_connection_count"), &labels, count.open as f64);
+            let (labels, ended) = ([("listener", &**listener)], count.created - count.open as u64);
             page.counter(&format!("{GROUP}_connection_creation_total"), &labels, count.created);
-            page.counter(&format!("{GROUP}_connection_close_total"), &labels, count.created - count.open as u64);
-            page.gauge(&format!("{GROUP}_connection_accept_rate"), &labels, count.rate.per_second(now, windows));
-            page.gauge(
-                &format!("{GROUP}_connection_accept_throttle_time"),
-                &labels,
-                count.waits.as_secs_f64() * 1_000.0,
-            );
+            page.counter(&format!("{GROUP}_connection_close_total"), &labels, ended);
+            let rate = count.rate.per_second(now, windows);
+            let mut gauge = |name: &str, value: f64| page.gauge(&format!("{GROUP}_{name}"), &labels, value);
+            gauge("connection_count", count.open as f64);
+            gauge("connection_accept_rate", rate);
+            gauge("connection_creation_rate", rate);
+            gauge("connection_close_rate", count.ended.ratio(now, ended as f64, now.as_secs_f64()));
+            gauge("connection_accept_throttle_time", count.waits.as_secs_f64() * 1_000.0);
+            gauge("ip_connection_accept_throttle_time", count.waits_for_address.as_secs_f64() * 1_000.0);
         }
     }
 }

@@ -30,7 +30,7 @@ type Work = Box<dyn FnOnce() + Send>;
 
 /// Runs tasks.
 #[derive(Clone)]
-pub(super) struct Executor(Arc<Shared>);
+pub(crate) struct Executor(Arc<Shared>);
 
 struct Shared {
     clock: Clock,
@@ -64,7 +64,7 @@ pub(crate) fn here() -> Option<Here> {
 }
 
 /// Leaves the executor when it is dropped.
-pub(super) struct Inside(Option<Here>);
+pub(crate) struct Inside(Option<Here>);
 
 impl Drop for Inside {
     fn drop(&mut self) {
@@ -157,7 +157,7 @@ impl Drop for Sleep {
 }
 
 impl Executor {
-    pub(super) fn new(seed: u64, clock: Clock) -> Executor {
+    pub(crate) fn new(seed: u64, clock: Clock) -> Executor {
         let state = State {
             random: Random::seeded(seed ^ 0xe8ec),
             next: 0,
@@ -170,13 +170,13 @@ impl Executor {
     }
 
     /// From here on, until the result is dropped, this thread works for this owner.
-    pub(super) fn enter(&self, owner: Owner) -> Inside {
+    pub(crate) fn enter(&self, owner: Owner) -> Inside {
         let here = Here { shared: self.0.clone(), owner };
         Inside(HERE.with_borrow_mut(|before| before.replace(here)))
     }
 
     /// Polls one task that is ready, whichever the seed says; false where none is.
-    pub(super) fn step(&self) -> bool {
+    pub(crate) fn step(&self) -> bool {
         let (id, owner, mut task) = {
             let mut state = self.0.state.lock();
             let count = state.ready.len() as u64;
@@ -205,7 +205,7 @@ impl Executor {
     }
 
     /// The next moment at which something happens by itself.
-    pub(super) fn next_due(&self) -> Option<Duration> {
+    pub(crate) fn next_due(&self) -> Option<Duration> {
         let state = self.0.state.lock();
         let timer = state.timers.first_key_value().map(|(key, _)| key.0);
         let blocking = state.blocking.first_key_value().map(|(key, _)| key.0);
@@ -213,7 +213,7 @@ impl Executor {
     }
 
     /// Wakes who waits for a moment that has come, and does the blocking work that is due.
-    pub(super) fn ring(&self) {
+    pub(crate) fn ring(&self) {
         let now = self.0.clock.monotonic();
         loop {
             let mut state = self.0.state.lock();
@@ -234,7 +234,7 @@ impl Executor {
     }
 
     /// Ends everything that an owner has begun.
-    pub(super) fn kill(&self, owner: Owner) {
+    pub(crate) fn kill(&self, owner: Owner) {
         let _inside = self.enter(owner);
         // What is dropped may begin something new on its way out.
         loop {

@@ -15,6 +15,7 @@ pub(crate) mod executor;
 mod history;
 mod machine;
 mod network;
+pub(crate) mod power_cuts;
 mod script;
 mod shrink;
 mod world;

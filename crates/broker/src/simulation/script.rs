@@ -8,8 +8,9 @@ use runtime::Random;
 pub(super) const COMPACTED: &str = "table";
 pub(super) const KEYS: u64 = 5;
 
-/// Producers without transactions.
+/// Producers without transactions; the first two write where nothing is ever deleted.
 pub(super) const WRITERS: usize = 4;
+pub(super) const LASTING_WRITERS: usize = 2;
 /// Producers with transactions: each two share a transactional id.
 pub(super) const TRANSACTORS: usize = 4;
 /// Members of a group whose coordinator assigns.
@@ -22,6 +23,8 @@ pub(super) const CLASSICS: usize = 4;
 pub(super) enum Deed {
     /// An idempotent producer writes batches.
     Write { writer: usize, batches: u8 },
+    /// An idempotent producer gives up a batch that is on its way, and has written others when it arrives.
+    GiveUp { writer: usize },
     /// A producer makes a transaction, and perhaps does nothing for a while in the middle of it.
     Transact { transactor: usize, writes: u8, offsets: bool, pause_ms: u64, commits: bool },
     /// A member takes part in its group, and then leaves it or falls silent.
@@ -67,7 +70,8 @@ pub(super) fn script(seed: u64, length: usize) -> Vec<Step> {
     let step = |_| {
         let pause_ms = if below(8) == 0 { below(6_000) } else { below(120) };
         let deed = match below(60 + faults) {
-            0..=11 => Deed::Write { writer: one_of(WRITERS), batches: 1 + below(8) as u8 },
+            0 => Deed::GiveUp { writer: one_of(LASTING_WRITERS) },
+            1..=11 => Deed::Write { writer: one_of(WRITERS), batches: 1 + below(8) as u8 },
             12..=29 => Deed::Transact {
                 transactor: one_of(TRANSACTORS),
                 writes: 1 + below(4) as u8,

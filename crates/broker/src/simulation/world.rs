@@ -253,7 +253,7 @@ impl World {
     pub(super) fn step(&mut self, step: &Step) {
         self.run_for(step.pause_ms);
         let staff = match step.deed {
-            Deed::Write { writer, .. } => &self.staff.writers[writer],
+            Deed::Write { writer, .. } | Deed::GiveUp { writer } => &self.staff.writers[writer],
             Deed::Transact { transactor, .. } => &self.staff.transactors[transactor],
             Deed::Consume { consumer, .. } => &self.staff.consumers[consumer],
             Deed::Join { classic, .. } => &self.staff.classics[classic],

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use vltava_client::{Consumer, ConsumerConfig, Producer, ProducerConfig, ProducerRecord};
 
 use super::consume::all_partitions;
-use super::produce::positive;
+use super::produce::{EVERY, positive};
 use super::{Subject, Times};
 use crate::connect::{Connect, default, set};
 use crate::exit::Failure;
@@ -44,8 +44,10 @@ impl Latency {
         self.subject
             .with_topic(connect, async |topic| {
                 let mut consumer = self.consumer(connect, topic).await?;
-                // A consumer that waits already hears of the first record.
-                consumer.poll(Duration::from_millis(100)).await?;
+                // A consumer that has found the ends of its partitions hears of the first record.
+                for partition in consumer.assignment() {
+                    consumer.position(&partition).await?;
+                }
                 let began = Instant::now();
                 let warm_up = (WARM_UP.as_secs_f64() * self.rate).ceil() as u64;
                 let total = warm_up + (self.seconds * self.rate).ceil() as u64;
@@ -108,12 +110,17 @@ async fn send(
 
 async fn receive(consumer: &mut Consumer, warm_up: u64, total: u64, began: Instant) -> Result<Times, Failure> {
     let (mut times, mut received) = (Times::new()?, 0);
+    let mut told = Duration::ZERO;
     while received < total {
         let records = consumer.poll(PATIENCE).await?;
         let now = began.elapsed();
         if records.is_empty() {
             let seconds = PATIENCE.as_secs();
             return Err(Failure::new(format!("{received} of {total} records have come, and none for {seconds} s")));
+        }
+        if now >= told + EVERY {
+            told = now;
+            terminal::progress(&format!("{received} of {total} records received"));
         }
         for record in &records {
             // Somebody else's records do not count.

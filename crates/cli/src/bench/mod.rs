@@ -31,8 +31,10 @@ use vltava_client::{Admin, Execution, NewTopic};
 use self::times::Times;
 use crate::connect::{Connect, block_on_workers, set};
 use crate::exit::Failure;
+use crate::login_file;
 use crate::output::{Report, terminal};
 use crate::parse;
+use crate::stdio::stop::Stop;
 
 /// Measure what a cluster does, from here.
 #[derive(Debug, Args)]
@@ -90,6 +92,7 @@ impl Subject {
     fn pairs(&self, connect: &Connect) -> Result<Vec<(String, String)>, Failure> {
         let mut pairs = connect.pairs()?;
         self.client.iter().for_each(|(key, value)| set(&mut pairs, key, value));
+        login_file::add_to_client(&mut pairs)?;
         Ok(pairs)
     }
 
@@ -114,13 +117,12 @@ async fn with_own_topic<T>(
     let admin = connect.admin()?;
     let name = format!("vltava-bench-{}", Uuid::from_random(Random::system().next_16()));
     let topic = NewTopic { partitions: Some(partitions), ..NewTopic::with_defaults(&name) };
+    // Heard from here on, so that a topic which is being made is removed as well.
+    let mut stop = Stop::new()?;
     create(&admin, topic).await?;
     let outcome = tokio::select! {
+        () = stop.asked() => Err(Failure::new("interrupted; the topic that was made for this is removed")),
         outcome = work(&name) => outcome,
-        interrupted = tokio::signal::ctrl_c() => Err(match interrupted {
-            Ok(()) => Failure::new("interrupted; the topic that was made for this is removed"),
-            Err(error) => Failure::from(error),
-        }),
     };
     for removed in admin.delete_topics([name]).await.into_values() {
         if let Err(error) = removed {

@@ -18,7 +18,7 @@ use crate::output::{Report, terminal};
 /// Acknowledgements that are waited for at a time; the producer's own memory is the closer limit.
 const AHEAD: usize = 100_000;
 /// How often the terminal hears how far it has come.
-const EVERY: Duration = Duration::from_millis(500);
+pub(super) const EVERY: Duration = Duration::from_millis(500);
 
 /// How fast records are written, and how long each waits for its acknowledgement.
 #[derive(Debug, Args)]

@@ -87,7 +87,7 @@ impl Alter {
 }
 
 /// Keys that are probably misspelt. The server decides: it may be newer.
-fn warn_of_unknown(resources: &[ConfigResource], keys: &[&str]) {
+pub(super) fn warn_of_unknown(resources: &[ConfigResource], keys: &[&str]) {
     let scope = |kind| match kind {
         ConfigResourceKind::Topic => Some(Scope::Topic),
         ConfigResourceKind::Broker => Some(Scope::Broker),

@@ -4,6 +4,7 @@ use clap::Args;
 use serde_json::{Value, json};
 use vltava_client::{Admin, ConfigEntry, ConfigSource, DescribeConfigs};
 
+use super::alter::warn_of_unknown;
 use super::{Owner, kind_name, title};
 use crate::exit::Failure;
 use crate::output::{Report, Table};
@@ -30,9 +31,11 @@ pub(crate) struct Describe {
 
 impl Describe {
     pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        let resources = self.owner.resources();
+        warn_of_unknown(&resources, &self.key.iter().map(String::as_str).collect::<Vec<_>>());
         let options = DescribeConfigs { synonyms: true, documentation: self.documentation };
         let (mut report, mut documents) = (Report::new(), Vec::new());
-        for (resource, outcome) in admin.describe_configs(self.owner.resources(), options).await {
+        for (resource, outcome) in admin.describe_configs(resources, options).await {
             match outcome {
                 Ok(entries) => {
                     let entries: Vec<&ConfigEntry> = entries.iter().filter(|entry| self.shows(entry)).collect();
@@ -69,7 +72,11 @@ impl Describe {
             };
             table.row([entry.name.as_str(), value, origin(entry.source)]);
         }
-        report.table(&table, "nothing is set; --all shows what is in force");
+        let empty = match self.key.is_empty() {
+            true => "nothing is set; --all shows what is in force",
+            false => "it has no such key; --all shows those that it has",
+        };
+        report.table(&table, empty);
         if self.documentation {
             for entry in entries {
                 if let Some(text) = &entry.documentation {

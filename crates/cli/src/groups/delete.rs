@@ -4,6 +4,7 @@ use clap::Args;
 use serde_json::{Value, json};
 use vltava_client::Admin;
 
+use super::named_or_all;
 use crate::exit::Failure;
 use crate::output::Report;
 
@@ -13,14 +14,18 @@ use crate::output::Report;
   vltava groups delete billing")]
 pub(crate) struct Delete {
     /// Ids of the groups.
-    #[arg(required = true, value_name = "GROUP")]
+    #[arg(required_unless_present = "all_groups", conflicts_with = "all_groups", value_name = "GROUP")]
     groups: Vec<String>,
+    /// Every group that there is.
+    #[arg(long)]
+    all_groups: bool,
 }
 
 impl Delete {
     pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         let (mut report, mut groups) = (Report::new(), Vec::new());
-        for (id, outcome) in admin.delete_groups(self.groups).await {
+        let names = named_or_all(admin, &self.groups, &mut report).await?;
+        for (id, outcome) in admin.delete_groups(names).await {
             match outcome {
                 Ok(()) => {
                     report.line(format!("{id}: deleted"));

@@ -53,8 +53,13 @@ impl Describe {
 
     fn tell(&self, report: &mut Report, group: &GroupDescription, lags: &Each<TopicPartition, PartitionLag>) {
         let total: i64 = lags.values().filter_map(|lag| lag.as_ref().ok()?.lag()).sum();
+        let epochs = match (group.epoch, group.assignment_epoch) {
+            (Some(epoch), Some(of)) if epoch == of => format!(", epoch {epoch}"),
+            (Some(epoch), of) => format!(", epoch {epoch}, assignment of epoch {}", dash(of)),
+            (None, _) => String::new(),
+        };
         report.line(format!(
-            "{}  ({}, {}, {} members, coordinator {}{}, lag {total})",
+            "{}  ({}, {}, {} members, coordinator {}{}{epochs}, lag {total})",
             group.group_id,
             group.state,
             group.kind.name(),
@@ -94,15 +99,22 @@ fn offsets(group: &GroupDescription, lags: &Each<TopicPartition, PartitionLag>) 
 }
 
 fn members(group: &GroupDescription) -> Table {
-    let mut table = Table::new(&["MEMBER", "INSTANCE", "HOST", "CLIENT", "PARTITIONS"]);
+    let columns = ["MEMBER", "INSTANCE", "HOST", "CLIENT", "PARTITIONS", "EPOCH", "SHALL HAVE"];
+    // Members of classic groups have no epoch, and what they shall have is what they have.
+    let shown = if group.epoch.is_some() { columns.len() } else { columns.len() - 2 };
+    let mut table = Table::new(&columns[..shown]);
+    let partitions = |partitions: &[TopicPartition]| dash(Some(by_topic(partitions)).filter(|text| !text.is_empty()));
     for member in &group.members {
-        table.row([
+        let cells = [
             member.member_id.clone(),
             dash(member.instance_id.as_ref()),
             member.host.clone(),
             member.client_id.clone(),
-            dash(Some(by_topic(&member.assignment)).filter(|text| !text.is_empty())),
-        ]);
+            partitions(&member.assignment),
+            dash(member.epoch),
+            partitions(member.target.as_deref().unwrap_or_default()),
+        ];
+        table.row(cells.into_iter().take(shown));
     }
     table
 }
@@ -145,12 +157,15 @@ fn document(group: &GroupDescription, lags: &Each<TopicPartition, PartitionLag>)
                 "id": member.member_id, "instance_id": member.instance_id, "client_id": member.client_id,
                 "host": member.host, "epoch": member.epoch,
                 "partitions": member.assignment.iter().map(partition).collect::<Vec<_>>(),
+                "target": member.target.as_ref().map(|target| target.iter().map(partition).collect::<Vec<_>>()),
+                "upgraded": member.upgraded,
             })
         })
         .collect();
     json!({
         "id": group.group_id, "kind": group.kind.name(), "state": group.state, "protocol_type": group.protocol_type,
         "assignor": group.assignor, "coordinator": group.coordinator, "epoch": group.epoch,
+        "assignment_epoch": group.assignment_epoch,
         "members": members, "offsets": lags.iter().filter_map(offset).collect::<Vec<_>>(),
     })
 }

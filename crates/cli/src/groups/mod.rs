@@ -1,5 +1,6 @@
 //! `vltava groups …`: one file per verb.
 
+pub(crate) mod csv;
 pub(crate) mod delete;
 pub(crate) mod delete_offsets;
 pub(crate) mod describe;

@@ -7,9 +7,9 @@ use clap::Args;
 use runtime::Clock;
 use serde_json::{Value, json};
 use types::TopicPartition;
-use vltava_client::{Admin, CommittedOffset, Each, OffsetTarget, PlannedOffset};
+use vltava_client::{Admin, CommittedOffset, OffsetTarget, PlannedOffset};
 
-use super::partitions_of;
+use super::{csv, named_or_all, partitions_of};
 use crate::connect::read;
 use crate::exit::Failure;
 use crate::output::{Report, Table, dash};
@@ -24,11 +24,16 @@ Examples:
   vltava groups reset-offsets billing --topic orders --to-earliest
   vltava groups reset-offsets billing --all-topics --to-datetime 2026-01-31T12:00:00 --execute
   vltava groups reset-offsets billing --topic orders:0,1 --shift-by -100 --execute
+  vltava groups reset-offsets billing --topic orders --to-current --export > offsets.csv
   vltava groups reset-offsets billing --from-file offsets.csv --execute       lines of TOPIC,PARTITION,OFFSET"
 )]
 pub(crate) struct ResetOffsets {
     /// Id of the group.
-    group: String,
+    #[arg(required_unless_present = "all_groups", conflicts_with = "all_groups")]
+    group: Option<String>,
+    /// Every group that there is.
+    #[arg(long)]
+    all_groups: bool,
     #[command(flatten)]
     scope: Scope,
     #[command(flatten)]
@@ -36,6 +41,12 @@ pub(crate) struct ResetOffsets {
     /// Set the offsets.
     #[arg(long)]
     execute: bool,
+    /// Only show the offsets; that is the default.
+    #[arg(long, conflicts_with = "execute")]
+    dry_run: bool,
+    /// Show the offsets as lines that --from-file reads.
+    #[arg(long)]
+    export: bool,
 }
 
 /// Which partitions.
@@ -96,66 +107,105 @@ impl Target {
     }
 }
 
+/// An offset that is to be set, or was.
+struct Row {
+    group: String,
+    key: TopicPartition,
+    planned: PlannedOffset,
+}
+
 impl ResetOffsets {
     pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
-        let mut report = Report::new();
-        let targets = self.targets(admin, &mut report).await?;
-        let planned = admin.plan_group_offsets(&self.group, targets).await?;
-        let offsets = planned.iter().filter_map(|(key, it)| Some((key.clone(), it.as_ref().ok()?.offset)));
-        let offsets: BTreeMap<TopicPartition, i64> = offsets.collect();
-        let set = match self.execute && !offsets.is_empty() {
-            true => admin.alter_group_offsets(&self.group, committed(offsets)).await?,
-            false => BTreeMap::new(),
-        };
-        self.tell(&mut report, planned, set);
+        let (mut report, mut rows) = (Report::new(), Vec::new());
+        match &self.group {
+            Some(group) => rows = self.reset(admin, group, &mut report).await?,
+            None => {
+                for group in named_or_all(admin, &[], &mut report).await? {
+                    match self.reset(admin, &group, &mut report).await {
+                        Ok(reset) => rows.extend(reset),
+                        Err(failure) => report.refuse("group", group, failure),
+                    }
+                }
+            }
+        }
+        self.tell(&mut report, &rows);
         Ok(report)
     }
 
-    fn tell(
-        &self,
-        report: &mut Report,
-        planned: Each<TopicPartition, PlannedOffset>,
-        mut set: Each<TopicPartition, ()>,
-    ) {
-        let mut table = Table::new(&["TOPIC", "PARTITION", "NEW OFFSET", "ASKED FOR"]);
+    async fn reset(&self, admin: &Admin, group: &str, report: &mut Report) -> Result<Vec<Row>, Failure> {
+        let targets = self.targets(admin, group, report).await?;
+        let planned = admin.plan_group_offsets(group, targets).await?;
+        let offsets = planned.iter().filter_map(|(key, it)| Some((key.clone(), it.as_ref().ok()?.offset)));
+        let offsets: BTreeMap<TopicPartition, i64> = offsets.collect();
+        let mut set = match self.execute && !offsets.is_empty() {
+            true => admin.alter_group_offsets(group, committed(offsets)).await?,
+            false => BTreeMap::new(),
+        };
         let mut rows = Vec::new();
         for (key, outcome) in planned {
-            let outcome = outcome.and_then(|planned| set.remove(&key).unwrap_or(Ok(())).map(|()| planned));
-            match outcome {
-                Ok(it) => {
-                    let place = [key.topic.to_string(), key.partition.to_string()];
-                    table.row(place.into_iter().chain([it.offset.to_string(), dash(it.wanted)]));
-                    rows.push(json!({
-                        "topic": *key.topic, "partition": key.partition, "offset": it.offset, "asked_for": it.wanted,
-                    }));
-                }
+            match outcome.and_then(|planned| set.remove(&key).unwrap_or(Ok(())).map(|()| planned)) {
+                Ok(planned) => rows.push(Row { group: group.to_owned(), key, planned }),
                 Err(error) => report.fail("offset of", key, &error),
             }
         }
-        report.table(&table, "nothing to set");
-        if !self.execute {
-            report.line("nothing was changed: add --execute to set these offsets");
+        Ok(rows)
+    }
+
+    fn tell(&self, report: &mut Report, rows: &[Row]) {
+        if self.export {
+            let group = |row: &Row| self.all_groups.then(|| row.group.clone());
+            rows.iter().for_each(|row| report.data(csv::line(group(row).as_deref(), &row.key, row.planned.offset)));
+        } else {
+            report.table(&self.table(rows), "nothing to set");
+            if !self.execute && !self.dry_run {
+                report.line("nothing was changed: add --execute to set these offsets");
+            }
         }
-        report.set("group", self.group.as_str());
+        let rows = rows.iter().map(|Row { group, key, planned }| {
+            let mut row = json!({
+                "topic": *key.topic, "partition": key.partition, "offset": planned.offset, "asked_for": planned.wanted,
+            });
+            if self.all_groups {
+                row["group"] = group.as_str().into();
+            }
+            row
+        });
+        report.set("offsets", rows.collect::<Vec<Value>>());
         report.set("executed", self.execute);
-        report.set("offsets", Value::Array(rows));
+        if let Some(group) = &self.group {
+            report.set("group", group.as_str());
+        }
+    }
+
+    fn table(&self, rows: &[Row]) -> Table {
+        const COLUMNS: [&str; 5] = ["GROUP", "TOPIC", "PARTITION", "NEW OFFSET", "ASKED FOR"];
+        // A group that was named need not be named again.
+        let first = usize::from(!self.all_groups);
+        let mut table = Table::new(&COLUMNS[first..]);
+        for Row { group, key, planned } in rows {
+            let place = [group.clone(), key.topic.to_string(), key.partition.to_string()];
+            let cells = place.into_iter().chain([planned.offset.to_string(), dash(planned.wanted)]);
+            table.row(cells.skip(first));
+        }
+        table
     }
 
     async fn targets(
         &self,
         admin: &Admin,
+        group: &str,
         report: &mut Report,
     ) -> Result<BTreeMap<TopicPartition, OffsetTarget>, Failure> {
         let Some(target) = self.target.shared(Clock::system().now_ms()) else {
             let file = self.target.from_file.as_deref().unwrap_or(Path::new(""));
-            let rows = offsets_of_csv(&read(file)?)
+            let rows = csv::offsets(&read(file)?)
                 .map_err(|why| Failure::new(format!("{}: {why}", file.display())))?
                 .into_iter()
-                .filter(|(group, ..)| group.as_ref().is_none_or(|group| *group == self.group));
+                .filter(|(of, ..)| of.as_ref().is_none_or(|of| of == group));
             return Ok(rows.map(|(_, key, offset)| (key, OffsetTarget::Offset(offset))).collect());
         };
         let partitions = if self.scope.all_topics {
-            admin.list_group_offsets(&self.group, None).await?.into_keys().collect()
+            admin.list_group_offsets(group, None).await?.into_keys().collect()
         } else if self.scope.topics.is_empty() {
             return Err(Failure::usage("one of --topic, --all-topics and --from-file says which partitions are meant"));
         } else {
@@ -172,40 +222,9 @@ pub(crate) fn committed(
     offsets.into_iter().map(|(key, offset)| (key, CommittedOffset::new(offset)))
 }
 
-/// A row of a file of offsets: the group where it names one, partition and offset.
-pub(crate) type CsvRow = (Option<String>, TopicPartition, i64);
-
-/// Rows of `TOPIC,PARTITION,OFFSET` or `GROUP,TOPIC,PARTITION,OFFSET`, as Kafka's tool writes them with `--export`.
-pub(crate) fn offsets_of_csv(bytes: &[u8]) -> Result<Vec<CsvRow>, String> {
-    let text = std::str::from_utf8(bytes).map_err(|error| format!("the file is not UTF-8: {error}"))?;
-    let lines = text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
-    let rows = lines.map(|(number, line)| {
-        let wrong = || format!("line {}: '{line}': TOPIC,PARTITION,OFFSET is expected", number + 1);
-        let fields: Vec<&str> = line.split(',').map(|field| field.trim().trim_matches('"')).collect();
-        let (group, rest) = match fields.as_slice() {
-            [group, rest @ ..] if rest.len() == 3 => (Some((*group).to_owned()), rest),
-            rest => (None, rest),
-        };
-        let [topic, partition, offset] = rest else { return Err(wrong()) };
-        let partition = partition.parse().map_err(|_| wrong())?;
-        let offset = offset.parse().map_err(|_| wrong())?;
-        Ok((group, TopicPartition::new(*topic, partition), offset))
-    });
-    rows.collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn files_of_offsets_are_read_with_and_without_groups() {
-        let rows = offsets_of_csv(b"orders,0,5\n\n\"g\",\"orders\",1,6\n").expect("valid");
-        assert_eq!(rows[0], (None, TopicPartition::new("orders", 0), 5));
-        assert_eq!(rows[1], (Some("g".to_owned()), TopicPartition::new("orders", 1), 6));
-        assert!(offsets_of_csv(b"orders,0\n").is_err_and(|why| why.contains("line 1")));
-        assert!(offsets_of_csv(b"orders,x,1\n").is_err());
-    }
 
     #[test]
     fn a_target_is_one_of_kafkas() {

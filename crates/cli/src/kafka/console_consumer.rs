@@ -13,6 +13,7 @@ use super::formatter::Formatter;
 use super::printed::Printed;
 use crate::connect::{default, properties, set};
 use crate::exit::Failure;
+use crate::login_file;
 use crate::output::terminal;
 use crate::parse;
 use crate::stdio::reading::{self, Ends};
@@ -128,7 +129,7 @@ impl ConsoleConsumer {
         let (Some(topic), Some(number)) = (&self.topic, self.partition) else {
             match (&self.topic, &self.include) {
                 (Some(topic), _) => consumer.subscribe([topic.clone()])?,
-                (None, Some(pattern)) => consumer.subscribe_pattern(&format!("^(?:{pattern})$"))?,
+                (None, Some(pattern)) => consumer.subscribe_pattern(pattern)?,
                 (None, None) => return Err(Failure::new("Exactly one of --include/--topic is required.")),
             }
             return Ok(());
@@ -160,6 +161,7 @@ impl ConsoleConsumer {
                 set(&mut pairs, key, value);
             }
         }
+        login_file::add_to_client(&mut pairs)?;
         let given = |pairs: &[(String, String)], key: &str| {
             pairs.iter().find(|(name, _)| name == key).map(|(_, value)| value.clone())
         };

@@ -13,7 +13,9 @@ use crate::output::terminal;
 use crate::parse;
 use crate::stdio::line_format::LineFormat;
 use crate::stdio::lines::{self, Source};
+use crate::stdio::produce::CODECS;
 use crate::stdio::sending::Sending;
+use crate::stdio::stop::Stop;
 
 /// Write the lines of standard input to a topic.
 #[derive(Debug, Parser)]
@@ -43,8 +45,8 @@ pub(crate) struct ConsoleProducer {
     /// Each record is waited for.
     #[arg(long)]
     sync: bool,
-    /// none, gzip, snappy, lz4 or zstd; gzip where none is named.
-    #[arg(long, value_name = "CODEC", num_args = 0..=1, default_missing_value = "gzip")]
+    /// How records are packed; gzip where no codec is named.
+    #[arg(long, value_name = "CODEC", num_args = 0..=1, default_missing_value = "gzip", value_parser = CODECS)]
     compression_codec: Option<String>,
     /// Bytes of a batch.
     #[arg(long, value_name = "BYTES")]
@@ -99,29 +101,30 @@ impl ConsoleProducer {
             Sending::new(self.pairs(where_to.pairs()?), self.topic.clone(), |error| where_to.explain(error))?;
         let prompt = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
         let mut lines = lines::read(Source::Input { prompt })?;
+        let mut stop = Stop::new()?;
         let mut number = 0;
         let failed = loop {
             let line = tokio::select! {
+                biased;
+                () = stop.asked() => break None,
                 line = lines.recv() => line,
-                _ = tokio::signal::ctrl_c() => break None,
             };
             let Some(line) = line else { break None };
             number += 1;
             let sent = match line.and_then(|line| format.record(&line, number)) {
-                Ok(record) => sending.send(&record).await,
+                Ok(record) => sending.send(&record, &mut stop).await,
                 Err(words) => break Some(Failure::new(words)),
             };
             // A record that cannot be sent does not keep the others from it, as in Kafka's tool.
             let settled = match (sent, self.sync) {
-                (Ok(()), true) => sending.settle().await,
+                (Ok(()), true) => sending.settle(&mut stop).await,
                 (outcome, _) => outcome,
             };
             if let Err(failure) = settled {
                 terminal::error(&failure.to_string());
             }
         };
-        let settled = sending.settle().await;
-        sending.close().await;
+        let (_, settled) = sending.end(&mut stop).await;
         match failed {
             Some(failure) => Err(failure),
             None => settled.map(|()| Printed::new()),

@@ -176,8 +176,8 @@ impl ConsumerGroups {
 
     async fn list(&self, admin: &Admin, printed: &mut Printed) -> Result<(), Trouble> {
         let filter = GroupFilter {
-            states: words(self.state.as_deref()).map(|word| state(&word)).collect::<Result<_, _>>()?,
-            kinds: words(self.r#type.as_deref()).map(|word| kind(&word)).collect::<Result<_, _>>()?,
+            states: states(self.state.as_deref().unwrap_or_default())?,
+            kinds: kinds(self.r#type.as_deref().unwrap_or_default())?,
             protocol_types: Vec::new(),
         };
         let groups = listed(admin, &filter).await?;
@@ -251,23 +251,25 @@ async fn listed(admin: &Admin, filter: &GroupFilter) -> Result<Vec<GroupListing>
     Ok(java::in_hash_order(groups.collect(), java::ANY_SIZE, |group: &GroupListing| java::string_hash(&group.group_id)))
 }
 
-fn words(text: Option<&str>) -> impl Iterator<Item = String> {
-    let words = text.unwrap_or_default().split(',').map(str::trim).filter(|word| !word.is_empty());
-    words.map(str::to_owned).collect::<Vec<_>>().into_iter()
+fn words(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|word| !word.is_empty())
 }
 
 const STATES: [&str; 7] =
     ["PreparingRebalance", "CompletingRebalance", "Stable", "Dead", "Empty", "Assigning", "Reconciling"];
 
-fn state(word: &str) -> Result<String, Trouble> {
-    let known = STATES.iter().find(|state| state.eq_ignore_ascii_case(word));
-    known
-        .map(|state| (*state).to_owned())
-        .ok_or_else(|| Trouble::Call(format!("Invalid state list '{word}'. Valid states are: {}", STATES.join(", "))))
+fn states(list: &str) -> Result<Vec<String>, Trouble> {
+    let state = |word: &str| STATES.iter().find(|state| state.eq_ignore_ascii_case(word)).map(|it| (*it).to_owned());
+    let wrong = || Trouble::Call(format!("Invalid state list '{list}'. Valid states are: {}", STATES.join(", ")));
+    words(list).map(state).collect::<Option<_>>().ok_or_else(wrong)
 }
 
-fn kind(word: &str) -> Result<GroupKind, Trouble> {
-    let kinds = [GroupKind::Consumer, GroupKind::Classic];
-    let known = kinds.into_iter().find(|kind| kind.name().eq_ignore_ascii_case(word));
-    known.ok_or_else(|| Trouble::Call(format!("Invalid types list '{word}'. Valid types are: Consumer, Classic")))
+/// Kafka's tool takes every kind, though it lists groups of consumers alone.
+const KINDS: [GroupKind; 4] = [GroupKind::Consumer, GroupKind::Classic, GroupKind::Share, GroupKind::Streams];
+
+fn kinds(list: &str) -> Result<Vec<GroupKind>, Trouble> {
+    let kind = |word: &str| KINDS.into_iter().find(|kind| kind.name().eq_ignore_ascii_case(word));
+    let names = KINDS.map(GroupKind::name).join(", ");
+    let wrong = || Trouble::Call(format!("Invalid types list '{list}'. Valid types are: {names}"));
+    words(list).map(kind).collect::<Option<_>>().ok_or_else(wrong)
 }

@@ -13,6 +13,7 @@ use super::date_format::DateFormat;
 use super::printed::Printed;
 use crate::connect::{default, set};
 use crate::exit::Failure;
+use crate::login_file;
 use crate::output::terminal;
 use crate::parse;
 
@@ -59,7 +60,7 @@ pub(crate) struct ConsumerPerfTest {
     #[arg(long, value_name = "MS", default_value_t = 5_000)]
     reporting_interval: u64,
     /// End when no record came for so long.
-    #[arg(long, value_name = "MS", default_value_t = 10_000)]
+    #[arg(long, value_name = "MS", default_value_t = 10_000, num_args = 0..=1, default_missing_value = "10000")]
     timeout: u64,
     /// How times are printed, in the letters of Java's SimpleDateFormat.
     #[arg(long, value_name = "FORMAT", default_value = "yyyy-MM-dd HH:mm:ss:SSS", value_parser = DateFormat::parse)]
@@ -92,7 +93,7 @@ impl ConsumerPerfTest {
         let mut consumer = Consumer::new(self.config()?)?;
         match (&self.topic, &self.include) {
             (Some(topic), _) => consumer.subscribe([topic.clone()])?,
-            (None, Some(pattern)) => consumer.subscribe_pattern(&format!("^(?:{pattern})$"))?,
+            (None, Some(pattern)) => consumer.subscribe_pattern(pattern)?,
             (None, None) => return Err(Failure::new("Exactly one of --include/--topic is required.")),
         }
         let clock = Clock::system();
@@ -154,6 +155,7 @@ impl ConsumerPerfTest {
         let where_to = connect(Some(self.bootstrap_server.clone()), None, self.command_config.clone());
         let mut pairs = where_to.pairs()?;
         self.command_property.iter().for_each(|(key, value)| set(&mut pairs, key, value));
+        login_file::add_to_client(&mut pairs)?;
         pairs.retain(|(key, value)| !(key == "client.id" && value == "vltava"));
         default(&mut pairs, "client.id", "perf-consumer-client");
         let group =

@@ -132,4 +132,26 @@ mod tests {
     fn every_tool_has_flags_that_do_not_contradict_each_other() {
         commands().for_each(|command| command.debug_assert());
     }
+
+    /// Every flag of Apache Kafka 4.3.1's tools, a line for each tool and for each of its verbs. `--version` is not a flag to the parser.
+    const FLAGS: &str = include_str!("flags.txt");
+
+    #[test]
+    fn every_flag_of_kafkas_tools_is_there() {
+        for line in FLAGS.lines() {
+            let (path, flags) = line.split_once(": ").expect("a tool and its flags");
+            let mut names = path.split(' ');
+            let mut command = (tool(names.next().expect("a name")).expect(path).command)();
+            command.build();
+            let command = names.fold(&command, |command, verb| command.find_subcommand(verb).expect(path));
+            let arguments = command.get_arguments();
+            let known: Vec<&str> = arguments
+                .flat_map(|it| it.get_long().into_iter().chain(it.get_all_aliases().unwrap_or_default()))
+                .collect();
+            let missing: Vec<&str> = flags.split(' ').filter(|flag| !known.contains(flag)).collect();
+            assert!(missing.is_empty(), "{path} lacks {missing:?}");
+        }
+        let told = |tool: &&Tool| FLAGS.lines().any(|line| line.starts_with(tool.name));
+        assert_eq!(TOOLS.iter().filter(told).count(), TOOLS.len());
+    }
 }

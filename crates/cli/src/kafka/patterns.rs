@@ -8,7 +8,9 @@ use crate::exit::Failure;
 pub(crate) fn include_list(text: &str) -> Result<Regex, Failure> {
     let pattern = text.trim().replace(',', "|").replace(' ', "");
     let pattern = pattern.trim_matches(['"', '\'']);
-    Regex::new(&format!("^(?:{pattern})$")).map_err(|_| Failure::new(format!("{text} is an invalid regex.")))
+    // Checked alone first: what is put around it must not close a group that it has left open.
+    let whole = Regex::new(pattern).and_then(|_| Regex::new(&format!("^(?:{pattern})$")));
+    whole.map_err(|_| Failure::new(format!("{text} is an invalid regex.")))
 }
 
 #[cfg(test)]
@@ -21,6 +23,6 @@ mod tests {
         assert!(list.is_match("orders"));
         assert!(!list.is_match("orders-old"));
         assert!(include_list("pay.*").expect("valid").is_match("payments"));
-        assert!(include_list("(").is_err());
+        assert!(include_list("(").is_err() && include_list("a)|(b").is_err());
     }
 }

@@ -13,6 +13,7 @@ use super::arguments::connect;
 use super::printed::Printed;
 use crate::connect::{client_properties, default, set};
 use crate::exit::Failure;
+use crate::login_file;
 use crate::output::terminal;
 use crate::parse;
 
@@ -151,6 +152,7 @@ impl ProducerPerfTest {
             None => Vec::new(),
         };
         self.command_property.iter().for_each(|(key, value)| set(&mut pairs, key, value));
+        login_file::add_to_client(&mut pairs)?;
         if let Some(server) = &self.bootstrap_server {
             set(&mut pairs, "bootstrap.servers", server);
         }

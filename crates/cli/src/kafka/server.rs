@@ -70,7 +70,8 @@ impl ServerStart {
             Failure::new(format!("cannot write {}: {error}; ${LOG_DIR} says where", path.display()))
         })?;
         let mut process = Process::new(std::env::current_exe()?);
-        process.arg("serve").arg(&self.file);
+        // The program may have the name of this tool, which would be taken for what is to be done.
+        process.arg0("vltava").arg("serve").arg(&self.file);
         process.args(self.overrides.iter().flat_map(|pair| ["--set", pair]));
         // A process group of its own: Ctrl-C in this terminal is not meant for it.
         process.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).process_group(0).spawn()?;

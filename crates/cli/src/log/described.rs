@@ -1,5 +1,7 @@
 //! Records of the cluster's own logs as JSON, in the form of Kafka's dump tool.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use records::RecordError;
 use records::describe::{
@@ -9,7 +11,6 @@ use types::{CLUSTER_METADATA, CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_S
 
 use super::member::with_members;
 use crate::kafka::java::double;
-use crate::stdio::consume::base64;
 
 /// How records are shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -141,7 +142,7 @@ pub(crate) fn json(described: &Described) -> String {
         Described::Float(value) => double(*value),
         Described::Text(value) => text(value),
         Described::Uuid(value) => text(&value.to_string()),
-        Described::Bytes(value) => text(&base64(value)),
+        Described::Bytes(value) => text(&STANDARD.encode(value)),
         Described::List(values) => format!("[{}]", values.iter().map(json).collect::<Vec<_>>().join(",")),
         Described::Fields(fields) => {
             let fields: Vec<String> =

@@ -273,7 +273,8 @@ impl<W: Write> Printer<W> {
             let comma = if std::mem::replace(&mut self.any, true) { "," } else { "" };
             write!(self.out, "{comma}\n  {document}")
         } else {
-            writeln!(self.out, "  {text}")
+            // What records hold commands no terminal, and begins no line of its own.
+            writeln!(self.out, "  {}", terminal::visible(text))
         }
     }
 

@@ -46,14 +46,16 @@ impl Verify {
         let mut table = Table::new(&["FILE", "KIND", "BATCHES", "RECORDS", "FIRST", "LAST", "DAMAGES"]);
         let mut rows = Vec::new();
         let mut damages: Vec<(PathBuf, Damage)> = Vec::new();
-        // Indexes that were looked at together with their segment.
-        let mut seen: BTreeSet<PathBuf> = BTreeSet::new();
+        let segments: BTreeSet<&PathBuf> =
+            files.iter().filter(|(_, kind)| *kind == FileKind::Log).map(|(path, _)| path).collect();
         for (number, (path, kind)) in files.iter().enumerate() {
-            if seen.contains(path) {
+            // An index is looked at together with its segment.
+            let is_index = matches!(kind, FileKind::OffsetIndex | FileKind::TimeIndex | FileKind::TxnIndex);
+            if is_index && segments.contains(&path.with_extension("log")) {
                 continue;
             }
             let of_all = format!("{} of {} files", number + 1, files.len());
-            let (counted, found) = check(&disk, path, *kind, &of_all, &mut seen);
+            let (counted, found) = check(&disk, path, *kind, &of_all);
             if matches!(kind, FileKind::Log | FileKind::Checkpoint) || !found.is_empty() {
                 let is_batches = matches!(kind, FileKind::Log | FileKind::Checkpoint);
                 let number = |count: u64| if is_batches { count.to_string() } else { "-".to_owned() };
@@ -90,13 +92,7 @@ impl Verify {
     }
 }
 
-fn check(
-    disk: &Disk,
-    path: &Path,
-    kind: FileKind,
-    of_all: &str,
-    seen: &mut BTreeSet<PathBuf>,
-) -> (Counted, Vec<(PathBuf, Damage)>) {
+fn check(disk: &Disk, path: &Path, kind: FileKind, of_all: &str) -> (Counted, Vec<(PathBuf, Damage)>) {
     let progress = |done: u64, length: u64| {
         let percent = (done * 100).checked_div(length).unwrap_or(100);
         terminal::progress(&format!("{of_all}: {} {percent} %", path.display()));
@@ -104,7 +100,6 @@ fn check(
     let is_metadata = kind == FileKind::Checkpoint || topic_of(path).as_deref() == Some(CLUSTER_METADATA);
     let checked = match kind {
         FileKind::Log => verify_segment(disk, path, progress).and_then(|report| {
-            seen.extend(["index", "timeindex", "txnindex"].map(|extension| path.with_extension(extension)));
             let mut damages = report.damages;
             if is_metadata {
                 damages.extend(undecodable(disk, path)?);

@@ -37,8 +37,17 @@ impl Report {
         self.document.insert(key.to_owned(), value.into());
     }
 
-    /// A line of the text.
+    /// A line of the text. Names in it may be a client's choice: they command no terminal.
     pub(crate) fn line(&mut self, line: impl Display) {
+        let line = line.to_string();
+        for part in line.split('\n') {
+            self.text.push_str(&terminal::visible(part));
+            self.text.push('\n');
+        }
+    }
+
+    /// A line for another program, as it is.
+    pub(crate) fn data(&mut self, line: impl Display) {
         self.text.push_str(&format!("{line}\n"));
     }
 

@@ -23,7 +23,8 @@ impl Table {
     }
 
     pub(crate) fn row(&mut self, cells: impl IntoIterator<Item = impl Into<String>>) {
-        let cells: Vec<String> = cells.into_iter().map(Into::into).collect();
+        let cells = cells.into_iter().map(Into::<String>::into);
+        let cells: Vec<String> = cells.map(|cell| terminal::visible(&cell)).collect();
         debug_assert_eq!(cells.len(), self.header.len());
         self.rows.push(cells);
     }
@@ -122,6 +123,14 @@ mod tests {
         let expected = "NAME                  COUNT\na-rather-long-name        7\nshort               1234567\n";
         assert_eq!(table().text(None), expected);
         assert_eq!(table().text(Some(200)), expected);
+    }
+
+    /// Clients choose the names of their groups and their own.
+    #[test]
+    fn no_cell_commands_the_terminal_or_begins_a_row_of_its_own() {
+        let mut table = Table::new(&["NAME", "COUNT"]);
+        table.row(["\x1b[2Ja\nb\rc", "7"]);
+        assert_eq!(table.text(None), "NAME              COUNT\n\\u{1b}[2Ja\\nb\\rc      7\n");
     }
 
     #[test]

@@ -1,7 +1,9 @@
 //! Writing to the terminal, to a file or into a pipe: colours only for people, and a reader that went away ends the program
 //! quietly.
 
+use std::fs::File;
 use std::io::{self, IsTerminal, Write};
+use std::os::fd::AsFd;
 
 /// Bold, as the headers of tables are.
 const BOLD: &str = "\x1b[1m";
@@ -47,7 +49,20 @@ pub(crate) fn note(message: &str) {
 
 fn say(word: &str, message: &str) {
     let word = if colours(&io::stderr()) { format!("{RED}{word}{PLAIN}") } else { word.to_owned() };
-    note(&format!("{word} {message}"));
+    let lines: Vec<String> = message.split('\n').map(visible).collect();
+    note(&format!("{word} {}", lines.join("\n")));
+}
+
+/// Text from elsewhere as it may be printed: its control characters can be seen, and command nothing.
+pub(crate) fn visible(text: &str) -> String {
+    let mut visible = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character.is_control() {
+            true => visible.extend(character.escape_default()),
+            false => visible.push(character),
+        }
+    }
+    visible
 }
 
 /// How far a long work has come: a line on standard error that is written over, only where somebody looks.
@@ -62,6 +77,12 @@ pub(crate) fn progress(message: &str) {
 /// Takes the line of [`progress`] away.
 pub(crate) fn end_progress() {
     progress("");
+}
+
+/// Does standard output go into a file? Behind a pipe somebody else may write to the terminal, whom a line of progress would disturb.
+pub(crate) fn output_is_file() -> bool {
+    let output = io::stdout().as_fd().try_clone_to_owned().map(File::from);
+    output.and_then(|output| output.metadata()).is_ok_and(|it| it.is_file())
 }
 
 /// A header, where colours are shown.

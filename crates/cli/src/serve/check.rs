@@ -1,6 +1,6 @@
 //! `vltava serve --check`: what a start would do, or why it would fail.
 
-use broker::{Preview, ServerOptions, preview};
+use broker::{DirectoryPreview, Preview, ServerOptions, preview};
 use config::{Settings, Warning};
 use serde_json::{Value, json};
 
@@ -18,8 +18,8 @@ pub(super) fn run(settings: Settings, warnings: &[Warning], formats_itself: bool
     // A host name that is still being looked up must not keep the program.
     runtime.shutdown_background();
     let preview = preview?;
-    preview.unresolved.iter().for_each(|warning| terminal::warn(warning));
-    told.extend(preview.unresolved.iter().cloned());
+    preview.warnings.iter().for_each(|warning| terminal::warn(warning));
+    told.extend(preview.warnings.iter().cloned());
     let mut report = Report::new();
     describe(&preview, &settings, &mut report);
     report.set("warnings", told);
@@ -37,16 +37,21 @@ fn describe(preview: &Preview, settings: &Settings, report: &mut Report) {
         report.line(format!("  metrics      http://{metrics}/metrics"));
     }
     let mut directories = Vec::new();
-    for (path, space) in &preview.directories {
-        let room = match space {
-            Some(space) => format!("{} GiB free of {}", space.available >> 30, space.total >> 30),
-            None => "would be made".to_owned(),
+    for (path, found) in &preview.directories {
+        let (state, space, failure) = match found {
+            DirectoryPreview::There(Some(space)) => {
+                (format!("{} GiB free of {}", space.available >> 30, space.total >> 30), Some(space), None)
+            }
+            DirectoryPreview::There(None) => ("its room is not known".to_owned(), None, None),
+            DirectoryPreview::Missing => ("would be made".to_owned(), None, None),
+            DirectoryPreview::Offline(reason) => ("would be offline".to_owned(), None, Some(reason)),
         };
-        report.line(format!("  data         {} ({room})", path.display()));
+        report.line(format!("  data         {} ({state})", path.display()));
         directories.push(json!({
             "path": path.display().to_string(),
-            "available_bytes": space.as_ref().map(|space| space.available),
-            "total_bytes": space.as_ref().map(|space| space.total),
+            "available_bytes": space.map(|space| space.available),
+            "total_bytes": space.map(|space| space.total),
+            "offline": failure,
         }));
     }
     let node = settings.node_id();

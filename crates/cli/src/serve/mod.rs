@@ -25,6 +25,7 @@ const LONGEST_START: Duration = Duration::from_secs(5);
   vltava serve                                   a node on localhost:9092, data in ./vltava-data
   vltava serve server.properties                 a node with Apache Kafka's configuration file
   vltava serve --set log.dirs=/data --set num.partitions=8
+  vltava serve --set listeners=PLAINTEXT://localhost:9192,CONTROLLER://localhost:9193
   vltava serve server.properties --check         says what would happen, and changes nothing")]
 pub(crate) struct Serve {
     /// Apache Kafka's server.properties, as it is. Without it: a lone node on localhost:9092 with its data in ./vltava-data.

@@ -17,6 +17,9 @@ pub(crate) fn print(server: &Server, settings: &Settings, warnings: &[Warning]) 
     if warnings.len() > MAX_WARNINGS {
         terminal::warn(&format!("and {} more settings without effect", warnings.len() - MAX_WARNINGS));
     }
+    for (path, reason) in server.offline_directories() {
+        terminal::warn(&format!("log directory {} is offline, and so are its partitions: {reason}", path.display()));
+    }
     for feature in server.unserved_features() {
         terminal::warn(&format!("the cluster has finalised {feature}, which this version does not serve yet"));
     }

@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use clap::Args;
-use serde_json::{Value, json};
 use types::TopicPartition;
-use vltava_client::{Consumer, ConsumerConfig, ConsumerRecord, IsolationLevel, OffsetSpec, TimestampType};
+use vltava_client::{Consumer, ConsumerConfig, ConsumerRecord, IsolationLevel, OffsetSpec};
 
+use super::json;
+use super::produce::PROGRESS;
 use super::reading::{self, Ends};
 use super::template::Template;
 use crate::connect::{Connect, block_on_workers, default, set};
 use crate::exit::Failure;
+use crate::login_file;
 use crate::output::terminal;
 use crate::parse;
 
@@ -90,18 +92,26 @@ impl Consume {
             None => Template::parse("%s\\n").map_err(Failure::new)?,
         };
         let as_json = self.connect.json;
+        let (into_file, mut count) = (terminal::output_is_file(), 0_u64);
         let print = move |record: &ConsumerRecord, output: &mut Vec<u8>| {
+            count += 1;
+            if into_file && count.is_multiple_of(PROGRESS) {
+                terminal::progress(&format!("{count} records read"));
+            }
             match as_json {
-                true => output.extend_from_slice(format!("{}\n", document(record)).as_bytes()),
+                true => output.extend_from_slice(format!("{}\n", json::of_record(record)).as_bytes()),
                 false => template.render(record, output),
             }
             Ok(())
         };
-        block_on_workers(async {
+        let read = block_on_workers(async {
             let (consumer, ends) = self.begin().await?;
             reading::run(consumer, ends, self.group.is_some(), print).await
-        })?;
-        Ok(ExitCode::SUCCESS)
+        });
+        if into_file {
+            terminal::end_progress();
+        }
+        read.map(|_| ExitCode::SUCCESS)
     }
 
     fn config(&self) -> Result<ConsumerConfig, Failure> {
@@ -120,6 +130,7 @@ impl Consume {
         };
         set(&mut pairs, "auto.offset.reset", reset);
         self.set.iter().for_each(|(key, value)| set(&mut pairs, key, value));
+        login_file::add_to_client(&mut pairs)?;
         let (config, warnings) =
             ConsumerConfig::from_properties(pairs).map_err(|error| self.connect.explain(&error))?;
         warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
@@ -216,46 +227,6 @@ impl Consume {
     }
 }
 
-/// A record as one line of JSON. Bytes that are no text come as `{"base64": …}`.
-fn document(record: &ConsumerRecord) -> Value {
-    let headers: Vec<Value> = record
-        .headers
-        .iter()
-        .map(|header| json!({ "key": String::from_utf8_lossy(&header.key), "value": text(header.value.as_deref()) }))
-        .collect();
-    let timestamp_type = match record.timestamp_type {
-        TimestampType::CreateTime => "CreateTime",
-        TimestampType::LogAppendTime => "LogAppendTime",
-    };
-    json!({
-        "topic": *record.partition.topic, "partition": record.partition.partition, "offset": record.offset,
-        "timestamp_ms": record.timestamp_ms, "timestamp_type": timestamp_type, "leader_epoch": record.leader_epoch,
-        "key": text(record.key.as_deref()), "value": text(record.value.as_deref()), "headers": headers,
-    })
-}
-
-fn text(bytes: Option<&[u8]>) -> Value {
-    match bytes.map(std::str::from_utf8) {
-        None => Value::Null,
-        Some(Ok(text)) => Value::from(text),
-        Some(Err(_)) => json!({ "base64": base64(bytes.unwrap_or_default()) }),
-    }
-}
-
-/// RFC 4648, with padding.
-pub(crate) fn base64(bytes: &[u8]) -> String {
-    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for chunk in bytes.chunks(3) {
-        let group = chunk.iter().fold(0_u32, |group, byte| group << 8 | u32::from(*byte)) << (8 * (3 - chunk.len()));
-        for place in 0..4 {
-            let letter = char::from(ALPHABET[(group >> (18 - 6 * place)) as usize & 63]);
-            text.push(if place <= chunk.len() { letter } else { '=' });
-        }
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -267,13 +238,5 @@ mod tests {
         assert_eq!(point("1700000000000"), Ok(Point::Spec(OffsetSpec::Timestamp(1_700_000_000_000))));
         assert_eq!(point("1970-01-02"), Ok(Point::Spec(OffsetSpec::Timestamp(86_400_000))));
         assert!(point("soon").is_err() && point("-1").is_err());
-    }
-
-    #[test]
-    fn bytes_are_encoded_as_rfc_4648_says() {
-        let expected = ["", "Zg==", "Zm8=", "Zm9v", "Zm9vYg==", "Zm9vYmE=", "Zm9vYmFy"];
-        for (length, text) in expected.into_iter().enumerate() {
-            assert_eq!(base64(&b"foobar"[..length]), text);
-        }
     }
 }

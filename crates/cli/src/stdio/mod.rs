@@ -4,14 +4,18 @@
 //! | question | file |
 //! |---|---|
 //! | How does a line become a record? | `line_format.rs` |
+//! | How is a record written as JSON, and read from it? | `json.rs` |
 //! | How are records sent, and what if one fails? | `sending.rs` |
 //! | What is read, where does it end, what is committed? | `reading.rs` |
+//! | What does Ctrl-C do to work that should end well? | `stop.rs` |
 //! | What do the words of `--format` mean? | `template.rs` |
 
 pub(crate) mod consume;
+mod json;
 pub(crate) mod line_format;
 pub(crate) mod lines;
 pub(crate) mod produce;
 pub(crate) mod reading;
 pub(crate) mod sending;
+pub(crate) mod stop;
 pub(crate) mod template;

@@ -5,11 +5,12 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
-use serde_json::Value;
 
+use super::json;
 use super::line_format::{LineFormat, Outgoing};
 use super::lines::{self, Source};
 use super::sending::Sending;
+use super::stop::Stop;
 use super::template::unescaped;
 use crate::connect::{Connect, block_on_workers, default, set};
 use crate::exit::Failure;
@@ -17,7 +18,10 @@ use crate::output::{Report, terminal};
 use crate::parse;
 
 /// So often the progress is shown, in records.
-const PROGRESS: u64 = 10_000;
+pub(super) const PROGRESS: u64 = 10_000;
+
+/// Names of codecs.
+pub(crate) const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 
 /// Write records to a topic: each line of standard input or of files is one.
 #[derive(Debug, Args)]
@@ -26,6 +30,7 @@ const PROGRESS: u64 = 10_000;
   vltava produce orders --key-separator : < lines-of-key-and-value
   vltava produce orders --key customer-7 --header trace=7f3a --partition 2 message.txt
   vltava produce orders --json-lines records.jsonl        lines such as {\"key\": \"k\", \"value\": \"v\", \"headers\": {\"a\": \"1\"}}
+  vltava consume orders --json | vltava produce copy --json-lines
   vltava produce photos --whole-files *.jpg               each file is one record")]
 pub(crate) struct Produce {
     #[command(flatten)]
@@ -37,7 +42,7 @@ pub(crate) struct Produce {
     /// Each file is one record.
     #[arg(long, requires = "files", conflicts_with_all = ["json_lines", "key_separator", "header_separator"])]
     whole_files: bool,
-    /// Lines are JSON: key, value, headers, partition, timestamp_ms; all may be left out.
+    /// Lines are JSON: key, value, headers, partition, timestamp_ms; all may be left out. What `vltava consume --json` prints is such a line.
     #[arg(long, conflicts_with_all = ["key_separator", "header_separator", "null"])]
     json_lines: bool,
     /// Lines begin with a key, and this is behind it: \\t, or any text.
@@ -55,14 +60,14 @@ pub(crate) struct Produce {
     /// A header of all records; may be given again.
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse::pair)]
     header: Vec<(String, String)>,
-    /// The partition of all records.
+    /// The partition of all records that name none.
     #[arg(long, value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
-    /// The time of all records.
+    /// The time of all records that have none.
     #[arg(long, value_name = "TIME", value_parser = parse::timestamp)]
     timestamp: Option<i64>,
-    /// none, gzip, snappy, lz4 or zstd.
-    #[arg(long, value_name = "CODEC")]
+    /// How records are packed.
+    #[arg(long, value_name = "CODEC", value_parser = CODECS)]
     compression: Option<String>,
     /// A setting of Kafka's producer; may be given again.
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = parse::pair)]
@@ -98,15 +103,14 @@ impl Produce {
         }
         self.set.iter().for_each(|(key, value)| set(&mut pairs, key, value));
         let mut sending = Sending::new(pairs, self.topic.clone(), |error| self.connect.explain(error))?;
-        let failed = self.send_lines(&mut sending).await.err();
-        let settled = sending.settle().await.err();
-        let (topic, written) = (sending.topic().to_owned(), sending.written());
-        sending.close().await;
+        let mut stop = Stop::new()?;
+        let failed = self.send_lines(&mut sending, &mut stop).await.err();
+        let (written, settled) = sending.end(&mut stop).await;
         terminal::end_progress();
-        Ok((topic, written, failed.or(settled)))
+        Ok((self.topic, written, failed.or(settled.err())))
     }
 
-    async fn send_lines(&self, sending: &mut Sending) -> Result<(), Failure> {
+    async fn send_lines(&self, sending: &mut Sending, stop: &mut Stop) -> Result<(), Failure> {
         let format = LineFormat {
             key: self.key_separator.is_some(),
             key_separator: self.key_separator.clone().unwrap_or_default(),
@@ -124,18 +128,19 @@ impl Produce {
         let mut number = 0;
         loop {
             let line = tokio::select! {
+                biased;
+                () = stop.asked() => return Ok(()),
                 line = lines.recv() => line,
-                _ = tokio::signal::ctrl_c() => return Ok(()),
             };
             let Some(line) = line else { return Ok(()) };
             let line = line.map_err(Failure::new)?;
             number += 1;
             let record = match (self.whole_files, self.json_lines) {
                 (true, _) => Outgoing { value: Some(line), ..Outgoing::default() },
-                (false, true) => from_json(&line).map_err(|why| Failure::new(format!("line {number}: {why}")))?,
+                (false, true) => json::to_record(&line).map_err(|why| Failure::new(format!("line {number}: {why}")))?,
                 (false, false) => format.record(&line, number).map_err(Failure::new)?,
             };
-            sending.send(&self.completed(record)).await?;
+            sending.send(&self.completed(record), stop).await?;
             if number.is_multiple_of(PROGRESS) {
                 terminal::progress(&format!("{number} records sent"));
             }
@@ -150,58 +155,5 @@ impl Produce {
         record.partition = record.partition.or(self.partition);
         record.timestamp_ms = record.timestamp_ms.or(self.timestamp);
         record
-    }
-}
-
-/// A record from JSON; texts are taken as they are, everything else as the JSON that it is.
-fn from_json(line: &[u8]) -> Result<Outgoing, String> {
-    let document: Value = serde_json::from_slice(line).map_err(|error| format!("this is not JSON: {error}"))?;
-    let fields = document.as_object().ok_or("an object is expected: {\"key\": …, \"value\": …}")?;
-    let bytes = |value: &Value| match value {
-        Value::Null => None,
-        Value::String(text) => Some(text.clone().into_bytes()),
-        other => Some(other.to_string().into_bytes()),
-    };
-    let mut record = Outgoing::default();
-    for (name, value) in fields {
-        let number = || value.as_i64().ok_or_else(|| format!("{name} must be a number"));
-        match name.as_str() {
-            "key" => record.key = bytes(value),
-            "value" => record.value = bytes(value),
-            "partition" if value.is_null() => {}
-            "partition" => record.partition = Some(number()?.try_into().map_err(|_| "partition is too large")?),
-            "timestamp_ms" if value.is_null() => {}
-            "timestamp_ms" => record.timestamp_ms = Some(number()?),
-            "headers" => {
-                let headers = value.as_object().ok_or("headers must be an object of names and values")?;
-                record.headers = headers.iter().map(|(name, value)| (name.clone(), bytes(value))).collect();
-            }
-            // What `vltava consume --json` prints can be sent again.
-            "topic" | "offset" | "timestamp_type" | "leader_epoch" => {}
-            other => {
-                let known = ["key", "value", "headers", "partition", "timestamp_ms"];
-                let nearest = config::nearest_of(known.into_iter(), other).unwrap_or("value");
-                return Err(format!("'{other}' is no field of a record: was '{nearest}' meant?"));
-            }
-        }
-    }
-    Ok(record)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn records_are_read_from_json() {
-        let line = br#"{"key":"k","value":{"a":1},"headers":{"h":"1","n":null},"partition":2,"timestamp_ms":5}"#;
-        let record = from_json(line).expect("valid");
-        assert_eq!(record.key, Some(b"k".to_vec()));
-        assert_eq!(record.value, Some(br#"{"a":1}"#.to_vec()));
-        assert_eq!(record.headers, [("h".to_owned(), Some(b"1".to_vec())), ("n".to_owned(), None)]);
-        assert_eq!((record.partition, record.timestamp_ms), (Some(2), Some(5)));
-        assert_eq!(from_json(b"{}").expect("valid"), Outgoing::default());
-        assert!(from_json(br#"{"valu":1}"#).is_err_and(|why| why.contains("'value'")));
-        assert!(from_json(b"[1]").is_err() && from_json(b"nonsense").is_err());
     }
 }

@@ -14,13 +14,16 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use types::TopicPartition;
-use vltava_client::{CommittedOffset, Consumer, ConsumerRecord};
+use vltava_client::{CommitError, CommittedOffset, Consumer, ConsumerRecord};
 
+use super::stop::Stop;
 use crate::exit::Failure;
 use crate::output::terminal;
 
 /// How long one poll waits.
 const POLL: Duration = Duration::from_millis(200);
+/// A member that has no partitions for so long leaves them to the others of its group.
+const WITHOUT_PARTITIONS: Duration = Duration::from_secs(10);
 
 /// Where reading ends.
 #[derive(Clone, Debug, Default)]
@@ -58,25 +61,25 @@ pub(crate) async fn run(
     let mut outcome = Outcome { printed: 0, idle: false, unread: false };
     let mut last = Instant::now();
     let mut touched = BTreeSet::new();
-    let mut interrupt = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::interrupt())?;
-    let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
+    let mut stop = Stop::new()?;
+    let mut has_partitions = Instant::now();
+    let mut uncommitted: BTreeMap<TopicPartition, CommittedOffset> = BTreeMap::new();
     let result = loop {
-        if ends.at_present_end {
-            look_for_ends(&consumer, &mut ends).await?;
-        }
+        let next = async {
+            if ends.at_present_end {
+                look_for_ends(&consumer, &mut ends).await?;
+            }
+            Ok::<_, Failure>(consumer.poll(POLL).await?)
+        };
         let records = tokio::select! {
             biased;
-            _ = interrupt.recv() => break Ok(()),
-            _ = terminate.recv() => break Ok(()),
-            records = consumer.poll(POLL) => records,
+            () = stop.asked() => break Ok(()),
+            records = next => records,
         };
+        // What passes by itself the consumer keeps to itself.
         let records = match records {
             Ok(records) => records,
-            Err(error) if error.is_fatal() => break Err(error.into()),
-            Err(error) => {
-                terminal::warn(&error.to_string());
-                continue;
-            }
+            Err(failure) => break Err(failure),
         };
         touched.extend(records.partitions());
         for record in &records {
@@ -96,18 +99,30 @@ pub(crate) async fn run(
             outcome.printed += 1;
             printed.insert(record.partition.clone(), CommittedOffset::new(record.offset + 1));
         }
-        outcome.unread = !write(&buffer)?;
+        match write(&buffer) {
+            Ok(is_read) => outcome.unread = !is_read,
+            Err(error) => break Err(error.into()),
+        }
         if outcome.unread {
             break Ok(());
         }
-        if commits && !printed.is_empty() {
-            consumer.commit_offsets(printed.clone()).await?;
+        if !printed.is_empty() {
+            last = Instant::now();
+        }
+        let assigned = consumer.assignment();
+        uncommitted.extend(printed);
+        uncommitted.retain(|partition, _| assigned.contains(partition));
+        if commits && !uncommitted.is_empty() {
+            match stop.finish(consumer.commit_offsets(uncommitted.clone())).await {
+                Some(Ok(())) => uncommitted.clear(),
+                // The next poll tells what is still this member's. That is committed then, and others print the rest again.
+                Some(Err(CommitError::Rebalancing | CommitError::Fenced(_))) => {}
+                Some(Err(error)) => break Err(error.into()),
+                None => break Err(Failure::new("what was printed last is not committed: the cluster did not answer")),
+            }
         }
         if result.is_err() {
             break result;
-        }
-        if !printed.is_empty() {
-            last = Instant::now();
         }
         if ends.idle.is_some_and(|idle| last.elapsed() >= idle) {
             outcome.idle = true;
@@ -116,28 +131,40 @@ pub(crate) async fn run(
         if ends.are_reached(&consumer, outcome.printed) {
             break Ok(());
         }
+        if !consumer.assignment().is_empty() || !is_member(&consumer) {
+            has_partitions = Instant::now();
+        }
+        if ends.at_present_end && has_partitions.elapsed() >= WITHOUT_PARTITIONS {
+            terminal::warn("the group has no partitions for this member: others read them");
+            break Ok(());
+        }
     };
     let keeps = commits && result.is_ok();
     let ended = async {
-        let kept = if keeps { keep_beginnings(&mut consumer, &touched).await } else { Ok(()) };
+        let kept = if keeps { keep_places(&mut consumer, &touched, uncommitted).await } else { Ok(()) };
         let closed = consumer.close().await;
         kept.and(closed.map_err(Failure::from))
     };
-    // Who asks again does not want to wait for a server that does not answer.
-    let ended = tokio::select! {
-        ended = ended => ended,
-        _ = interrupt.recv() => Ok(()),
-        _ = terminate.recv() => Ok(()),
-    };
+    let ended = stop.finish(ended).await.unwrap_or(Ok(()));
     result.and(ended).map(|()| outcome)
 }
 
-/// Commits where the partitions begin that brought no record.
-async fn keep_beginnings(consumer: &mut Consumer, touched: &BTreeSet<TopicPartition>) -> Result<(), Failure> {
-    let mut beginnings = consumer.positions();
-    beginnings.retain(|partition, _| !touched.contains(partition));
-    if !beginnings.is_empty() {
-        consumer.commit_offsets(beginnings).await?;
+/// Has the group taken this consumer in?
+fn is_member(consumer: &Consumer) -> bool {
+    consumer.group_metadata().is_some_and(|member| member.generation_id >= 0)
+}
+
+/// Commits where the partitions begin that brought no record, and what could not be committed before.
+async fn keep_places(
+    consumer: &mut Consumer,
+    touched: &BTreeSet<TopicPartition>,
+    uncommitted: BTreeMap<TopicPartition, CommittedOffset>,
+) -> Result<(), Failure> {
+    let mut places = consumer.positions();
+    places.retain(|partition, _| !touched.contains(partition));
+    places.extend(uncommitted);
+    if !places.is_empty() {
+        consumer.commit_offsets(places).await?;
     }
     Ok(())
 }

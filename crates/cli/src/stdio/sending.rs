@@ -5,7 +5,9 @@ use std::collections::VecDeque;
 use vltava_client::{ConfigError, Delivery, Producer, ProducerConfig, ProducerRecord};
 
 use super::line_format::Outgoing;
+use super::stop::Stop;
 use crate::exit::Failure;
+use crate::login_file;
 use crate::output::terminal;
 
 /// Records that have been sent and not been answered yet.
@@ -22,17 +24,22 @@ pub(crate) struct Sending {
 impl Sending {
     /// Sends to this topic.
     pub(crate) fn new(
-        pairs: Vec<(String, String)>,
+        mut pairs: Vec<(String, String)>,
         topic: String,
         explain: impl Fn(&ConfigError) -> Failure,
     ) -> Result<Sending, Failure> {
+        login_file::add_to_client(&mut pairs)?;
         let (config, warnings) = ProducerConfig::from_properties(pairs).map_err(|error| explain(&error))?;
         warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
         Ok(Sending { producer: Producer::new(config)?, topic, pending: VecDeque::new(), written: 0 })
     }
 
-    /// Sends a record; waits only where too many are under way.
-    pub(crate) async fn send(&mut self, record: &Outgoing) -> Result<(), Failure> {
+    /// Sends a record; waits only where too many are under way, or nobody takes them. Not for long where somebody has asked to stop.
+    pub(crate) async fn send(&mut self, record: &Outgoing, stop: &mut Stop) -> Result<(), Failure> {
+        stop.finish(self.hand_over(record)).await.unwrap_or_else(|| Err(interrupted()))
+    }
+
+    async fn hand_over(&mut self, record: &Outgoing) -> Result<(), Failure> {
         if self.pending.len() >= UNANSWERED {
             self.settle_oldest().await?;
         }
@@ -51,8 +58,12 @@ impl Sending {
         Ok(())
     }
 
-    /// Waits for everything that is under way.
-    pub(crate) async fn settle(&mut self) -> Result<(), Failure> {
+    /// Waits for everything that is under way, with the same exception.
+    pub(crate) async fn settle(&mut self, stop: &mut Stop) -> Result<(), Failure> {
+        stop.finish(self.settle_all()).await.unwrap_or_else(|| Err(interrupted()))
+    }
+
+    async fn settle_all(&mut self) -> Result<(), Failure> {
         while !self.pending.is_empty() {
             self.settle_oldest().await?;
         }
@@ -67,18 +78,19 @@ impl Sending {
         Ok(())
     }
 
-    /// Records that are known to be written.
-    pub(crate) fn written(&self) -> u64 {
-        self.written
+    /// Ends, after everything under way was written or failed; who has asked to stop waits a moment for that. How many records are known
+    /// to be written, and what became of the others.
+    pub(crate) async fn end(mut self, stop: &mut Stop) -> (u64, Result<(), Failure>) {
+        match stop.finish(self.settle_all()).await {
+            Some(settled) => {
+                stop.finish(self.producer.close()).await;
+                (self.written, settled)
+            }
+            None => (self.written, Err(interrupted())),
+        }
     }
+}
 
-    /// The topic.
-    pub(crate) fn topic(&self) -> &str {
-        &self.topic
-    }
-
-    /// Ends, after everything under way was written or failed.
-    pub(crate) async fn close(self) {
-        self.producer.close().await;
-    }
+fn interrupted() -> Failure {
+    Failure::new("interrupted: the cluster has not answered to what was sent last, which may be written or not")
 }

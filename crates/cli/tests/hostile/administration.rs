@@ -1,14 +1,22 @@
 //! What administrators ask for: topics without measure, settings that are none, rules for nobody, and questions whose answers would be huge.
 
+use batch::{Codec, HEADER_LENGTH};
+use bytes::Bytes;
+use types::Uuid;
 use wire::{
-    CreateAclsRequest, CreateTopicsRequest, DescribeConfigsRequest, DescribeTopicPartitionsRequest,
-    IncrementalAlterConfigsRequest, create_acls_request::Creation, create_topics_request as topics,
+    AlterUserScramCredentialsRequest, CreateAclsRequest, CreateTopicsRequest, DeleteAclsRequest,
+    DescribeConfigsRequest, DescribeTopicPartitionsRequest, GetTelemetrySubscriptionsRequest,
+    IncrementalAlterConfigsRequest, PushTelemetryRequest, alter_user_scram_credentials_request::Upsertion,
+    create_acls_request::Creation, create_topics_request as topics, delete_acls_request::Filter,
     describe_configs_request as asked, describe_topic_partitions_request as partitions,
     incremental_alter_configs_request as configs,
 };
 
-use crate::stage::{Row, Stage, TOPIC, code, row};
+use crate::batches::bomb;
+use crate::stage::{Row, Stage, TOPIC, ask, code, row};
 
+/// Kafka's number for "any" in filters of rules.
+const ANY: i8 = 1;
 const TOPICS: i8 = 2;
 const BROKERS: i8 = 4;
 const APPEND: i8 = 2;
@@ -112,6 +120,67 @@ pub const ROWS: &[Row] = &[
     row!("a rule for any kind of resource", "INVALID_REQUEST", kafka("UNKNOWN_SERVER_ERROR"), async |it: &Stage| {
         allow(it, Creation { resource_type: 1, ..rule() }).await
     }),
+    row!("a rule for a kind of resource that is unknown", "INVALID_REQUEST", kafka("closed"), async |it: &Stage| {
+        allow(it, Creation { resource_type: 0, ..rule() }).await
+    }),
+    row!(
+        "rules for any pattern, any operation, and any answer",
+        "INVALID_REQUEST",
+        kafka("UNKNOWN_SERVER_ERROR"),
+        async |it: &Stage| {
+            let mut seen = vec![
+                allow(it, Creation { resource_pattern_type: 1, ..rule() }).await,
+                allow(it, Creation { operation: 1, ..rule() }).await,
+                allow(it, Creation { permission_type: 1, ..rule() }).await,
+            ];
+            seen.dedup();
+            seen.join(", ")
+        }
+    ),
+    row!(
+        "the end of 12,000 rules at once",
+        "INVALID_REQUEST, NONE, NONE",
+        kafka("UNKNOWN_SERVER_ERROR, NONE, NONE"),
+        async |it: &Stage| {
+            let mut client = it.connect().await;
+            for topic in ["many-a", "many-b"] {
+                let rules = (0..6_000).map(|number| Creation {
+                    resource_name: topic.into(),
+                    principal: format!("User:{number}").into(),
+                    ..rule()
+                });
+                client.ask(3, &CreateAclsRequest { creations: rules.collect(), ..Default::default() }).await;
+            }
+            let mut seen = Vec::new();
+            for topic in [None, Some("many-a"), Some("many-b")] {
+                let filter = Filter {
+                    resource_type_filter: TOPICS,
+                    resource_name_filter: topic.map(Into::into),
+                    pattern_type_filter: ANY,
+                    principal_filter: None,
+                    host_filter: None,
+                    operation: ANY,
+                    permission_type: ANY,
+                    ..Default::default()
+                };
+                let request = DeleteAclsRequest { filters: vec![filter], ..Default::default() };
+                seen.push(code(client.ask(3, &request).await.filter_results[0].error_code));
+            }
+            seen.join(", ")
+        }
+    ),
+    row!("a password that is hashed once", "UNACCEPTABLE_CREDENTIAL", async |it: &Stage| {
+        let weak = Upsertion {
+            name: "hostile".into(),
+            mechanism: 1,
+            iterations: 1,
+            salt: Bytes::from_static(b"salt"),
+            salted_password: Bytes::from_static(&[7; 32]),
+            ..Default::default()
+        };
+        let request = AlterUserScramCredentialsRequest { upsertions: vec![weak], ..Default::default() };
+        it.ask(0, &request, |answer| answer.results[0].error_code).await
+    }),
     row!("a rule for a host that is no address", "NONE", async |it: &Stage| allow(
         it,
         Creation { host: "not-an-address".into(), ..rule() }
@@ -129,6 +198,26 @@ pub const ROWS: &[Row] = &[
     .await),
     row!("metrics of a client, which nobody has asked for", "closed", kafka("answered"), async |it: &Stage| {
         it.compact_request(PUSH_TELEMETRY, 0, &[&[0; 20][..], &[0, 0, 1, 0]].concat()).await
+    }),
+    row!("a thousand times what metrics a client should send", "closed", kafka("NONE"), async |it: &Stage| {
+        let mut client = it.connect().await;
+        let mut seen = Vec::new();
+        for _ in 0..1_000 {
+            let request = GetTelemetrySubscriptionsRequest::default();
+            seen.push(ask(&mut client, 0, &request, |answer| answer.error_code).await);
+        }
+        seen.dedup();
+        seen.join(", ")
+    }),
+    row!("metrics that unpack to 128 MiB", "closed", kafka("UNKNOWN_SUBSCRIPTION_ID"), async |it: &Stage| {
+        let request = PushTelemetryRequest {
+            client_instance_id: Uuid::from_bytes([7; 16]),
+            subscription_id: 77,
+            compression_type: Codec::Gzip.id() as i8,
+            metrics: bomb(Codec::Gzip).slice(HEADER_LENGTH..),
+            ..Default::default()
+        };
+        it.ask(0, &request, |answer| answer.error_code).await
     }),
     row!("partitions from number -1 on", "INVALID_REQUEST", async |it: &Stage| {
         let cursor = partitions::Cursor { topic_name: TOPIC.into(), partition_index: -1, ..Default::default() };

@@ -2,17 +2,23 @@
 
 use batch::{BatchBuilder, Codec, Compression, HEADER_LENGTH, Header, LOG_OVERHEAD, with_producer};
 use bytes::Bytes;
+use wire::{ListOffsetsRequest, list_offsets_request as offsets};
 
-use crate::stage::{COMPACTED, Row, Stage, row};
+use crate::stage::{COMPACTED, Row, Stage, TOPIC, row};
 
 /// Where fields of a batch's header begin.
+const BASE_OFFSET: usize = 0;
 const LENGTH: usize = 8;
 const LEADER_EPOCH: usize = 12;
 const MAGIC: usize = 16;
 const CRC: usize = 17;
+const RESERVED: usize = 21;
 const ATTRIBUTES: usize = 22;
 const LAST_OFFSET_DELTA: usize = 23;
 const COUNT: usize = 57;
+
+/// Nothing, as gzip packs it.
+const EMPTY_GZIP: &[u8] = b"\x1f\x8b\x08\0\0\0\0\0\x02\x03\x03\0\0\0\0\0\0\0\0\0";
 
 /// 2100, in milliseconds.
 const FAR: i64 = 4_102_444_800_000;
@@ -30,6 +36,18 @@ pub const ROWS: &[Row] = &[
     row!("a batch of 2 GiB", "INVALID_RECORD", kafka("UNKNOWN_SERVER_ERROR"), async |it: &Stage| it
         .produce(raw(LENGTH, &i32::MAX.to_be_bytes()))
         .await),
+    row!("a batch that claims three bytes fewer than it has", "CORRUPT_MESSAGE", async |it: &Stage| {
+        let length = (good().len() - LOG_OVERHEAD - 3) as i32;
+        it.produce(raw(LENGTH, &length.to_be_bytes())).await
+    }),
+    row!("batches that begin at offset 1, -1 and 2^63-1", "INVALID_RECORD", async |it: &Stage| {
+        let mut seen = Vec::new();
+        for offset in [1, -1, i64::MAX] {
+            seen.push(it.produce(raw(BASE_OFFSET, &offset.to_be_bytes())).await);
+        }
+        seen.dedup();
+        seen.join(", ")
+    }),
     row!("the format before the present one", "INVALID_RECORD", async |it: &Stage| it.produce(raw(MAGIC, &[1])).await),
     row!("a format to come", "CORRUPT_MESSAGE", async |it: &Stage| it.produce(raw(MAGIC, &[3])).await),
     row!("a checksum that is wrong", "CORRUPT_MESSAGE", async |it: &Stage| it.produce(raw(CRC, &[1, 2, 3, 4])).await),
@@ -61,12 +79,42 @@ pub const ROWS: &[Row] = &[
         builder.append(FAR, None, Some(b"x"), &[]);
         it.produce(builder.build().expect("a batch")).await
     }),
+    row!("a record 2^63-1 ms behind the first", "INVALID_TIMESTAMP", async |it: &Stage| {
+        let delta = [[0xfe].as_slice(), &[0xff; 8], &[1]].concat();
+        it.produce(record(&[&[30, 0], &delta[..], &[0, 1, 1, 0]].concat())).await
+    }),
+    row!("a record from before 1970, and a search by time", "NONE, NONE", async |it: &Stage| {
+        let mut builder = BatchBuilder::new(0);
+        builder.append(-5, None, Some(b"x"), &[]);
+        let written = it.produce(builder.build().expect("a batch")).await;
+        let partition = offsets::Partition { timestamp: 0, ..Default::default() };
+        let topic = offsets::Topic { name: TOPIC.into(), partitions: vec![partition], ..Default::default() };
+        let request = ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
+        format!("{written}, {}", it.ask(7, &request, |answer| answer.topics[0].partitions[0].error_code).await)
+    }),
     row!(
         "a codec that nobody has",
         "UNSUPPORTED_COMPRESSION_TYPE",
         kafka("UNKNOWN_SERVER_ERROR"),
         async |it: &Stage| it.produce(changed(ATTRIBUTES, &[5])).await
     ),
+    row!(
+        "two more codecs that nobody has",
+        "UNSUPPORTED_COMPRESSION_TYPE",
+        kafka("UNKNOWN_SERVER_ERROR"),
+        async |it: &Stage| {
+            let mut seen =
+                vec![it.produce(changed(ATTRIBUTES, &[6])).await, it.produce(changed(ATTRIBUTES, &[7])).await];
+            seen.dedup();
+            seen.join(", ")
+        }
+    ),
+    row!("attributes that mean nothing yet", "NONE", async |it: &Stage| it
+        .produce(changed(RESERVED, &[0x7f, 0x80]))
+        .await),
+    row!("the mark of a compaction set by a client", "NONE", async |it: &Stage| it
+        .produce(changed(ATTRIBUTES, &[0x40]))
+        .await),
     row!(
         "garbage that claims to be compressed",
         "INVALID_RECORD",
@@ -94,6 +142,21 @@ pub const ROWS: &[Row] = &[
         it.produce(by(7_000_002, 0, 0)).await;
         it.produce(by(7_000_002, 0, 50)).await
     }),
+    row!("a sequence that goes on behind 2^31-1", "NONE, OUT_OF_ORDER_SEQUENCE_NUMBER, NONE", async |it: &Stage| {
+        // The second of the three records has the highest number, and the third has 0.
+        let first = it.produce(by(7_000_005, 0, i32::MAX - 1)).await;
+        let wrong = it.produce(by(7_000_005, 0, 0)).await;
+        format!("{first}, {wrong}, {}", it.produce(by(7_000_005, 0, 1)).await)
+    }),
+    row!("two batches of a producer for one partition", "INVALID_RECORD", async |it: &Stage| it
+        .produce([by(7_000_006, 0, 0), by(7_000_006, 0, 3)].concat())
+        .await),
+    row!("no record, compressed", "INVALID_RECORD", async |it: &Stage| it
+        .produce(batch_of(0, -1, Codec::Gzip, EMPTY_GZIP))
+        .await),
+    row!("a record that is not there, compressed", "INVALID_RECORD", async |it: &Stage| it
+        .produce(packed(Codec::Gzip, EMPTY_GZIP))
+        .await),
     row!("the same sequence with other records", "NONE", async |it: &Stage| {
         it.produce(by(7_000_003, 0, 0)).await;
         let mut other = by(7_000_003, 0, 0).to_vec();
@@ -175,11 +238,12 @@ fn record(bytes: &[u8]) -> Bytes {
 }
 
 /// A batch with what claims to be a single record, compressed.
-fn packed(codec: Codec, bytes: &[u8]) -> Bytes {
+pub fn packed(codec: Codec, bytes: &[u8]) -> Bytes {
     batch_of(1, 0, codec, bytes)
 }
 
-fn batch_of(count: i32, last_offset_delta: i32, codec: Codec, body: &[u8]) -> Bytes {
+/// A batch that claims so many records and has this body, with the right checksum.
+pub fn batch_of(count: i32, last_offset_delta: i32, codec: Codec, body: &[u8]) -> Bytes {
     let mut batch = [&counted(count, last_offset_delta)[..HEADER_LENGTH], body].concat();
     let length = (batch.len() - LOG_OVERHEAD) as i32;
     batch[LENGTH..LENGTH + 4].copy_from_slice(&length.to_be_bytes());
@@ -188,7 +252,7 @@ fn batch_of(count: i32, last_offset_delta: i32, codec: Codec, body: &[u8]) -> By
 }
 
 /// Gives a batch the checksum that it should have.
-fn seal(mut batch: Vec<u8>) -> Bytes {
+pub fn seal(mut batch: Vec<u8>) -> Bytes {
     let (head, body) = batch.split_first_chunk_mut::<HEADER_LENGTH>().expect("a header");
     let mut header = Header::from_bytes(*head);
     header.seal(body);
@@ -202,7 +266,7 @@ fn by(producer: i64, epoch: i16, sequence: i32) -> Bytes {
 }
 
 /// 128 MiB of zeros, which take a few hundred kilobytes.
-fn bomb(codec: Codec) -> Bytes {
+pub fn bomb(codec: Codec) -> Bytes {
     let mut builder = BatchBuilder::new(0).compression(Compression::new(codec));
     builder.append(1, None, Some(&vec![0; 128 << 20]), &[]);
     builder.build().expect("a batch")

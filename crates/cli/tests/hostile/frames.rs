@@ -1,13 +1,15 @@
 //! Frames and headers: lengths that lie, other protocols, versions and APIs that are not there, connections that never read.
 
+use std::collections::BTreeSet;
+
 use testkit::Client;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use wire::{
-    AddPartitionsToTxnRequest, AlterClientQuotasRequest, ConsumerGroupHeartbeatRequest, CreateAclsRequest,
+    AddPartitionsToTxnRequest, AlterClientQuotasRequest, ApiKey, ConsumerGroupHeartbeatRequest, CreateAclsRequest,
     CreateTopicsRequest, DescribeConfigsRequest, Encoded, FetchRequest, FindCoordinatorRequest,
     IncrementalAlterConfigsRequest, InitProducerIdRequest, JoinGroupRequest, ListOffsetsRequest, MetadataRequest,
-    OffsetCommitRequest, OffsetFetchRequest, ProduceRequest, Request, SyncGroupRequest, WriteTxnMarkersRequest,
+    OffsetCommitRequest, OffsetFetchRequest, ProduceRequest, Request, SyncGroupRequest, WriteTxnMarkersRequest, probes,
 };
 
 use crate::stage::{Row, Stage, frame, reaction, row};
@@ -24,6 +26,13 @@ pub const ROWS: &[Row] = &[
     row!("a frame that is shorter than a header", "closed", async |it: &Stage| it
         .send(&[0, 0, 0, 7, 0, 18, 0, 0, 0, 0, 0])
         .await),
+    row!("frames of one to nine bytes", "closed", async |it: &Stage| {
+        let mut seen = BTreeSet::new();
+        for length in 1..10 {
+            seen.insert(it.send(&[&(length as i32).to_be_bytes()[..], &vec![0; length]].concat()).await);
+        }
+        one_of(seen)
+    }),
     row!("a frame of 2 GiB is announced", "closed", async |it: &Stage| it.send(&i32::MAX.to_be_bytes()).await),
     row!("a frame is announced that is a byte too long", "closed", async |it: &Stage| it
         .send(&(LARGEST + 1).to_be_bytes())
@@ -117,6 +126,22 @@ pub const ROWS: &[Row] = &[
         seen.dedup();
         seen.join(", ")
     }),
+    row!("requests of every API and every version that end anywhere", "closed", async |it: &Stage| {
+        let mut seen = BTreeSet::new();
+        for &api in ApiKey::ALL {
+            let name = format!("{}Request", api.name());
+            let probe = probes::ALL.iter().find(|probe| probe.name == name).expect("every request has one");
+            for version in api.stable_versions() {
+                let body = (probe.default)(version).expect("it fits the version");
+                let tagged: &[u8] = if api.request_header_version(version) > 1 { &[0] } else { &[] };
+                for end in 0..body.len() {
+                    let cut = frame(api.code(), version, &[&[0xff, 0xff], tagged, &body[..end]].concat());
+                    seen.insert(it.send(&cut).await);
+                }
+            }
+        }
+        one_of(seen)
+    }),
     row!("a hundred thousand requests of somebody who never reads", "others are served", async |it: &Stage| {
         let deaf = TcpStream::connect(it.address()).await.expect("the node listens");
         let many = frame(METADATA, 1, &[0xff; 6]).repeat(1_000);
@@ -146,6 +171,11 @@ pub const ROWS: &[Row] = &[
         it.others().await
     }),
 ];
+
+/// What has been seen, each kind of it once.
+fn one_of(seen: BTreeSet<String>) -> String {
+    seen.into_iter().collect::<Vec<_>>().join(", ")
+}
 
 /// Sends a request of a kind, cut off at every byte behind its header; the frame's length fits.
 async fn cut<R: Request>(it: &Stage, seen: &mut Vec<String>) {

@@ -1,14 +1,18 @@
 //! Groups and transactions: members that are none, offsets that cannot be, patterns that would never end, ids of others.
 
 use bytes::Bytes;
+use testkit::Client;
 use wire::{
     AddPartitionsToTxnRequest, ConsumerGroupHeartbeatRequest, EndTxnRequest, HeartbeatRequest, InitProducerIdRequest,
-    JoinGroupRequest, OffsetCommitRequest, SyncGroupRequest, add_partitions_to_txn_request as added,
-    consumer_group_heartbeat_request as owned, join_group_request::Protocol, offset_commit_request as commits,
-    sync_group_request::Assignment,
+    JoinGroupRequest, OffsetCommitRequest, ShareAcknowledgeRequest, ShareFetchRequest, SyncGroupRequest,
+    add_partitions_to_txn_request as added, consumer_group_heartbeat_request as owned, join_group_request::Protocol,
+    offset_commit_request as commits, share_acknowledge_request as acknowledged, sync_group_request::Assignment,
 };
 
 use crate::stage::{Row, Stage, TOPIC, ask, code, row};
+
+/// The id of a member that chooses its own.
+const MEMBER: &str = "AAAAAAAAAAAAAAAAAAAAAA";
 
 pub const ROWS: &[Row] = &[
     row!("a group without a name", "INVALID_GROUP_ID", async |it: &Stage| join(
@@ -118,19 +122,7 @@ pub const ROWS: &[Row] = &[
     }),
     row!("an epoch that the producer never had", "PRODUCER_FENCED", async |it: &Stage| {
         let mut client = it.connect().await;
-        let request = InitProducerIdRequest {
-            transactional_id: Some("own".into()),
-            transaction_timeout_ms: 60_000,
-            producer_id: -1,
-            producer_epoch: -1,
-            ..Default::default()
-        };
-        let mut given = client.ask(4, &request).await;
-        // A coordinator may still be reading its log.
-        while given.error_code != 0 {
-            given = client.ask(4, &request).await;
-        }
-        let producer_id = given.producer_id;
+        let producer_id = producer(&mut client, "own").await;
         let request = EndTxnRequest {
             transactional_id: "own".into(),
             producer_id,
@@ -139,6 +131,76 @@ pub const ROWS: &[Row] = &[
         };
         ask(&mut client, 3, &request, |answer| answer.error_code).await
     }),
+    row!("an epoch that is the last of all", "PRODUCER_FENCED", async |it: &Stage| {
+        let mut client = it.connect().await;
+        let producer_id = producer(&mut client, "last").await;
+        let request = InitProducerIdRequest { producer_id, producer_epoch: i16::MAX, ..starting("last", 60_000) };
+        ask(&mut client, 4, &request, |answer| answer.error_code).await
+    }),
+    row!("an epoch without a producer", "INVALID_REQUEST", async |it: &Stage| {
+        let request = InitProducerIdRequest { producer_epoch: 5, ..starting("half", 60_000) };
+        it.ask(4, &request, |answer| answer.error_code).await
+    }),
+    row!("ten thousand transactional ids", "others are served", async |it: &Stage| {
+        let mut client = it.connect().await;
+        for number in 0..10_000 {
+            client.send(4, &starting(&format!("many-{number}"), 60_000)).await;
+        }
+        it.others().await
+    }),
+    row!("a question about a hundred thousand transactions", "others are served", async |it: &Stage| {
+        let topic = added::Topic { name: TOPIC.into(), partitions: vec![0], ..Default::default() };
+        let transactions = (0..100_000).map(|number| added::Transaction {
+            transactional_id: format!("{number}").into(),
+            producer_id: number,
+            verify_only: true,
+            topics: vec![topic.clone()],
+            ..Default::default()
+        });
+        let request = AddPartitionsToTxnRequest { transactions: transactions.collect(), ..Default::default() };
+        let mut client = it.connect().await;
+        client.send(4, &request).await;
+        it.others().await
+    }),
+    row!(
+        "records of a share group that were never given out",
+        "closed",
+        kafka("SHARE_SESSION_NOT_FOUND"),
+        async |it: &Stage| {
+            // They overlap, go back, and leave 2^40 out.
+            let ranges = [(0, 10), (5, 7), (3, 1), (1 << 40, 1 << 41)];
+            let batches = ranges.map(|(first_offset, last_offset)| acknowledged::AcknowledgementBatche {
+                first_offset,
+                last_offset,
+                acknowledge_types: vec![1],
+                ..Default::default()
+            });
+            let partition = acknowledged::Partition { acknowledgement_batches: batches.to_vec(), ..Default::default() };
+            let topic = acknowledged::Topic { partitions: vec![partition], ..Default::default() };
+            let request = ShareAcknowledgeRequest {
+                group_id: Some("hostile-share".into()),
+                member_id: Some(MEMBER.into()),
+                share_session_epoch: 5,
+                topics: vec![topic],
+                ..Default::default()
+            };
+            it.ask(1, &request, |answer| answer.error_code).await
+        }
+    ),
+    row!(
+        "a session of a share group that never was",
+        "closed",
+        kafka("SHARE_SESSION_NOT_FOUND"),
+        async |it: &Stage| {
+            let request = ShareFetchRequest {
+                group_id: Some("hostile-share".into()),
+                member_id: Some(MEMBER.into()),
+                share_session_epoch: i32::MAX,
+                ..Default::default()
+            };
+            it.ask(1, &request, |answer| answer.error_code).await
+        }
+    ),
     row!("a question about another's transaction", "CLUSTER_AUTHORIZATION_FAILED", async |it: &Stage| {
         let topic = added::Topic { name: TOPIC.into(), partitions: vec![0], ..Default::default() };
         let transaction = added::Transaction {
@@ -188,7 +250,7 @@ async fn commit(it: &Stage, topic: &str, committed_offset: i64, metadata: &str) 
 fn consumer(group: &str) -> ConsumerGroupHeartbeatRequest {
     ConsumerGroupHeartbeatRequest {
         group_id: format!("hostile-consumer-{group}").into(),
-        member_id: "AAAAAAAAAAAAAAAAAAAAAA".into(),
+        member_id: MEMBER.into(),
         rebalance_timeout_ms: 30_000,
         subscribed_topic_names: Some(vec![TOPIC.into()]),
         topic_partitions: Some(vec![]),
@@ -209,13 +271,28 @@ async fn subscribe(it: &Stage, pattern: &str) -> String {
     heartbeat(it, request).await
 }
 
-async fn begin(it: &Stage, transactional_id: &str, transaction_timeout_ms: i32) -> String {
-    let request = InitProducerIdRequest {
+/// The request of a producer that starts.
+fn starting(transactional_id: &str, transaction_timeout_ms: i32) -> InitProducerIdRequest {
+    InitProducerIdRequest {
         transactional_id: Some(transactional_id.into()),
         transaction_timeout_ms,
         producer_id: -1,
         producer_epoch: -1,
         ..Default::default()
-    };
-    it.ask(4, &request, |answer| answer.error_code).await
+    }
+}
+
+async fn begin(it: &Stage, transactional_id: &str, transaction_timeout_ms: i32) -> String {
+    it.ask(4, &starting(transactional_id, transaction_timeout_ms), |answer| answer.error_code).await
+}
+
+/// The producer that a transactional id is given.
+async fn producer(client: &mut Client, transactional_id: &str) -> i64 {
+    let request = starting(transactional_id, 60_000);
+    let mut given = client.ask(4, &request).await;
+    // A coordinator may still be reading its log.
+    while given.error_code != 0 {
+        given = client.ask(4, &request).await;
+    }
+    given.producer_id
 }

@@ -1,10 +1,19 @@
 //! Logins: mechanisms that are cut short, mixed up or turned round, and what is said in between.
 
 use bytes::Bytes;
-use testkit::Client;
-use wire::{MetadataRequest, SaslAuthenticateRequest, SaslHandshakeRequest};
+use security::sasl::{MIN_ITERATIONS, ScramClient, ScramHash};
+use testkit::{Client, eventually};
+use wire::alter_user_scram_credentials_request::Upsertion;
+use wire::describe_user_scram_credentials_request::User as UserName;
+use wire::{
+    AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest, MetadataRequest, SaslAuthenticateRequest,
+    SaslHandshakeRequest,
+};
 
-use crate::stage::{Row, Stage, ask, reaction, row};
+use crate::stage::{Row, Stage, ask, code, reaction, row};
+
+const NONCE: &str = "a-nonce-of-a-test";
+const SALT: &[u8] = b"0123456789abcdef";
 
 pub const ROWS: &[Row] = &[
     row!("a request instead of a login", "closed", async |it: &Stage| metadata(&mut it.connect_sasl().await).await),
@@ -66,6 +75,28 @@ pub const ROWS: &[Row] = &[
         let nonce = String::from_utf8_lossy(&challenge).split(',').next().unwrap_or_default().to_owned();
         say(&mut client, format!("c=biws,{nonce},p=AA==").as_bytes()).await
     }),
+    row!("SCRAM as it should be", "NONE", async |it: &Stage| sam(it, sams("one"), str::to_owned).await),
+    row!("SCRAM with another password", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| {
+        sam(it, sams("two"), str::to_owned).await
+    }),
+    row!("SCRAM that repeats half of the nonce", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| {
+        // The server's half was enough for Kafka once (CVE-2024-56128).
+        sam(it, sams("one"), |last| last.replace(NONCE, "")).await
+    }),
+    row!("SCRAM that repeats another header", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| {
+        sam(it, sams("one"), |last| last.replace("c=biws", "c=eSws")).await
+    }),
+    row!("SCRAM of a user who says that he is a token", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| {
+        sam(it, sams("one").with_token(), str::to_owned).await
+    }),
+    row!("SCRAM for somebody else", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| scram(
+        it,
+        b"n,a=admin,n=sam,r=abc"
+    )
+    .await),
+    row!("SCRAM with a name that is escaped as none is", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| {
+        scram(it, b"n,,n=sa=6D,r=abc").await
+    }),
     row!("two thousand logins that nobody ends", "others are served", async |it: &Stage| {
         let mut crowd = Vec::new();
         for _ in 0..2_000 {
@@ -79,7 +110,8 @@ pub const ROWS: &[Row] = &[
     }),
 ];
 
-async fn handshake(client: &mut Client, mechanism: &str) -> String {
+/// The answer to the name of a mechanism.
+pub async fn handshake(client: &mut Client, mechanism: &str) -> String {
     ask(client, 1, &SaslHandshakeRequest { mechanism: mechanism.into() }, |answer| answer.error_code).await
 }
 
@@ -90,7 +122,8 @@ async fn shaken(it: &Stage, mechanism: &str) -> Client {
     client
 }
 
-async fn say(client: &mut Client, token: &[u8]) -> String {
+/// The answer to a token of the mechanism.
+pub async fn say(client: &mut Client, token: &[u8]) -> String {
     let request = SaslAuthenticateRequest { auth_bytes: Bytes::copy_from_slice(token), ..Default::default() };
     ask(client, 2, &request, |answer| answer.error_code).await
 }
@@ -103,6 +136,41 @@ async fn scram(it: &Stage, token: &[u8]) -> String {
     say(&mut shaken(it, "SCRAM-SHA-256").await, token).await
 }
 
-async fn metadata(client: &mut Client) -> String {
+/// The client's side of SCRAM for `sam`, with this password.
+fn sams(password: &str) -> ScramClient {
+    ScramClient::new(ScramHash::Sha256, "sam", password, NONCE)
+}
+
+/// How a login of `sam` ends, whose password is `one`, where `change` makes something else of the client's last message.
+async fn sam(it: &Stage, mut scram: ScramClient, change: impl Fn(&str) -> String) -> String {
+    let mut admin = it.connect().await;
+    let salted = ScramHash::Sha256.salted_password("one", SALT, MIN_ITERATIONS);
+    let credential = Upsertion {
+        name: "sam".into(),
+        mechanism: ScramHash::Sha256.code(),
+        iterations: MIN_ITERATIONS as i32,
+        salt: Bytes::from_static(SALT),
+        salted_password: salted.into(),
+        ..Default::default()
+    };
+    admin.ask(0, &AlterUserScramCredentialsRequest { upsertions: vec![credential], ..Default::default() }).await;
+    let request = DescribeUserScramCredentialsRequest {
+        users: Some(vec![UserName { name: "sam".into(), ..Default::default() }]),
+        ..Default::default()
+    };
+    eventually("sam is known", async || admin.ask(0, &request).await.results[0].error_code == 0).await;
+
+    let mut client = shaken(it, "SCRAM-SHA-256").await;
+    let first = SaslAuthenticateRequest { auth_bytes: scram.first().into(), ..Default::default() };
+    let challenge = client.ask(2, &first).await;
+    if challenge.error_code != 0 {
+        return code(challenge.error_code);
+    }
+    let last = scram.prove(&challenge.auth_bytes).expect("a challenge");
+    say(&mut client, change(&String::from_utf8_lossy(&last)).as_bytes()).await
+}
+
+/// The answer to what only those may ask who are known.
+pub async fn metadata(client: &mut Client) -> String {
     ask(client, 9, &MetadataRequest { topics: None, ..Default::default() }, |answer| answer.error_code).await
 }

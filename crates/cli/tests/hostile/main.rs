@@ -2,22 +2,39 @@
 //!
 //! A row says what is sent and what must be seen: the code of the answer, or that the connection ends. After each row the node must still serve others and
 //! have the memory it is allowed to have, and in the end it must not have panicked. Where Apache Kafka answers otherwise, the row says that too;
-//! `HOSTILE=plain,sasl,controller` (three addresses) plays the table against a broker that runs already and belongs to Kafka.
+//! `HOSTILE=plain,sasl,controller` (three addresses) plays the table against a broker that runs already and belongs to Kafka, as
+//! `interop/security/codes.py` does.
 #![allow(clippy::disallowed_methods, reason = "tests touch real files and processes")]
 
 mod administration;
 mod batches;
+mod encrypted;
 mod frames;
 mod groups;
 mod logins;
+mod packed;
 mod peers;
+mod repeated;
+mod settings;
 mod stage;
+mod tokens;
 mod values;
 
 use stage::{OTHERS_ARE_SERVED, Row, Stage};
 
-const TABLE: &[&[Row]] =
-    &[frames::ROWS, values::ROWS, batches::ROWS, peers::ROWS, groups::ROWS, administration::ROWS, logins::ROWS];
+const TABLE: &[&[Row]] = &[
+    frames::ROWS,
+    values::ROWS,
+    batches::ROWS,
+    packed::ROWS,
+    peers::ROWS,
+    repeated::ROWS,
+    groups::ROWS,
+    administration::ROWS,
+    logins::ROWS,
+];
+/// These need certificates, tokens and files that the test has made.
+const OWN: &[&[Row]] = &[encrypted::ROWS, tokens::ROWS, settings::ROWS];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whatever_comes_is_answered_as_it_deserves_and_nobody_else_notices() {
@@ -25,9 +42,13 @@ async fn whatever_comes_is_answered_as_it_deserves_and_nobody_else_notices() {
     let mut wrong = Vec::new();
     // What is a matter of quantity is not for Kafka: it would have to be started again after each.
     let is_played = |row: &&Row| !stage.is_kafka() || row.seen != OTHERS_ARE_SERVED;
-    for row in TABLE.iter().copied().flatten().filter(is_played) {
+    let own: &[&[Row]] = if stage.is_kafka() { &[] } else { OWN };
+    for row in TABLE.iter().chain(own).copied().flatten().filter(is_played) {
         let expected = if stage.is_kafka() { row.by_kafka.unwrap_or(row.seen) } else { row.seen };
         let seen = (row.play)(&stage).await;
+        if stage.is_kafka() {
+            println!("{} {}: {seen}", if seen == expected { "same" } else { "DIFFERENT" }, row.name);
+        }
         if seen != expected {
             wrong.push(format!("{}: {seen} instead of {expected}", row.name));
         }

@@ -1,16 +1,35 @@
 //! What only nodes of the cluster say, said by somebody else; and readers who know offsets, epochs and sessions that never were.
 
 use testkit::Client;
-use wire::fetch_request::{Partition, Topic};
+use types::{Str, Uuid};
+use wire::fetch_request::{Partition, ReplicaState, Topic};
+use wire::write_txn_markers_request::{self as markers, Marker};
 use wire::{
-    FetchRequest, OffsetForLeaderEpochRequest, WriteTxnMarkersRequest, offset_for_leader_epoch_request as epochs,
-    write_txn_markers_request as markers,
+    AddRaftVoterRequest, BeginQuorumEpochRequest, BrokerRegistrationRequest, DeleteRecordsRequest,
+    EndQuorumEpochRequest, FetchRequest, FetchSnapshotRequest, MetadataRequest, OffsetForLeaderEpochRequest,
+    RemoveRaftVoterRequest, Request, UpdateRaftVoterRequest, VoteRequest, WriteTxnMarkersRequest,
+    delete_records_request as records, metadata_request as metadata, offset_for_leader_epoch_request as epochs,
 };
 
-use crate::stage::{Row, Stage, TOPIC, ask, frame, reaction, row};
+use crate::batches::good;
+use crate::stage::{Row, Stage, TOPIC, UNPACKED, ask, frame, reaction, row};
 
 /// The node that the rows are played against.
 const NODE: i32 = 1;
+/// Who says that he is this replica may read what is not committed yet, as far as his rights go.
+const DEBUGGING: i32 = -2;
+const ANOTHER_CLUSTER: &str = "another-cluster";
+
+/// What a controller answers to these requests of a node that belongs to another cluster.
+macro_rules! from_another_cluster {
+    ($it:expr, $($request:ident),*) => {
+        vec![$({
+            // Some name it always, and some need not.
+            let request = $request { cluster_id: Str::from(ANOTHER_CLUSTER).into(), ..Default::default() };
+            of_node($it, &request, |answer| answer.error_code).await
+        }),*]
+    };
+}
 
 pub const ROWS: &[Row] = &[
     row!("a follower's fetch of somebody who may not", "TOPIC_AUTHORIZATION_FAILED", async |it: &Stage| {
@@ -19,6 +38,39 @@ pub const ROWS: &[Row] = &[
     }),
     row!("a fetch of a replica that the partition does not have", "NOT_LEADER_OR_FOLLOWER", async |it: &Stage| {
         fetch(&mut it.connect().await, FetchRequest { replica_id: 77, ..at(0) }).await
+    }),
+    row!("a follower's fetch in an epoch that it never had", "NOT_LEADER_OR_FOLLOWER", async |it: &Stage| {
+        let mut client = it.connect().await;
+        let mut request = at(0);
+        request.replica_state = ReplicaState { replica_id: NODE, replica_epoch: 99, ..ReplicaState::default() };
+        request.topics[0].topic_id = id_of(&mut client, TOPIC).await;
+        fetch_by(&mut client, 15, request).await
+    }),
+    row!(
+        "a reader who says that he only looks for mistakes",
+        "TOPIC_AUTHORIZATION_FAILED, NONE",
+        async |it: &Stage| {
+            let request = FetchRequest { replica_id: DEBUGGING, ..at(0) };
+            let mut alice = it.connect_sasl().await.authenticated("alice").await;
+            let refused = fetch(&mut alice, request.clone()).await;
+            format!("{refused}, {}", fetch(&mut it.connect().await, request).await)
+        }
+    ),
+    row!("a fetch from before the beginning", "NONE, OFFSET_OUT_OF_RANGE", async |it: &Stage| {
+        let mut client = it.connect().await;
+        it.produce_to(UNPACKED, 0, good()).await;
+        let partition = records::Partition { offset: -1, ..Default::default() };
+        let topic = records::Topic { name: UNPACKED.into(), partitions: vec![partition], ..Default::default() };
+        let request = DeleteRecordsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
+        let deleted = ask(&mut client, 2, &request, |answer| answer.topics[0].partitions[0].error_code).await;
+        let mut request = at(0);
+        request.topics[0].topic = UNPACKED.into();
+        format!("{deleted}, {}", fetch(&mut client, request).await)
+    }),
+    row!("a fetch behind a record from an epoch to come", "OFFSET_OUT_OF_RANGE", async |it: &Stage| {
+        let mut request = at(1);
+        request.topics[0].partitions[0].last_fetched_epoch = 99;
+        fetch_by(&mut it.connect().await, 12, request).await
     }),
     row!("a fetch behind the end", "OFFSET_OUT_OF_RANGE", async |it: &Stage| fetch(
         &mut it.connect().await,
@@ -69,6 +121,34 @@ pub const ROWS: &[Row] = &[
         -1
     )
     .await),
+    row!("a marker of a coordinator that was replaced", "NONE, TRANSACTION_COORDINATOR_FENCED", async |it: &Stage| {
+        let mut client = it.connect().await;
+        let of = |coordinator_epoch| Marker { coordinator_epoch, producer_id: 9_000_002, ..marker(0) };
+        let new = write(&mut client, 1, of(7)).await;
+        format!("{new}, {}", write(&mut client, 1, of(6)).await)
+    }),
+    row!("a marker in version 127 of transactions", "NONE", async |it: &Stage| {
+        let marker = Marker { transaction_version: 127, producer_id: 9_000_003, ..marker(0) };
+        write(&mut it.connect().await, 2, marker).await
+    }),
+    row!("a fetch that belongs to another cluster", "NONE", async |it: &Stage| {
+        fetch_by(&mut it.connect().await, 12, FetchRequest { cluster_id: Some(ANOTHER_CLUSTER.into()), ..at(0) }).await
+    }),
+    row!("nodes of another cluster", "closed", kafka("INCONSISTENT_CLUSTER_ID"), async |it: &Stage| {
+        let mut seen = from_another_cluster!(
+            it,
+            VoteRequest,
+            BeginQuorumEpochRequest,
+            EndQuorumEpochRequest,
+            FetchSnapshotRequest,
+            AddRaftVoterRequest,
+            RemoveRaftVoterRequest,
+            UpdateRaftVoterRequest,
+            BrokerRegistrationRequest
+        );
+        seen.dedup();
+        seen.join(", ")
+    }),
     row!("Vote", "closed", kafka("answered"), async |it: &Stage| of_quorum(it, 52, 0, &[0, 1, 0]).await),
     row!("BeginQuorumEpoch", "closed", kafka("answered"), async |it: &Stage| of_quorum(
         it,
@@ -105,10 +185,14 @@ fn at(fetch_offset: i64) -> FetchRequest {
 
 /// The code for the partition, or for the whole request where it has none.
 async fn fetch(client: &mut Client, request: FetchRequest) -> String {
+    fetch_by(client, 11, request).await
+}
+
+async fn fetch_by(client: &mut Client, version: i16, request: FetchRequest) -> String {
     let of_partition = |answer: &wire::FetchResponse| {
         answer.responses.first().and_then(|topic| topic.partitions.first()).map(|partition| partition.error_code)
     };
-    ask(client, 11, &request, |answer| of_partition(answer).unwrap_or(answer.error_code)).await
+    ask(client, version, &request, |answer| of_partition(answer).unwrap_or(answer.error_code)).await
 }
 
 async fn end_of(it: &Stage, leader_epoch: i32, current_leader_epoch: i32) -> String {
@@ -118,11 +202,30 @@ async fn end_of(it: &Stage, leader_epoch: i32, current_leader_epoch: i32) -> Str
     it.ask(3, &request, |answer| answer.topics[0].partitions[0].error_code).await
 }
 
-async fn mark(client: &mut Client, producer_epoch: i16) -> String {
+/// The id of a topic.
+async fn id_of(client: &mut Client, topic: &str) -> Uuid {
+    let topic = metadata::Topic { name: Some(topic.into()), ..Default::default() };
+    client.ask(12, &MetadataRequest { topics: Some(vec![topic]), ..Default::default() }).await.topics[0].topic_id
+}
+
+/// The end of a transaction of a producer that nobody knows.
+fn marker(producer_epoch: i16) -> Marker {
     let topic = markers::Topic { name: TOPIC.into(), partition_indexes: vec![0], ..Default::default() };
-    let marker = markers::Marker { producer_id: 9_000_001, producer_epoch, topics: vec![topic], ..Default::default() };
+    Marker { producer_id: 9_000_001, producer_epoch, topics: vec![topic], ..Default::default() }
+}
+
+async fn mark(client: &mut Client, producer_epoch: i16) -> String {
+    write(client, 1, marker(producer_epoch)).await
+}
+
+async fn write(client: &mut Client, version: i16, marker: Marker) -> String {
     let request = WriteTxnMarkersRequest { markers: vec![marker], ..Default::default() };
-    ask(client, 1, &request, |answer| answer.markers[0].topics[0].partitions[0].error_code).await
+    ask(client, version, &request, |answer| answer.markers[0].topics[0].partitions[0].error_code).await
+}
+
+/// What a controller answers to a node.
+async fn of_node<R: Request>(it: &Stage, request: &R, find: impl Fn(&R::Response) -> i16) -> String {
+    ask(&mut it.connect_controller().await, *R::API.stable_versions().end(), request, find).await
 }
 
 async fn of_quorum(it: &Stage, key: i16, version: i16, body: &[u8]) -> String {

@@ -6,7 +6,10 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use testkit::{BrokerProcess, Client, ClientError, eventually, produce_request};
+use tempfile::TempDir;
+use testkit::{
+    AUDIENCE, Authority, BrokerProcess, Client, ClientError, ISSUER, SigningKey, eventually, jwk_set, produce_request,
+};
 use types::ErrorCode;
 use wire::create_topics_request::{Config, Topic as NewTopic};
 use wire::produce_request::{PartitionData, TopicData};
@@ -16,6 +19,8 @@ use wire::{CreateTopicsRequest, FindCoordinatorRequest, ProduceRequest, Request}
 pub const TOPIC: &str = "t";
 /// A compacted topic.
 pub const COMPACTED: &str = "compacted";
+/// A topic that keeps its batches unpacked.
+pub const UNPACKED: &str = "unpacked";
 /// The topic of those who mean no harm.
 const OTHERS: &str = "others";
 
@@ -31,6 +36,12 @@ const MEMORY: u64 = 2 * REQUEST_MEMORY + (256 << 20);
 const PATIENCE: Duration = Duration::from_secs(60);
 
 const USERS: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required user_alice=\"alice-secret\";";
+
+/// What stands in a file that the node's own configuration may look into, and that no request may bring to light.
+const SECRETS: &str = "threads=2\nname=never-shown\n";
+/// The secret in it.
+pub const SECRET: &str = "never-shown";
+const PROVIDERS: &str = "org.apache.kafka.common.config.provider";
 
 /// What rows see that are a matter of quantity.
 pub const OTHERS_ARE_SERVED: &str = "others are served";
@@ -79,17 +90,29 @@ pub struct Stage {
     plain: SocketAddr,
     sasl: SocketAddr,
     controller: SocketAddr,
+    own: Option<Own>,
+}
+
+/// What only a node has that this test has started: certificates, an identity provider, files.
+struct Own {
+    /// Who signs certificates that are believed.
+    authority: Authority,
+    /// With which tokens are signed that are believed.
+    key: SigningKey,
+    encrypted: SocketAddr,
+    for_tokens: SocketAddr,
+    files: TempDir,
 }
 
 impl Stage {
-    /// Starts the program, with a listener for SASL beside the others and access control: who connects without a password may do
-    /// everything, and `alice` nothing.
+    /// Starts the program, with listeners for TLS, passwords and tokens beside the others and access control: who connects without any of them
+    /// may do everything, and `alice` nothing.
     pub async fn open() -> Stage {
         let stage = match std::env::var("HOSTILE") {
             Ok(addresses) => {
                 let mut addresses = addresses.split(',').map(|address| address.parse().expect("three addresses"));
                 let mut next = || addresses.next().expect("three addresses");
-                Stage { process: None, plain: next(), sasl: next(), controller: next() }
+                Stage { process: None, plain: next(), sasl: next(), controller: next(), own: None }
             }
             Err(_) => Stage::start().await,
         };
@@ -101,8 +124,14 @@ impl Stage {
             configs,
             ..NewTopic::default()
         };
-        let compact = Config { name: "cleanup.policy".into(), value: Some("compact".into()), ..Config::default() };
-        let topics = vec![topic(TOPIC, vec![]), topic(COMPACTED, vec![compact]), topic(OTHERS, vec![])];
+        let config =
+            |name: &str, value: &str| Config { name: name.into(), value: Some(value.into()), ..Config::default() };
+        let topics = vec![
+            topic(TOPIC, vec![]),
+            topic(COMPACTED, vec![config("cleanup.policy", "compact")]),
+            topic(UNPACKED, vec![config("compression.type", "uncompressed")]),
+            topic(OTHERS, vec![]),
+        ];
         let request = CreateTopicsRequest { topics, timeout_ms: 10_000, ..CreateTopicsRequest::default() };
         client.ask(5, &request).await;
         for key_type in [GROUP, TRANSACTION] {
@@ -114,23 +143,52 @@ impl Stage {
 
     async fn start() -> Stage {
         let memory = REQUEST_MEMORY.to_string();
+        let files = tempfile::tempdir().expect("a temporary directory can be made");
+        let file = |name: &str, content: &str| {
+            let path = files.path().join(name);
+            std::fs::write(&path, content).expect("a file can be written");
+            path.display().to_string()
+        };
+        let (authority, key) = (Authority::default(), SigningKey::rsa("first"));
+        let (private, certificate) = authority.issue("localhost");
+        let identity = file("node.pem", &(private + &certificate));
+        let trusted = file("trusted.pem", &authority.certificate());
+        let keys = format!("file://{}", file("keys.json", &jwk_set(&[&key])));
+        // The node does not start unless its providers find what stands there.
+        let threads = format!("${{file:{}:threads}}", file("secrets.properties", SECRETS));
+        let [from_files, from_environment] =
+            ["File", "EnvVar"].map(|provider| format!("{PROVIDERS}.{provider}ConfigProvider"));
         let set = [
             ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
             ("super.users", "User:ANONYMOUS"),
             ("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256"),
             ("listener.name.sasl_plaintext.plain.sasl.jaas.config", USERS),
+            ("listener.name.sasl_ssl.sasl.enabled.mechanisms", "OAUTHBEARER,SCRAM-SHA-256"),
+            ("sasl.oauthbearer.jwks.endpoint.url", &keys),
+            ("sasl.oauthbearer.expected.issuer", ISSUER),
+            ("sasl.oauthbearer.expected.audience", AUDIENCE),
+            ("ssl.keystore.type", "PEM"),
+            ("ssl.keystore.location", &identity),
+            ("ssl.truststore.type", "PEM"),
+            ("ssl.truststore.location", &trusted),
+            ("ssl.client.auth", "requested"),
+            ("config.providers", "file,env"),
+            ("config.providers.file.class", &from_files),
+            ("config.providers.env.class", &from_environment),
+            ("num.recovery.threads.per.data.dir", &threads),
             ("connection.failed.authentication.delay.ms", "0"),
             ("group.initial.rebalance.delay.ms", "0"),
             ("auto.create.topics.enable", "false"),
             ("vltava.request.memory.bytes", &memory),
         ];
         let program = Path::new(env!("CARGO_BIN_EXE_vltava"));
-        let listeners = ["PLAINTEXT", "SASL_PLAINTEXT", "CONTROLLER"];
+        let listeners = ["PLAINTEXT", "SASL_PLAINTEXT", "CONTROLLER", "SSL", "SASL_SSL"];
         let mut process = BrokerProcess::prepare_with(program, &listeners, &set).keeping_log();
         process.format();
         process.start().await;
-        let [plain, sasl, controller] = listeners.map(|name| process.address_of(name));
-        Stage { process: Some(process), plain, sasl, controller }
+        let [plain, sasl, controller, encrypted, for_tokens] = listeners.map(|name| process.address_of(name));
+        let own = Some(Own { authority, key, encrypted, for_tokens, files });
+        Stage { process: Some(process), plain, sasl, controller, own }
     }
 
     /// Is it Apache Kafka that is played against?
@@ -162,6 +220,12 @@ impl Stage {
         self.is_well().await.map_or_else(|harm| harm, |()| OTHERS_ARE_SERVED.to_owned())
     }
 
+    /// Returns when this stands in the node's log.
+    pub async fn logs(&self, text: &str) {
+        let process = self.process.as_ref().expect("the log of a node that the test has started");
+        eventually("it is logged", async || process.log().contains(text)).await;
+    }
+
     /// Stops the program as an operator does. It must not have panicked.
     pub fn close(self) {
         let Some(mut process) = self.process else { return };
@@ -169,6 +233,7 @@ impl Stage {
         let log = process.log();
         assert!(!log.contains("panicked"), "{log}");
         assert!(!log.contains('\x1b') && !log.contains("forged"), "clients write into the log: {log}");
+        assert!(!log.contains(SECRET), "the log shows what stands in a file: {log}");
     }
 
     /// A connection on which no password is needed.
@@ -189,6 +254,36 @@ impl Stage {
     /// Where no password is needed.
     pub fn address(&self) -> SocketAddr {
         self.plain
+    }
+
+    fn own(&self) -> &Own {
+        self.own.as_ref().expect("such rows are for a node that the test has started")
+    }
+
+    /// Where TLS is spoken, and a certificate says who somebody is.
+    pub fn encrypted(&self) -> SocketAddr {
+        self.own().encrypted
+    }
+
+    /// Who signs certificates that are believed there.
+    pub fn authority(&self) -> &Authority {
+        &self.own().authority
+    }
+
+    /// A connection on which a token of the identity provider is asked for.
+    pub async fn connect_for_tokens(&self) -> Client {
+        let trusting = self.authority().client(None);
+        Client::connect_tls(self.own().for_tokens, trusting).await.expect("a handshake")
+    }
+
+    /// The key of that provider.
+    pub fn key(&self) -> &SigningKey {
+        &self.own().key
+    }
+
+    /// The path of a file with secrets, which the providers of the node's configuration can read.
+    pub fn secrets(&self) -> String {
+        self.own().files.path().join("secrets.properties").display().to_string()
     }
 
     /// What happens to a connection that sends this.

@@ -2,14 +2,15 @@
 
 use types::Uuid;
 use wire::{
-    AlterClientQuotasRequest, CreateTopicsRequest, ListOffsetsRequest, MetadataRequest, ProduceRequest,
-    alter_client_quotas_request as quotas, create_topics_request as topics, list_offsets_request as offsets,
-    metadata_request as metadata,
+    AlterClientQuotasRequest, CreateTopicsRequest, FetchRequest, ListOffsetsRequest, MetadataRequest,
+    OffsetCommitRequest, ProduceRequest, alter_client_quotas_request as quotas, create_topics_request as topics,
+    list_offsets_request as offsets, metadata_request as metadata,
 };
 
 use crate::batches::good;
 use crate::stage::{Row, Stage, TOPIC, code, reaction, row};
 
+const FETCH: i16 = 1;
 const METADATA: i16 = 3;
 const CREATE_TOPICS: i16 = 19;
 
@@ -47,6 +48,14 @@ pub const ROWS: &[Row] = &[
     row!("a tagged field that nobody knows, twice", "closed", kafka("answered"), async |it: &Stage| it
         .compact_request(METADATA, 12, &[1, 0, 0, 2, 99, 1, 1, 99, 1, 1])
         .await),
+    row!("tagged fields that do not rise", "closed", kafka("answered"), async |it: &Stage| it
+        .compact_request(METADATA, 12, &[1, 0, 0, 2, 99, 1, 1, 98, 1, 1])
+        .await),
+    row!("a tagged field that is longer than what it holds", "closed", kafka("answered"), async |it: &Stage| {
+        // A fetch of nothing; the field with number 0 is the cluster's id.
+        let tagged = [1, 0, 3, 2, b'c', 0];
+        it.compact_request(FETCH, 12, &[&[0; 25][..], &[1, 1, 1], &tagged].concat()).await
+    }),
     row!("a boolean that is 255", "answered", async |it: &Stage| it
         .compact_request(METADATA, 12, &[1, 0xff, 2, 0])
         .await),
@@ -68,6 +77,36 @@ pub const ROWS: &[Row] = &[
         None
     )
     .await),
+    row!(
+        "records, a fetch and an offset for a topic by an id that nobody has",
+        "UNKNOWN_TOPIC_ID",
+        async |it: &Stage| {
+            let topic_id = Uuid::from_bytes([7; 16]);
+            let data = wire::produce_request::PartitionData { records: Some(good().into()), ..Default::default() };
+            let written =
+                wire::produce_request::TopicData { topic_id, partition_data: vec![data], ..Default::default() };
+            let write =
+                ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![written], ..Default::default() };
+            let partition = wire::fetch_request::Partition { partition_max_bytes: 1 << 20, ..Default::default() };
+            let read = wire::fetch_request::Topic { topic_id, partitions: vec![partition], ..Default::default() };
+            let read = FetchRequest { max_bytes: 1 << 20, session_epoch: -1, topics: vec![read], ..Default::default() };
+            let partitions = vec![wire::offset_commit_request::Partition::default()];
+            let committed = wire::offset_commit_request::Topic { topic_id, partitions, ..Default::default() };
+            let commit = OffsetCommitRequest {
+                group_id: "hostile-ids".into(),
+                generation_id_or_member_epoch: -1,
+                topics: vec![committed],
+                ..Default::default()
+            };
+            let mut seen = vec![
+                it.ask(13, &write, |answer| answer.responses[0].partition_responses[0].error_code).await,
+                it.ask(13, &read, |answer| answer.responses[0].partitions[0].error_code).await,
+                it.ask(10, &commit, |answer| answer.topics[0].partitions[0].error_code).await,
+            ];
+            seen.dedup();
+            seen.join(", ")
+        }
+    ),
     row!("a million topics without a name", "others are served", async |it: &Stage| {
         let body = [&1_000_000i32.to_be_bytes()[..], &[0; 2_000_000]].concat();
         let mut client = it.connect().await;

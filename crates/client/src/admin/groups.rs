@@ -121,6 +121,8 @@ pub struct GroupMember {
     pub target: Option<Vec<TopicPartition>>,
     /// How far it has followed the group (KIP-848).
     pub epoch: Option<i32>,
+    /// Does it speak the group's own protocol? A member that still speaks the classic one has `false` (KIP-848).
+    pub upgraded: Option<bool>,
     /// The topics it has subscribed to (KIP-848).
     pub subscription: Vec<String>,
     /// What it told about itself when it joined, as it stands (classic).
@@ -256,6 +258,7 @@ fn new_group(group: new_protocol::Group) -> (String, Answer<GroupDescription>) {
             assignment: current.iter().flat_map(|topic| keys(&topic.topic_name, &topic.partitions)).collect(),
             target: Some(target.iter().flat_map(|topic| keys(&topic.topic_name, &topic.partitions)).collect()),
             epoch: Some(member.member_epoch),
+            upgraded: (member.member_type >= 0).then_some(member.member_type > 0),
             subscription: member.subscribed_topic_names.into_iter().map(Into::into).collect(),
             metadata: Bytes::new(),
         }
@@ -288,6 +291,7 @@ fn classic_group(group: classic_protocol::Group) -> (String, Answer<GroupDescrip
         assignment: if is_consumer { assigned(&member.member_assignment) } else { Vec::new() },
         target: None,
         epoch: None,
+        upgraded: None,
         subscription: Vec::new(),
         metadata: member.member_metadata,
     });

@@ -7,6 +7,7 @@ mod acls;
 mod client_quotas;
 mod cluster;
 mod configs;
+mod epochs;
 mod error;
 mod group_offsets;
 mod groups;
@@ -35,6 +36,7 @@ pub use configs::{
     ConfigChange, ConfigEntry, ConfigOperation, ConfigResource, ConfigResourceKind, ConfigSource, ConfigSynonym,
     ConfigValueKind, DescribeConfigs,
 };
+pub(crate) use epochs::EpochEnd;
 pub use error::AdminError;
 pub use groups::{GroupDescription, GroupFilter, GroupKind, GroupListing, GroupMember};
 pub use hanging::{AbortTransaction, OpenTransaction};

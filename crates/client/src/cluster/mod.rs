@@ -148,6 +148,12 @@ impl Cluster {
         self.shared().metadata.borrow().clone()
     }
 
+    /// What a test wants to be known.
+    #[cfg(test)]
+    pub(crate) fn learn(&self, metadata: Metadata) {
+        self.shared().metadata.send_replace(Arc::new(metadata));
+    }
+
     /// Hears of every change of the metadata.
     pub(crate) fn metadata_changes(&self) -> watch::Receiver<Arc<Metadata>> {
         self.shared().metadata.subscribe()

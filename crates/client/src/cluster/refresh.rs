@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use runtime::Random;
 use tokio::time::Instant;
 use types::{ErrorCode, NodeId};
 use wire::metadata_request::Topic;
@@ -21,25 +22,29 @@ use crate::connection::{RequestError, ServerKind};
 /// In DescribeCluster, the nodes that are asked for: controllers.
 const CONTROLLERS: i8 = 2;
 
+/// Between two answers there is so much time at least.
+const LEAST_DISTANCE: Duration = Duration::from_millis(10);
+
 /// Runs until it is aborted.
 pub(super) async fn keep_fresh(shared: Arc<Shared>) {
     let config = shared.dialer.config.clone();
     let pauses = Backoff::new(config.retry_backoff, config.retry_backoff_max);
-    let mut progress = Progress::new();
+    let (mut progress, mut distance) = (Progress::new(), Distance::new(config.retry_backoff));
     loop {
         let age = tokio::time::sleep(config.metadata_max_age);
+        let idle_since = Instant::now();
         tokio::select! {
             () = shared.wanted.notified() => {}
             () = age, if progress.answered_once => {}
         }
+        let idle = idle_since.elapsed();
         let mut failures = 0;
-        loop {
+        let is_news = loop {
             let broker = shared.any_broker();
             match ask(&shared, &broker).await {
                 Ok(answer) => {
                     progress.answered(&answer);
-                    shared.take_answer(&answer);
-                    break;
+                    break shared.take_answer(&answer);
                 }
                 Err(error) => {
                     failures += 1;
@@ -54,20 +59,35 @@ pub(super) async fn keep_fresh(shared: Arc<Shared>) {
                     shared.trouble.send_replace(Some(NoMetadata { error: last.unwrap_or(error), is_final }));
                     if is_final {
                         progress.begin_again();
-                        break;
+                        break false;
                     }
                 }
             }
             tokio::time::sleep(pauses.pause(failures, &shared.random)).await;
-        }
-        // Whoever asks without end must not make the cluster answer without end.
-        tokio::time::sleep(least_distance(failures, config.retry_backoff)).await;
+        };
+        let next = distance.after_answer(is_news, idle, &shared.random);
+        tokio::time::sleep(if failures == 0 { next } else { config.retry_backoff }).await;
     }
 }
 
-/// The pause between two answers: what is asked for meanwhile shares the next one.
-fn least_distance(failures: u32, retry_backoff: Duration) -> Duration {
-    if failures == 0 { retry_backoff.min(Duration::from_millis(10)) } else { retry_backoff }
+/// The pause between two answers: what is asked for meanwhile shares the next one. Whoever waits for a leader asks without end, and
+/// must not make the cluster answer without end: the pause doubles with each answer that tells nothing new.
+struct Distance {
+    pauses: Backoff,
+    longest: Duration,
+    unchanged: u32,
+}
+
+impl Distance {
+    fn new(longest: Duration) -> Distance {
+        Distance { pauses: Backoff::new(LEAST_DISTANCE, longest), longest, unchanged: 0 }
+    }
+
+    /// `idle`: for so long nobody had asked. What is asked then has another reason.
+    fn after_answer(&mut self, is_news: bool, idle: Duration, random: &Random) -> Duration {
+        self.unchanged = if is_news || idle > self.longest { 0 } else { self.unchanged.saturating_add(1) };
+        self.pauses.pause(self.unchanged, random)
+    }
 }
 
 /// What has been tried since the last answer.
@@ -185,9 +205,33 @@ impl Shared {
         }
     }
 
-    fn take_answer(&self, answer: &MetadataResponse) {
-        self.metadata.send_modify(|metadata| *metadata = Arc::new(metadata.of_answer(answer)));
+    /// Was anything in it new?
+    fn take_answer(&self, answer: &MetadataResponse) -> bool {
+        let mut is_news = false;
+        self.metadata.send_modify(|known| {
+            let told = known.of_answer(answer);
+            is_news = told.nodes != known.nodes || told.topics != known.topics;
+            *known = Arc::new(told);
+        });
         self.trouble.send_replace(None);
         self.take_addresses();
+        is_news
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_asks_without_end_is_answered_less_often_until_there_is_news() {
+        let (mut distance, random) = (Distance::new(Duration::from_millis(100)), Random::seeded(1));
+        let mut after = |is_news, idle_ms| distance.after_answer(is_news, Duration::from_millis(idle_ms), &random);
+        let (least, most) = (Duration::from_millis(12), Duration::from_millis(80));
+        for (is_news, idle_ms) in [(true, 0), (false, 101)] {
+            assert!(after(is_news, idle_ms) <= least);
+            let pauses: Vec<Duration> = (0..10).map(|_| after(false, 0)).collect();
+            assert!(pauses[0] <= least && pauses[9] >= most, "{pauses:?}");
+        }
     }
 }

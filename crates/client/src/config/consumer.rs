@@ -129,6 +129,46 @@ impl Setting for Vec<AssignmentStrategy> {
     }
 }
 
+/// How the members of a group agree on who reads what.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub enum GroupProtocol {
+    /// One of the members divides the partitions.
+    #[default]
+    Classic,
+    /// The coordinator does, and members read on while single partitions change hands (KIP-848). Needs Kafka 4.0 or Vltava.
+    Consumer,
+}
+
+impl Setting for GroupProtocol {
+    const EXPECTED: &str = "classic or consumer";
+    fn parse(text: &str) -> Option<GroupProtocol> {
+        match text.to_ascii_lowercase().as_str() {
+            "classic" => Some(GroupProtocol::Classic),
+            "consumer" => Some(GroupProtocol::Consumer),
+            _ => None,
+        }
+    }
+}
+
+impl GroupProtocol {
+    fn name(self) -> &'static str {
+        match self {
+            GroupProtocol::Classic => "classic",
+            GroupProtocol::Consumer => "consumer",
+        }
+    }
+
+    /// The keys that only the other protocol has. Java's client refuses them as well.
+    fn foreign_keys(self) -> &'static [&'static str] {
+        match self {
+            GroupProtocol::Classic => &["group.remote.assignor"],
+            GroupProtocol::Consumer => {
+                &["heartbeat.interval.ms", "partition.assignment.strategy", "session.timeout.ms"]
+            }
+        }
+    }
+}
+
 settings! {
     /// How a [`Consumer`](crate::Consumer) works.
     pub struct ConsumerConfig {
@@ -137,18 +177,23 @@ settings! {
         "group.id" group_id: Option<String> = None;
         /// A name for this member that survives a restart (KIP-345): its partitions wait for it.
         "group.instance.id" group_instance_id: Option<String> = None;
+        /// How the group shares partitions.
+        "group.protocol" group_protocol: GroupProtocol = GroupProtocol::Classic;
+        /// Who divides the partitions at the coordinator: `uniform` or `range`; without it the coordinator chooses. Only in the
+        /// consumer protocol.
+        "group.remote.assignor" group_remote_assignor: Option<String> = None;
         /// The rack it stands in: replicas there are read from where the brokers allow it (KIP-392).
         "client.rack" client_rack: String = String::new();
-        /// A member that is not heard of for so long has left.
+        /// A member that is not heard of for so long has left. Only in the classic protocol: in the other the coordinator says.
         "session.timeout.ms" session_timeout: Duration = Duration::from_secs(45);
-        /// How often the coordinator hears of a member.
+        /// How often the coordinator hears of a member. Only in the classic protocol, too.
         "heartbeat.interval.ms" heartbeat_interval: Duration = Duration::from_secs(3);
         /// A member that does not poll for so long leaves.
         "max.poll.interval.ms" max_poll_interval: Duration = Duration::from_mins(5);
         /// Records that one poll returns at most.
         "max.poll.records" max_poll_records: usize = 500;
         /// Who divides the partitions: the first one that all members know. Members keep reading while they change hands only
-        /// where all strategies of the list allow it.
+        /// where all strategies of the list allow it. Only in the classic protocol.
         "partition.assignment.strategy" assignment_strategies: Vec<AssignmentStrategy> =
             vec![AssignmentStrategy::Range, AssignmentStrategy::CooperativeSticky];
         /// Where reading begins without a committed offset.
@@ -196,18 +241,40 @@ impl ConsumerConfig {
         pairs: impl IntoIterator<Item = (K, V)>,
     ) -> Result<(ConsumerConfig, Vec<KeyWarning>), ConfigError> {
         let pairs: Vec<(K, V)> = pairs.into_iter().collect();
-        let protocol = pairs.iter().find(|(key, _)| key.as_ref() == "group.protocol");
-        if let Some((_, value)) = protocol.filter(|(_, value)| !value.as_ref().eq_ignore_ascii_case("classic")) {
-            return Err(ConfigError::Unsupported { key: "group.protocol", value: value.as_ref().to_owned() });
-        }
+        let given = pairs.iter().filter(|(_, value)| !value.as_ref().trim().is_empty());
+        let given: Vec<String> = given.map(|(key, _)| key.as_ref().to_owned()).collect();
         let mut config = ConsumerConfig::default();
         let warnings = fill(&mut config, pairs)?;
+        config.refuse_foreign_keys(|key| given.iter().any(|it| it == key))?;
         config.check()?;
         Ok((config, warnings))
     }
 
+    fn refuse_foreign_keys(&self, is_set: impl Fn(&str) -> bool) -> Result<(), ConfigError> {
+        let protocol = self.group_protocol;
+        match protocol.foreign_keys().iter().find(|key| is_set(key)) {
+            None => Ok(()),
+            Some(key) => {
+                Err(ConfigError::Conflict(format!("`{key}` cannot be set with `group.protocol={}`", protocol.name())))
+            }
+        }
+    }
+
+    /// Is this key of one protocol something else than by default?
+    fn has_changed(&self, key: &str) -> bool {
+        let default = ConsumerConfig::default();
+        match key {
+            "group.remote.assignor" => self.group_remote_assignor != default.group_remote_assignor,
+            "heartbeat.interval.ms" => self.heartbeat_interval != default.heartbeat_interval,
+            "partition.assignment.strategy" => self.assignment_strategies != default.assignment_strategies,
+            "session.timeout.ms" => self.session_timeout != default.session_timeout,
+            _ => false,
+        }
+    }
+
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
         self.client.check()?;
+        self.refuse_foreign_keys(|key| self.has_changed(key))?;
         let conflict = |text: &str| Err(ConfigError::Conflict(text.to_owned()));
         if self.heartbeat_interval >= self.session_timeout {
             return conflict("`heartbeat.interval.ms` must be less than `session.timeout.ms`");
@@ -246,7 +313,33 @@ mod tests {
         let parsed = Vec::<AssignmentStrategy>::parse("org.apache.kafka.clients.consumer.StickyAssignor, range");
         assert_eq!(parsed, Some(vec![AssignmentStrategy::Sticky, AssignmentStrategy::Range]));
         assert_eq!(Vec::<AssignmentStrategy>::parse("fair"), None);
-        let refused = ConsumerConfig::from_properties([("bootstrap.servers", "a:1"), ("group.protocol", "consumer")]);
-        assert!(matches!(refused, Err(ConfigError::Unsupported { .. })));
+    }
+
+    #[test]
+    fn each_group_protocol_refuses_the_keys_of_the_other() {
+        let read = |protocol, key, value| {
+            let pairs = [("bootstrap.servers", "a:1"), ("group.protocol", protocol), (key, value)];
+            ConsumerConfig::from_properties(pairs).map(|(config, _)| config)
+        };
+        let config = read("CONSUMER", "group.remote.assignor", "range").expect("they belong together");
+        assert_eq!(
+            (config.group_protocol, config.group_remote_assignor.as_deref()),
+            (GroupProtocol::Consumer, Some("range"))
+        );
+        assert!(read("classic", "session.timeout.ms", "45000").is_ok());
+        for (protocol, key, value) in [
+            // The default values are refused as well: whoever sets them expects something of them.
+            ("consumer", "session.timeout.ms", "45000"),
+            ("consumer", "heartbeat.interval.ms", "3000"),
+            ("consumer", "partition.assignment.strategy", "range"),
+            ("classic", "group.remote.assignor", "range"),
+        ] {
+            let refused = read(protocol, key, value).expect_err("they exclude each other").to_string();
+            assert_eq!(refused, format!("`{key}` cannot be set with `group.protocol={protocol}`"));
+        }
+        assert!(matches!(read("streams", "group.id", "g"), Err(ConfigError::Invalid { .. })));
+        let by_fields = ConsumerConfig::new("a:1").group_protocol(GroupProtocol::Consumer);
+        assert_eq!(by_fields.check(), Ok(()));
+        assert!(matches!(by_fields.session_timeout(Duration::from_secs(6)).check(), Err(ConfigError::Conflict(_))));
     }
 }

@@ -12,7 +12,7 @@ mod setting;
 
 pub use admin::AdminConfig;
 pub use client::{ClientConfig, RecoveryStrategy, SecurityProtocol};
-pub use consumer::{AssignmentStrategy, ConsumerConfig, OffsetReset};
+pub use consumer::{AssignmentStrategy, ConsumerConfig, GroupProtocol, OffsetReset};
 pub use producer::{Acks, CompressionType, Partitioner, ProducerConfig};
 pub use setting::Secret;
 use setting::Setting;
@@ -79,8 +79,6 @@ const WITHOUT_EFFECT: &[&str] = &[
     "auto.include.jmx.reporter",
     "config.providers",
     "enable.metrics.push",
-    "group.protocol",
-    "group.remote.assignor",
     "interceptor.classes",
     "key.deserializer",
     "key.serializer",
@@ -90,6 +88,8 @@ const WITHOUT_EFFECT: &[&str] = &[
     "metrics.sample.window.ms",
     "partitioner.class",
     "security.providers",
+    "share.acknowledgement.mode",
+    "share.acquire.mode",
     "value.deserializer",
     "value.serializer",
 ];
@@ -213,6 +213,32 @@ mod tests {
         assert_eq!(warnings[0].to_string(), "the key `retry.backof.ms` is unknown: was `retry.backoff.ms` meant?");
         assert_eq!(warnings[1], KeyWarning::WithoutEffect("ssl.protocol".to_owned()));
         assert_eq!(warnings[2].to_string(), "the key `zzzzz` is unknown");
+    }
+
+    const JAVA: &str = include_str!("java.tsv");
+    /// Java gives sockets buffers of a fixed size; here the system sizes them.
+    const BUFFERS: [&str; 2] = ["send.buffer.bytes", "receive.buffer.bytes"];
+
+    /// Each key of Java's client is known, and its default changes nothing.
+    fn has_defaults_of_java<T: Table + Default + fmt::Debug>(column: usize) {
+        let default = format!("{:?}", T::default());
+        let rows = JAVA.lines().skip(1).map(|line| line.split('\t').collect::<Vec<_>>());
+        for row in rows.filter(|row| row[column] != ".") {
+            let (key, text, mut table) = (row[0], row[column], T::default());
+            if !table.keys().contains(&key) {
+                assert!(matches!(warning(&table, key), KeyWarning::WithoutEffect(_)), "{key} is not known");
+            } else if !matches!(text, "null" | "(required)") && !BUFFERS.contains(&key) {
+                assert_eq!(table.set(key, text), Ok(true), "{key}");
+                assert_eq!(format!("{table:?}"), default, "{key}={text}");
+            }
+        }
+    }
+
+    #[test]
+    fn names_and_defaults_are_those_of_the_java_client() {
+        has_defaults_of_java::<ProducerConfig>(1);
+        has_defaults_of_java::<ConsumerConfig>(2);
+        has_defaults_of_java::<AdminConfig>(3);
     }
 
     #[test]

@@ -97,6 +97,8 @@ settings! {
         "transactional.id" transactional_id: Option<String> = None;
         /// After so long the coordinator aborts a transaction that is left open.
         "transaction.timeout.ms" transaction_timeout: Duration = Duration::from_mins(1);
+        /// Transactions that wait for somebody else's decision (KIP-939). Not supported: true is refused.
+        "transaction.two.phase.commit.enable" two_phase_commit: bool = false;
         /// Bytes of a batch: it is sent when the next record would not fit.
         "batch.size" batch_size: usize = 16 * 1024;
         /// How long a batch waits for more records.
@@ -161,6 +163,10 @@ impl ProducerConfig {
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
         self.client.check()?;
         let conflict = |text: &str| Err(ConfigError::Conflict(text.to_owned()));
+        if self.two_phase_commit {
+            let key = "transaction.two.phase.commit.enable";
+            return Err(ConfigError::Unsupported { key, value: "true".to_owned() });
+        }
         if self.transactional_id.is_some() && !self.idempotence {
             return conflict("`transactional.id` needs `enable.idempotence=true`");
         }
@@ -212,6 +218,8 @@ mod tests {
         assert!(properties(&[("acks", "1"), ("enable.idempotence", "true")]).is_err());
         assert!(properties(&[("acks", "1"), ("transactional.id", "t")]).is_err());
         assert!(properties(&[("max.in.flight.requests.per.connection", "6")]).is_err());
+        let two_phases = properties(&[("transaction.two.phase.commit.enable", "true")]);
+        assert!(matches!(two_phases, Err(ConfigError::Unsupported { .. })));
     }
 
     #[test]

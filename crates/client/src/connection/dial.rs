@@ -136,10 +136,10 @@ pub(super) async fn open<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
 }
 
 /// What does not speak TLS is told apart from what speaks it and is not believed.
-fn tls_failure(error: &io::Error) -> ConnectFailure {
+pub(super) fn tls_failure(error: &io::Error) -> ConnectFailure {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<tls::rustls::Error>()) {
         Some(tls::rustls::Error::InvalidMessage(_)) => ConnectFailure::NoTls,
-        Some(reason) => ConnectFailure::TlsHandshake(reason.to_string()),
+        Some(reason) => ConnectFailure::TlsHandshake(tls::reason(reason)),
         None if error.kind() == io::ErrorKind::UnexpectedEof => ConnectFailure::ClosedAtOnce,
         None => ConnectFailure::Unreachable(error.to_string()),
     }

@@ -11,6 +11,7 @@ use types::ErrorCode;
 use wire::frame::{LENGTH_SIZE, decode_response, frame_length, request_frame};
 use wire::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
 
+use super::dial::tls_failure;
 use super::error::ConnectFailure;
 use super::versions::Versions;
 
@@ -64,7 +65,8 @@ async fn ask<S: AsyncRead + AsyncWrite + Unpin>(
         io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => {
             ConnectFailure::ClosedAtOnce
         }
-        _ => ConnectFailure::Unreachable(error.to_string()),
+        // In TLS 1.3 a server refuses a certificate after the client believes that all is well.
+        _ => tls_failure(&error),
     };
     stream.write_all(&bytes).await.map_err(failed)?;
     stream.flush().await.map_err(failed)?;

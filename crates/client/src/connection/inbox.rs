@@ -11,6 +11,8 @@ use wire::frame::{LENGTH_SIZE, frame_length};
 const READ_BYTES: usize = 64 * 1024;
 /// For a frame that is announced, so much room is made before its bytes have come; beyond that it grows as they do.
 const TRUSTED_FRAME_BYTES: usize = 4 * 1024 * 1024;
+/// A buffer that is longer does not wait until it can be used again.
+const KEPT_BYTES: usize = 4 * 1024 * 1024;
 /// The longest frame that is taken. Kafka's own limit on what a broker may send is that of the length field.
 pub(super) const MAX_FRAME_BYTES: usize = 1 << 30;
 
@@ -22,6 +24,11 @@ pub(super) struct BadFrame(pub(super) String);
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
     buffer: BytesMut,
+    /// What the buffer could hold before frames were taken from it.
+    room: usize,
+    /// The buffer before it: it is used again when nobody has its frames any more. Two that take turns spare a reader the pages of a
+    /// new one for every answer.
+    previous: BytesMut,
 }
 
 impl Inbox {
@@ -39,11 +46,38 @@ impl Inbox {
 
     /// Makes room for the rest of the frame that has begun, as far as what has come justifies it.
     fn make_room(&mut self) {
+        if self.buffer.is_empty() && self.room > KEPT_BYTES {
+            // One long answer must not cost a quiet connection its size for good.
+            (self.buffer, self.room) = (BytesMut::new(), 0);
+        }
         let announced = self.announced().unwrap_or(0);
         let trusted = announced.min(TRUSTED_FRAME_BYTES.max(2 * self.buffer.len()));
         let wanted = trusted.saturating_sub(self.buffer.len()).max(READ_BYTES / 2);
-        if self.buffer.capacity() - self.buffer.len() < wanted {
-            self.buffer.reserve(wanted.max(READ_BYTES));
+        let more = wanted.max(READ_BYTES);
+        if self.buffer.capacity() - self.buffer.len() >= wanted || self.buffer.try_reclaim(more) {
+            return;
+        }
+        // As long as nobody else has a part of it, it can grow where it is.
+        if self.buffer.capacity() == self.room {
+            self.buffer.reserve(more);
+        } else {
+            self.change_buffers(more);
+        }
+        self.room = self.buffer.capacity();
+    }
+
+    /// Goes on in the buffer before this one, or in a new one where that is still in use.
+    fn change_buffers(&mut self, more: usize) {
+        let needed = self.buffer.len() + more;
+        let mut next = std::mem::take(&mut self.previous);
+        if !next.try_reclaim(needed) {
+            next = BytesMut::with_capacity(needed);
+        }
+        next.extend_from_slice(&self.buffer);
+        let mut full = std::mem::replace(&mut self.buffer, next);
+        if self.room <= KEPT_BYTES {
+            full.clear();
+            self.previous = full;
         }
     }
 
@@ -67,5 +101,55 @@ impl Inbox {
         }
         self.buffer.advance(LENGTH_SIZE);
         Ok(Some(self.buffer.split_to(length).freeze()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LENGTH: usize = 300_000;
+
+    async fn receive(inbox: &mut Inbox, length: usize) -> Bytes {
+        let mut sent = (length as u32).to_be_bytes().to_vec();
+        sent.resize(LENGTH_SIZE + length, 7);
+        let mut stream = &sent[..];
+        loop {
+            if let Some(frame) = inbox.next_frame().expect("a frame") {
+                assert_eq!((frame.len(), stream.len()), (length, 0));
+                return frame;
+            }
+            std::future::poll_fn(|context| inbox.poll_fill(&mut stream, context)).await.expect("bytes");
+        }
+    }
+
+    #[tokio::test]
+    async fn two_buffers_take_turns_while_frames_are_in_use() {
+        let mut inbox = Inbox::default();
+        let mut before = receive(&mut inbox, LENGTH).await;
+        let mut last = receive(&mut inbox, LENGTH).await;
+        let mut others = Vec::new();
+        for _ in 0..10 {
+            let place = before.as_ptr();
+            drop(before);
+            // Whatever was given back to the allocator goes to others first.
+            others.push(vec![0u8; LENGTH + LENGTH_SIZE]);
+            let next = receive(&mut inbox, LENGTH).await;
+            assert_eq!(next.as_ptr(), place);
+            assert!(last.iter().chain(&next).all(|byte| *byte == 7));
+            before = std::mem::replace(&mut last, next);
+        }
+    }
+
+    #[tokio::test]
+    async fn the_buffer_of_a_long_answer_goes_with_it() {
+        let mut inbox = Inbox::default();
+        for length in [2 * KEPT_BYTES, LENGTH] {
+            drop(receive(&mut inbox, length).await);
+            // It waits for what comes next.
+            inbox.make_room();
+            let kept = inbox.buffer.capacity() + inbox.previous.capacity();
+            assert!((READ_BYTES / 2..KEPT_BYTES).contains(&kept), "{kept} bytes after {length}");
+        }
     }
 }

@@ -13,6 +13,7 @@ use wire::{OffsetCommitRequest, OffsetFetchRequest, OffsetFetchResponse};
 
 use super::error::CommitError;
 use crate::cluster::{Cluster, CoordinatorKind, NoCoordinator, Purpose};
+use crate::config::GroupProtocol;
 use crate::connection::{Connection, RequestError};
 use crate::group::{CommittedOffset, ConsumerGroupMetadata};
 
@@ -31,11 +32,18 @@ pub(super) struct Committer {
     pub(super) cluster: Cluster,
     /// Who the consumer is in its group at this moment.
     pub(super) member: Arc<Mutex<ConsumerGroupMetadata>>,
+    pub(super) protocol: GroupProtocol,
 }
+
+/// A topic that is missing may have been created a moment ago on another broker: so often it is tried. Members of a group wait for
+/// the commits of those who give partitions up, so that one for a topic that was deleted must not take its whole time.
+const MISSING_TOPIC_ATTEMPTS: u32 = 4;
 
 /// How an attempt ended that was no success.
 enum Failed {
     Again(String),
+    /// The broker does not know a topic.
+    Missing(ErrorCode),
     Lasting(CommitError),
 }
 
@@ -53,11 +61,13 @@ impl Patience {
 
     /// Waits before the next attempt; an error where there is none.
     async fn pause(&mut self, cluster: &Cluster, failed: Failed) -> Result<(), CommitError> {
+        self.failures += 1;
         let last = match failed {
             Failed::Lasting(error) => return Err(error),
+            Failed::Missing(code) if self.failures >= MISSING_TOPIC_ATTEMPTS => return Err(CommitError::Refused(code)),
+            Failed::Missing(code) => code.to_string(),
             Failed::Again(last) => last,
         };
-        self.failures += 1;
         let next = Instant::now() + cluster.retry_pause(self.failures);
         if next >= self.deadline {
             return Err(CommitError::TimedOut { after: self.timeout, last });
@@ -68,10 +78,20 @@ impl Patience {
 }
 
 impl Committer {
-    /// Commits, within this time. Only what may pass by itself is tried again.
-    pub(super) async fn commit(&self, offsets: &Offsets, timeout: Duration) -> Result<(), CommitError> {
+    /// Commits, within this time. Only what may pass by itself is tried again. `generation` is that in which it was asked for.
+    pub(super) async fn commit(
+        &self,
+        offsets: &Offsets,
+        generation: i32,
+        timeout: Duration,
+    ) -> Result<(), CommitError> {
         let mut patience = Patience::new(timeout);
         while !offsets.is_empty() {
+            // Who has joined again meanwhile may have got other partitions, and must not speak for those who have these now.
+            let is_late = generation >= 0 && self.member.lock().generation_id != generation;
+            if is_late && self.protocol == GroupProtocol::Classic {
+                return Err(CommitError::Fenced(ErrorCode::IllegalGeneration));
+            }
             match self.commit_once(offsets, patience.deadline).await {
                 Ok(()) => break,
                 Err(failed) => patience.pause(&self.cluster, failed).await?,
@@ -142,7 +162,8 @@ impl Committer {
     fn judge(&self, group: &str, code: ErrorCode) -> Result<(), Failed> {
         use ErrorCode::{
             CoordinatorLoadInProgress, CoordinatorNotAvailable, FencedInstanceId, IllegalGeneration, NotCoordinator,
-            RebalanceInProgress, RequestTimedOut, UnknownMemberId, UnknownTopicOrPartition, UnstableOffsetCommit,
+            RebalanceInProgress, RequestTimedOut, StaleMemberEpoch, UnknownMemberId, UnknownTopicOrPartition,
+            UnstableOffsetCommit,
         };
         match code {
             ErrorCode::None => Ok(()),
@@ -150,27 +171,37 @@ impl Committer {
                 self.cluster.forget_coordinator(CoordinatorKind::Group, group);
                 Err(Failed::Again(code.to_string()))
             }
-            CoordinatorLoadInProgress | UnknownTopicOrPartition | UnstableOffsetCommit => {
-                Err(Failed::Again(code.to_string()))
-            }
+            CoordinatorLoadInProgress | UnstableOffsetCommit => Err(Failed::Again(code.to_string())),
+            UnknownTopicOrPartition => Err(Failed::Missing(code)),
+            // The next attempt says the epoch that a heartbeat has told meanwhile, or will tell soon.
+            StaleMemberEpoch if self.member.lock().generation_id >= 0 => Err(Failed::Again(code.to_string())),
             RebalanceInProgress => Err(Failed::Lasting(CommitError::Rebalancing)),
-            UnknownMemberId | IllegalGeneration | FencedInstanceId => Err(Failed::Lasting(CommitError::Fenced(code))),
+            UnknownMemberId | IllegalGeneration | FencedInstanceId | StaleMemberEpoch => {
+                Err(Failed::Lasting(CommitError::Fenced(code)))
+            }
             code => Err(Failed::Lasting(CommitError::Refused(code))),
         }
     }
 
     async fn fetch_once(&self, partitions: &[TopicPartition], deadline: Instant) -> Result<Offsets, Failed> {
-        let group = self.member.lock().group_id.clone();
-        let connection = self.coordinator(&group, deadline).await?;
+        let member = self.member.lock().clone();
+        let group = &member.group_id;
+        let connection = self.coordinator(group, deadline).await?;
+        // A coordinator that assigns answers its members only in their present epoch: what others commit may still change.
+        let asks_as_member = self.protocol == GroupProtocol::Consumer && member.generation_id >= 0;
         let asked = async {
             let version = connection.version::<OffsetFetchRequest>(NAMES_UNTIL)?;
-            let request = fetch_request(&group, partitions, version);
+            let request = fetch_request(&member, asks_as_member, partitions, version);
             connection.ask_version(version, &request, self.cluster.config().request_timeout).await
         };
-        let answer = asked.await.map_err(|error| self.request_failed(&group, error))?;
+        let answer = asked.await.map_err(|error| self.request_failed(group, error))?;
         let (codes, offsets) = read_offsets(&answer);
         for code in codes {
-            self.judge(&group, code)?;
+            // The group has gone on without this member. The next heartbeat tells, and then it asks as anybody.
+            if asks_as_member && code == ErrorCode::UnknownMemberId {
+                return Err(Failed::Again(code.to_string()));
+            }
+            self.judge(group, code)?;
         }
         Ok(offsets)
     }
@@ -191,7 +222,12 @@ fn commit_topics(offsets: &Offsets) -> Vec<CommitTopic> {
     topics.map(|(name, partitions)| CommitTopic { name, partitions, ..CommitTopic::default() }).collect()
 }
 
-fn fetch_request(group: &str, partitions: &[TopicPartition], version: i16) -> OffsetFetchRequest {
+fn fetch_request(
+    member: &ConsumerGroupMetadata,
+    asks_as_member: bool,
+    partitions: &[TopicPartition],
+    version: i16,
+) -> OffsetFetchRequest {
     let mut topics: BTreeMap<Str, Vec<i32>> = BTreeMap::new();
     for partition in partitions {
         topics.entry(Str::from(&partition.topic)).or_default().push(partition.partition);
@@ -204,7 +240,12 @@ fn fetch_request(group: &str, partitions: &[TopicPartition], version: i16) -> Of
             partition_indexes,
             ..GroupTopic::default()
         });
-        let group = Group { group_id: group.into(), topics: Some(topics.collect()), ..Group::default() };
+        let mut group =
+            Group { group_id: (&member.group_id).into(), topics: Some(topics.collect()), ..Group::default() };
+        if asks_as_member {
+            group.member_id = Some((&member.member_id).into());
+            group.member_epoch = member.generation_id;
+        }
         return OffsetFetchRequest { groups: vec![group], require_stable, ..OffsetFetchRequest::default() };
     }
     let topics = topics.into_iter().map(|(name, partition_indexes)| OffsetFetchRequestTopic {
@@ -213,7 +254,7 @@ fn fetch_request(group: &str, partitions: &[TopicPartition], version: i16) -> Of
         ..OffsetFetchRequestTopic::default()
     });
     OffsetFetchRequest {
-        group_id: group.into(),
+        group_id: (&member.group_id).into(),
         topics: Some(topics.collect()),
         require_stable,
         ..OffsetFetchRequest::default()
@@ -249,4 +290,24 @@ fn read_offsets(answer: &OffsetFetchResponse) -> (Vec<ErrorCode>, Offsets) {
     }
     codes.extend(answer.groups.iter().map(|group| ErrorCode::from_code(group.error_code)));
     (codes, offsets)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::ClientConfig;
+    use crate::connection::ServerKind;
+
+    #[tokio::test]
+    async fn a_commit_of_an_earlier_generation_is_not_made_in_the_name_of_a_later_one() {
+        let config = ClientConfig::new("127.0.0.1:1");
+        let cluster = Cluster::new(&config, &config.bootstrap_servers, ServerKind::Broker, false);
+        let member = ConsumerGroupMetadata { generation_id: 4, ..ConsumerGroupMetadata::new("g") };
+        let committer = Committer { cluster, member: Arc::new(Mutex::new(member)), protocol: GroupProtocol::Classic };
+        let offsets = Offsets::from([(TopicPartition::new("t", 0), CommittedOffset::new(7))]);
+        // Nobody is there to ask, so that one in time fails in another way.
+        let commit = |generation| committer.commit(&offsets, generation, Duration::ZERO);
+        assert_eq!(commit(3).await, Err(CommitError::Fenced(ErrorCode::IllegalGeneration)));
+        assert!(matches!(commit(4).await, Err(CommitError::TimedOut { .. })));
+    }
 }

@@ -15,6 +15,7 @@ const MAX_WAITING: usize = 1_000;
 #[derive(Debug)]
 struct Job {
     offsets: Offsets,
+    generation: i32,
     timeout: Duration,
     done: oneshot::Sender<Result<(), CommitError>>,
 }
@@ -27,22 +28,27 @@ impl Commits {
     pub(super) fn start(committer: Committer) -> Commits {
         let (sender, mut jobs) = mpsc::channel::<Job>(MAX_WAITING);
         tokio::spawn(async move {
-            while let Some(Job { offsets, timeout, done }) = jobs.recv().await {
+            while let Some(Job { offsets, generation, timeout, done }) = jobs.recv().await {
                 // Who asked may have stopped waiting.
-                let _ = done.send(committer.commit(&offsets, timeout).await);
+                let _ = done.send(committer.commit(&offsets, generation, timeout).await);
             }
         });
         Commits(sender)
     }
 
-    /// Puts a commit into the queue.
-    pub(super) fn push(&self, offsets: Offsets, timeout: Duration) -> Result<PendingCommit, CommitError> {
+    /// Puts a commit into the queue, for the generation of now.
+    pub(super) fn push(
+        &self,
+        offsets: Offsets,
+        generation: i32,
+        timeout: Duration,
+    ) -> Result<PendingCommit, CommitError> {
         let (done, outcome) = oneshot::channel();
         let full = |_| CommitError::TimedOut {
             after: Duration::ZERO,
             last: format!("{MAX_WAITING} commits are waiting already"),
         };
-        self.0.try_send(Job { offsets, timeout, done }).map_err(full)?;
+        self.0.try_send(Job { offsets, generation, timeout, done }).map_err(full)?;
         Ok(PendingCommit(outcome))
     }
 }

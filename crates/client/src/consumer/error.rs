@@ -27,6 +27,19 @@ pub enum ConsumerError {
         /// The offset that was asked for.
         offset: Offset,
     },
+    /// `auto.offset.reset` is none, and a new leader does not have all records that were read (KIP-320).
+    #[error(
+        "{partition} was truncated: it was read up to offset {position}, and its leader has other records {}; seek to where to go on",
+        end.map_or("there".to_owned(), |end| format!("from offset {end} on"))
+    )]
+    Truncated {
+        /// The partition.
+        partition: TopicPartition,
+        /// The offset of the next record that would have been read.
+        position: Offset,
+        /// Where the leader's log parts from what was read; `None` where it does not say.
+        end: Option<Offset>,
+    },
     /// A batch is damaged. Seeking beyond it goes on.
     #[error("the batch of {partition} at offset {offset} is damaged: {reason}")]
     Corrupt {
@@ -89,13 +102,27 @@ impl ConsumerError {
             ConsumerError::Partition { code, .. }
             | ConsumerError::Topic { code, .. }
             | ConsumerError::Group { code, .. } => Some(*code),
-            ConsumerError::OffsetOutOfRange { .. } => Some(ErrorCode::OffsetOutOfRange),
+            ConsumerError::OffsetOutOfRange { .. } | ConsumerError::Truncated { .. } => {
+                Some(ErrorCode::OffsetOutOfRange)
+            }
             ConsumerError::Corrupt { .. } => Some(ErrorCode::CorruptMessage),
             ConsumerError::Commit(error) => error.code(),
             ConsumerError::Admin(error) => error.code(),
             ConsumerError::Request(error) => error.code(),
             ConsumerError::TimedOut { .. } => Some(ErrorCode::RequestTimedOut),
             ConsumerError::WrongUse(_) | ConsumerError::NoOffset { .. } => None,
+        }
+    }
+
+    /// The partition that it is about, where it is about one.
+    pub fn partition(&self) -> Option<&TopicPartition> {
+        match self {
+            ConsumerError::NoOffset { partition }
+            | ConsumerError::OffsetOutOfRange { partition, .. }
+            | ConsumerError::Truncated { partition, .. }
+            | ConsumerError::Corrupt { partition, .. }
+            | ConsumerError::Partition { partition, .. } => Some(partition),
+            _ => None,
         }
     }
 

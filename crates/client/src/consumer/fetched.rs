@@ -24,7 +24,7 @@ pub(super) struct Fetched {
     current: Option<(Records, Option<i32>)>,
     /// The offset of the next record that is handed out.
     next_offset: Offset,
-    /// The epoch of the last record that was handed out.
+    /// The epoch of what is before that.
     leader_epoch: Option<i32>,
     /// Aborted transactions that have not begun yet: first offset, producer.
     aborted: VecDeque<(Offset, i64)>,
@@ -64,7 +64,7 @@ impl Fetched {
         self.next_offset
     }
 
-    /// The epoch in which the last record that was handed out was written.
+    /// The epoch in which that was written, whether it was handed out or passed over.
     pub(super) fn leader_epoch(&self) -> Option<i32> {
         self.leader_epoch
     }
@@ -83,8 +83,9 @@ impl Fetched {
             let after = records.header().next_offset();
             match records.next() {
                 None => {
-                    self.next_offset = self.next_offset.max(after);
+                    let epoch = *epoch;
                     self.current = None;
+                    self.pass_over(after, epoch);
                 }
                 // Batches are sent whole: what is before the offset asked for is passed over.
                 Some(Ok(record)) if record.offset < self.next_offset => {}
@@ -131,16 +132,23 @@ impl Fetched {
             let whole = self.rest.slice(..size);
             let hidden = self.is_hidden(&header, &whole);
             self.rest.advance(size);
+            let epoch = Some(header.leader_epoch()).filter(|epoch| *epoch >= 0);
             if hidden || header.next_offset() <= self.next_offset {
-                self.next_offset = self.next_offset.max(header.next_offset());
+                self.pass_over(header.next_offset(), epoch);
                 continue;
             }
             let records = Records::new(&whole).map_err(|error| self.give_up(&error))?;
-            let epoch = Some(header.leader_epoch()).filter(|epoch| *epoch >= 0);
             self.current = Some((records, epoch));
             return Ok(true);
         }
         Ok(false)
+    }
+
+    /// Nothing before this offset is handed out any more.
+    fn pass_over(&mut self, until: Offset, epoch: Option<i32>) {
+        if until > self.next_offset {
+            (self.next_offset, self.leader_epoch) = (until, epoch);
+        }
     }
 
     fn give_up(&mut self, error: &batch::BatchError) -> String {
@@ -245,6 +253,18 @@ mod tests {
         assert_eq!((committed, end), (["yes 2", "plain", "yes 1"].map(str::to_owned).to_vec(), 9));
         let (all, _) = read(&batches, 0, aborted, IsolationLevel::ReadUncommitted);
         assert_eq!(all.len(), 5);
+    }
+
+    #[test]
+    fn what_is_passed_over_has_an_epoch_as_well() {
+        let mut marker = marker(1, 1, true).to_vec();
+        batch::set_leader_epoch(&mut marker, 6);
+        for (batches, expected) in [(marker, (2, Some(6))), (Vec::new(), (1, None))] {
+            let (partition, isolation) = (TopicPartition::new("t", 0), IsolationLevel::ReadCommitted);
+            let mut fetched = Fetched::new(partition, batches.into(), 1, Vec::new(), isolation, true);
+            assert!(fetched.next().is_none());
+            assert_eq!((fetched.next_offset(), fetched.leader_epoch()), expected);
+        }
     }
 
     #[test]

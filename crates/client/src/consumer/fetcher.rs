@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use foldhash::HashMap;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Duration, Instant};
 use types::{ErrorCode, NodeId, Offset, Str, TopicPartition, Uuid};
 use wire::FetchRequest;
@@ -19,6 +19,7 @@ use super::error::ConsumerError;
 use super::fetched::Fetched;
 use super::position::{Position, Reading};
 use super::session::{Asked, Session, SessionRequest};
+use super::truncation::Doubt;
 use crate::admin::OffsetSpec;
 use crate::cluster::{Cluster, Node, Purpose};
 use crate::config::{ConsumerConfig, OffsetReset};
@@ -63,6 +64,20 @@ struct UnderWay {
     serials: BTreeMap<TopicPartition, u64>,
 }
 
+/// Brokers have room for few sessions and keep them for minutes: whoever goes ends its own.
+impl Drop for Fetcher {
+    fn drop(&mut self) {
+        for broker in self.brokers.values() {
+            let (Some(connection), Some(goodbye)) = (&broker.connection, broker.session.goodbye()) else { continue };
+            let Ok(version) = connection.version::<FetchRequest>(i16::MAX) else { continue };
+            let request = FetchRequest { max_wait_ms: 0, ..request(&self.config, goodbye, version) };
+            let (nobody, _) = oneshot::channel();
+            // Where it cannot be sent, the session ends by itself.
+            let _ = connection.try_send(version, &request, self.cluster.config().request_timeout, Reply::One(nobody));
+        }
+    }
+}
+
 impl Fetcher {
     pub(super) fn new(
         cluster: Cluster,
@@ -83,10 +98,12 @@ impl Fetcher {
         }
     }
 
-    /// Asks every broker that is not busy for what is to be read from it, if anything has changed.
-    pub(super) fn fetch(&mut self, readings: &mut Readings) {
+    /// Asks every broker that is not busy for what is to be read from it, if anything has changed. Returns the positions that have
+    /// to be checked first.
+    pub(super) fn fetch(&mut self, readings: &mut Readings) -> Vec<Doubt> {
+        let mut doubts = Vec::new();
         if !std::mem::take(&mut self.due) {
-            return;
+            return doubts;
         }
         let now = Instant::now();
         let metadata = self.cluster.metadata();
@@ -102,6 +119,13 @@ impl Fetcher {
                 leaderless = true;
                 continue;
             };
+            if let Some(epoch) = reading.doubtful_epoch(leader_epoch) {
+                if !std::mem::replace(&mut reading.is_in_doubt, true) {
+                    let (partition, serial) = (partition.clone(), reading.serial);
+                    doubts.push(Doubt { partition, serial, epoch, leader, leader_epoch });
+                }
+                continue;
+            }
             reading.preferred =
                 reading.preferred.filter(|(node, until)| *until > now && metadata.nodes.contains_key(node));
             let node = reading.preferred.map_or(leader, |(node, _)| node);
@@ -118,6 +142,7 @@ impl Fetcher {
         for (node, wanted) in wanted {
             self.ask(node, wanted, readings);
         }
+        doubts
     }
 
     fn ask(&mut self, node: NodeId, wanted: BTreeMap<TopicPartition, Asked>, readings: &Readings) {
@@ -239,11 +264,11 @@ impl Fetcher {
             for answer in topic.partitions {
                 let partition = TopicPartition::new(name.clone(), answer.partition_index);
                 let session = self.brokers.get(&under_way.node).map(|broker| &broker.session);
-                let asked = session.and_then(|session| session.asked(&partition)).map(|asked| asked.offset);
+                let asked = session.and_then(|session| session.asked(&partition)).copied();
                 let (Some(reading), Some(asked)) = (readings.get_mut(&partition), asked) else { continue };
                 // It was sought elsewhere meanwhile, or given up and got again.
                 let current = under_way.serials.get(&partition) == Some(&reading.serial);
-                if current && reading.offset() == Some(asked) {
+                if current && reading.offset() == Some(asked.offset) {
                     let taken = self.take(partition, asked, answer, &response.node_endpoints, reading);
                     errors.extend(taken);
                 }
@@ -256,11 +281,16 @@ impl Fetcher {
     fn take(
         &mut self,
         partition: TopicPartition,
-        asked: Offset,
+        asked: Asked,
         answer: PartitionAnswer,
         endpoints: &[NodeEndpoint],
         reading: &mut Reading,
     ) -> Option<ConsumerError> {
+        let leader = self.cluster.metadata().leader(&partition.topic, partition.partition);
+        if leader.is_some_and(|(_, epoch)| epoch > asked.leader_epoch) {
+            // Somebody else leads meanwhile, in whose log these records need not be. That one is asked, from the same place on.
+            return None;
+        }
         match ErrorCode::from_code(answer.error_code) {
             ErrorCode::None => self.take_records(partition, asked, answer, reading),
             ErrorCode::OffsetOutOfRange => {
@@ -270,7 +300,10 @@ impl Fetcher {
                 }
                 match reset_spec(self.config.offset_reset) {
                     Some(spec) => reading.position = Position::ToReset(spec),
-                    None => return Some(ConsumerError::OffsetOutOfRange { partition, offset: asked }),
+                    None => {
+                        reading.not_before = Some(Instant::now() + self.cluster.retry_pause(1));
+                        return Some(ConsumerError::OffsetOutOfRange { partition, offset: asked.offset });
+                    }
                 }
                 None
             }
@@ -293,10 +326,11 @@ impl Fetcher {
     fn take_records(
         &mut self,
         partition: TopicPartition,
-        asked: Offset,
+        asked: Asked,
         answer: PartitionAnswer,
         reading: &mut Reading,
     ) -> Option<ConsumerError> {
+        reading.valid_in = reading.valid_in.max(asked.leader_epoch);
         let known = |offset: Offset| Some(offset).filter(|offset| *offset >= 0);
         reading.high_watermark = known(answer.high_watermark).or(reading.high_watermark);
         reading.last_stable = known(answer.last_stable_offset).or(reading.last_stable);
@@ -310,7 +344,7 @@ impl Fetcher {
             let aborted = answer.aborted_transactions.unwrap_or_default();
             let aborted = aborted.iter().map(|it| (it.first_offset, it.producer_id)).collect();
             let (isolation, check) = (self.config.isolation_level, self.config.check_crcs);
-            self.ready.push_back(Fetched::new(partition, bytes, asked, aborted, isolation, check));
+            self.ready.push_back(Fetched::new(partition, bytes, asked.offset, aborted, isolation, check));
         }
         None
     }
@@ -393,5 +427,41 @@ fn request(config: &ConsumerConfig, session: SessionRequest, version: i16) -> Fe
         forgotten_topics_data: forgotten.collect(),
         rack_id: (&config.client_rack).into(),
         ..FetchRequest::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wire::MetadataResponse;
+    use wire::metadata_response::{Broker, Partition as Led, Topic as Named};
+
+    use super::*;
+    use crate::cluster::Metadata;
+    use crate::connection::ServerKind;
+
+    /// A cluster in which somebody leads partition 0 of `t` in this epoch.
+    fn led_in(leader_epoch: i32) -> Metadata {
+        let broker = Broker { node_id: 1, host: "h".into(), port: 1, ..Broker::default() };
+        let partition = Led { leader_id: 1, leader_epoch, ..Led::default() };
+        let topic = Named { name: Some("t".into()), partitions: vec![partition], ..Named::default() };
+        let answer = MetadataResponse { brokers: vec![broker], topics: vec![topic], ..MetadataResponse::default() };
+        Metadata::default().of_answer(&answer)
+    }
+
+    #[tokio::test]
+    async fn what_a_leader_says_after_its_time_does_not_count() {
+        let config = Arc::new(ConsumerConfig::new("127.0.0.1:1"));
+        let cluster = Cluster::new(&config.client, &config.client.bootstrap_servers, ServerKind::Broker, false);
+        let ((answers, _answered), (events, _happened)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+        let mut fetcher = Fetcher::new(cluster.clone(), config, answers, events);
+        let mut reading = Reading::new(Position::At { offset: 7, epoch: Some(3) }, 0);
+        for (epoch, taken) in [(4, 0), (3, 1)] {
+            cluster.learn(led_in(epoch));
+            let asked = Asked { topic_id: Uuid::ZERO, offset: 7, leader_epoch: 3, max_bytes: 1 };
+            let records = wire::Records::Bytes(bytes::Bytes::from_static(b"records"));
+            let answer = PartitionAnswer { records: Some(records), ..PartitionAnswer::default() };
+            assert_eq!(fetcher.take(TopicPartition::new("t", 0), asked, answer, &[], &mut reading), None);
+            assert_eq!(fetcher.ready.len(), taken, "leader of epoch {epoch}");
+        }
     }
 }

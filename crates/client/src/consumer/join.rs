@@ -11,9 +11,10 @@ use wire::sync_group_request::Assignment;
 use wire::{JoinGroupRequest, JoinGroupResponse, SyncGroupRequest};
 
 use super::assignor::Member;
-use super::membership::{Membership, Notice, Wish};
+use super::classic::ClassicMember;
+use super::membership::{Notice, Wish};
 use super::protocol::{Subscription, assignment_from_bytes, assignment_to_bytes};
-use crate::cluster::{CoordinatorKind, Purpose};
+use crate::cluster::Purpose;
 use crate::config::AssignmentStrategy;
 use crate::connection::{Connection, RequestError};
 
@@ -32,9 +33,9 @@ enum Refusal {
     Never(ErrorCode, Option<String>),
 }
 
-impl Membership {
+impl ClassicMember {
     /// Joins, whatever it takes; `false` where the group does not take this member.
-    pub(super) async fn join(&mut self, wish: Wish) -> bool {
+    pub(super) async fn join(&mut self, mut wish: Wish) -> bool {
         let mut failures = 0;
         loop {
             let refusal = match self.attempt(&wish).await {
@@ -45,19 +46,18 @@ impl Membership {
                 Refusal::Now => {}
                 Refusal::Anew => {
                     self.forget_membership(true);
-                    if !wish.owned.is_empty() {
+                    if !std::mem::take(&mut wish.owned).is_empty() {
                         // What it kept belongs to others now.
-                        self.tell(Notice::Lost("the coordinator does not know this member".to_owned()));
-                        return false;
+                        self.membership.tell(Notice::Lost("the coordinator does not know this member".to_owned()));
                     }
                 }
                 Refusal::Later => {
                     failures += 1;
-                    tokio::time::sleep(self.cluster.retry_pause(failures)).await;
+                    tokio::time::sleep(self.membership.cluster.retry_pause(failures)).await;
                 }
                 Refusal::Never(code, message) => {
                     self.forget_membership(true);
-                    self.tell(Notice::Failed(self.refused(code, message)));
+                    self.membership.tell(Notice::Failed(self.membership.refused(code, message)));
                     return false;
                 }
             }
@@ -65,8 +65,8 @@ impl Membership {
     }
 
     async fn attempt(&mut self, wish: &Wish) -> Result<(), Refusal> {
-        let deadline = Instant::now() + self.cluster.config().request_timeout;
-        let connection = match self.coordinator(Purpose::Coordination, deadline).await {
+        let deadline = Instant::now() + self.membership.cluster.config().request_timeout;
+        let connection = match self.membership.coordinator(Purpose::Coordination, deadline).await {
             Ok(connection) => connection,
             Err(Err((code, message))) if !code.is_retriable() => return Err(Refusal::Never(code, message)),
             Err(Ok(error)) => return Err(self.lost(&error)),
@@ -83,34 +83,34 @@ impl Membership {
             return Err(Refusal::Never(ErrorCode::InconsistentGroupProtocol, None));
         };
         self.last = (partitions.clone(), joined.generation_id);
-        self.tell(Notice::Assigned(partitions));
+        self.membership.tell(Notice::Assigned { number: 0, partitions });
         Ok(())
     }
 
     async fn join_group(&mut self, connection: &Connection, wish: &Wish) -> Result<JoinGroupResponse, Refusal> {
-        let member = self.shared.member.lock().clone();
+        let member = self.membership.member();
         let milliseconds = |time: std::time::Duration| i32::try_from(time.as_millis()).unwrap_or(i32::MAX);
         let request = JoinGroupRequest {
-            group_id: (&self.group).into(),
-            session_timeout_ms: milliseconds(self.config.session_timeout),
-            rebalance_timeout_ms: milliseconds(self.config.max_poll_interval),
+            group_id: (&self.membership.group).into(),
+            session_timeout_ms: milliseconds(self.membership.config.session_timeout),
+            rebalance_timeout_ms: milliseconds(self.membership.config.max_poll_interval),
             member_id: (&member.member_id).into(),
             group_instance_id: member.group_instance_id.as_ref().map(Into::into),
             protocol_type: CONSUMER.into(),
-            protocols: self.config.assignment_strategies.iter().map(|it| self.protocol(*it, wish)).collect(),
+            protocols: self.membership.config.assignment_strategies.iter().map(|it| self.protocol(*it, wish)).collect(),
             ..JoinGroupRequest::default()
         };
         let answer = connection.ask_within(&request, self.join_patience()).await;
         let answer = answer.map_err(|error| self.lost(&error))?;
         match ErrorCode::from_code(answer.error_code) {
             ErrorCode::None => {
-                let mut member = self.shared.member.lock();
+                let mut member = self.membership.shared.member.lock();
                 member.member_id = answer.member_id.as_str().to_owned();
                 member.generation_id = answer.generation_id;
                 Ok(answer)
             }
             ErrorCode::MemberIdRequired => {
-                self.shared.member.lock().member_id = answer.member_id.as_str().to_owned();
+                self.membership.shared.member.lock().member_id = answer.member_id.as_str().to_owned();
                 Err(Refusal::Now)
             }
             code => Err(self.refusal(code)),
@@ -124,7 +124,7 @@ impl Membership {
             owned: wish.owned.clone(),
             generation: *generation,
             user_data: strategy.user_data(had, *generation),
-            rack: Some(self.config.client_rack.clone()).filter(|rack| !rack.is_empty()),
+            rack: Some(self.membership.config.client_rack.clone()).filter(|rack| !rack.is_empty()),
         };
         Protocol { name: strategy.name().into(), metadata: subscription.to_bytes(), ..Protocol::default() }
     }
@@ -135,7 +135,7 @@ impl Membership {
         joined: &JoinGroupResponse,
         strategy: AssignmentStrategy,
     ) -> Result<Vec<Assignment>, Refusal> {
-        *self.shared.divided.lock() = None;
+        *self.membership.shared.divided.lock() = None;
         if joined.leader != joined.member_id {
             return Ok(Vec::new());
         }
@@ -155,7 +155,7 @@ impl Membership {
         let topics: Vec<Arc<str>> = topics.into_iter().map(Arc::from).collect();
         let counts = self.counts(&topics).await.map_err(|error| self.lost(&error))?;
         let assigned = if joined.skip_assignment { Default::default() } else { strategy.assign(&members, &counts) };
-        *self.shared.divided.lock() = Some(counts);
+        *self.membership.shared.divided.lock() = Some(counts);
         let assignments = assigned.into_iter().map(|(member, partitions)| Assignment {
             member_id: member.into(),
             assignment: assignment_to_bytes(&partitions),
@@ -170,9 +170,9 @@ impl Membership {
         joined: &JoinGroupResponse,
         assignments: Vec<Assignment>,
     ) -> Result<Bytes, Refusal> {
-        let instance = self.shared.member.lock().group_instance_id.clone();
+        let instance = self.membership.shared.member.lock().group_instance_id.clone();
         let request = SyncGroupRequest {
-            group_id: (&self.group).into(),
+            group_id: (&self.membership.group).into(),
             generation_id: joined.generation_id,
             member_id: joined.member_id.clone(),
             group_instance_id: instance.map(Into::into),
@@ -198,7 +198,7 @@ impl Membership {
             RebalanceInProgress => Refusal::Now,
             UnknownMemberId | IllegalGeneration => Refusal::Anew,
             NotCoordinator | CoordinatorNotAvailable => {
-                self.cluster.forget_coordinator(CoordinatorKind::Group, &self.group);
+                self.membership.forget_coordinator();
                 Refusal::Later
             }
             CoordinatorLoadInProgress => Refusal::Later,
@@ -208,8 +208,8 @@ impl Membership {
     }
 
     fn lost(&self, error: &RequestError) -> Refusal {
-        tracing::debug!(group = self.group, %error, "could not join");
-        self.cluster.forget_coordinator(CoordinatorKind::Group, &self.group);
+        tracing::debug!(group = %self.membership.group, %error, "could not join");
+        self.membership.forget_coordinator();
         if error.is_retriable() {
             return Refusal::Later;
         }

@@ -1,7 +1,9 @@
 //! Where reading begins: the committed offset, else what `auto.offset.reset` says; and commits that happen by themselves.
 
+use std::collections::BTreeMap;
+
 use tokio::time::Instant;
-use types::TopicPartition;
+use types::{NodeId, TopicPartition};
 
 use super::commit::Offsets;
 use super::error::{CommitError, ConsumerError};
@@ -34,6 +36,24 @@ impl Consumer {
         }
     }
 
+    /// Each leader is asked by itself: one that does not answer must not keep back what the others say.
+    fn look_up_ends(&mut self, asked: Vec<(TopicPartition, u64, OffsetSpec)>) {
+        let metadata = self.cluster.metadata();
+        let mut of_leaders: BTreeMap<Option<NodeId>, Vec<_>> = BTreeMap::new();
+        for asked in asked {
+            let partition = &asked.0;
+            let leader = metadata.leader(&partition.topic, partition.partition).map(|(leader, _)| leader);
+            let topic = metadata.topic(&partition.topic);
+            if leader.is_none() && topic.is_none_or(|topic| topic.error.is_none() || topic.error.is_retriable()) {
+                // Once it has one, the metadata says so.
+                self.cluster.refresh();
+                continue;
+            }
+            of_leaders.entry(leader).or_default().push(asked);
+        }
+        of_leaders.into_values().for_each(|asked| self.ask_for_ends(asked));
+    }
+
     fn look_up_committed(&mut self, asked: Asked) {
         let Some(group) = &self.group else {
             return asked.iter().for_each(|(partition, _)| self.reset(partition));
@@ -52,7 +72,7 @@ impl Consumer {
         });
     }
 
-    fn look_up_ends(&mut self, asked: Vec<(TopicPartition, u64, OffsetSpec)>) {
+    fn ask_for_ends(&mut self, asked: Vec<(TopicPartition, u64, OffsetSpec)>) {
         for (partition, _, spec) in &asked {
             if let Some(reading) = self.readings.get_mut(partition) {
                 reading.position = Position::Resetting(*spec);
@@ -77,7 +97,7 @@ impl Consumer {
             None => {
                 reading.position = Position::Unknown;
                 reading.not_before = Some(pause);
-                self.errors.push_back(ConsumerError::NoOffset { partition: partition.clone() });
+                self.untold.add(ConsumerError::NoOffset { partition: partition.clone() });
             }
         }
     }
@@ -111,7 +131,7 @@ impl Consumer {
             && failed
             && !matches!(error, CommitError::TimedOut { .. })
         {
-            self.errors.push_back(error.into());
+            self.untold.add(error.into());
         }
     }
 
@@ -136,7 +156,7 @@ impl Consumer {
                         let passes = error.code().is_none_or(types::ErrorCode::is_retriable);
                         tracing::debug!(%partition, %error, "the end of a log could not be looked up");
                         if !passes {
-                            self.errors.push_back(error.into());
+                            self.untold.add(error.into());
                         }
                     }
                 }

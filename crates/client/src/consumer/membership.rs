@@ -1,18 +1,9 @@
-//! Membership of a classic group: one task that joins, hears of the assignment, and sends heartbeats while the program works on
-//! its records.
+//! What both group protocols have in common: what a consumer and the task of its group say to each other, and how the task
+//! reaches the coordinator.
 //!
-//! ```text
-//!            Join                       assignment
-//!   Idle ───────────▶ join, sync ─────────────────▶ Member: heartbeats ──▶ "rebalance": asks the consumer to prepare
-//!    ▲                    ▲                            │                            │
-//!    │                    └──────────── Join ──────────┼────────────────────────────┘
-//!    └──── left, fenced, or not polled for max.poll.interval.ms
-//! ```
-//!
-//! The task never joins by itself: partitions are given up while the program polls, and only then does the consumer say `Join`. In
-//! between the heartbeats go on, so that the coordinator waits (for `max.poll.interval.ms`, which is the rebalance timeout).
+//! The task is that of `classic.rs` or of `reconciler.rs`. It sends heartbeats while the program works on its records, and never
+//! changes what is read: that happens only while the program polls.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -21,47 +12,50 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use types::{ErrorCode, TopicPartition};
-use wire::leave_group_request::Member as LeavingMember;
-use wire::{HeartbeatRequest, LeaveGroupRequest};
+use wire::Request;
 
 use super::Event;
 use super::assignor::PartitionCounts;
-use super::error::ConsumerError;
+use super::error::{CommitError, ConsumerError};
 use crate::cluster::{Cluster, CoordinatorKind, NoCoordinator, Purpose};
 use crate::config::ConsumerConfig;
-use crate::connection::{Connection, RequestError};
+use crate::connection::Connection;
 use crate::group::ConsumerGroupMetadata;
 
-/// The first version of LeaveGroup that names members in a list.
-const MEMBERS_SINCE: i16 = 3;
 /// How long leaving may take: the session ends by itself afterwards.
 const LEAVE_PATIENCE: Duration = Duration::from_secs(5);
 
 /// What the consumer asks of the task.
 #[derive(Debug)]
 pub(super) enum Order {
-    /// Become a member, or take part in the next generation.
+    /// Become a member, or one with another wish.
     Join(Wish),
+    /// The consumer has what it was assigned with this number, and nothing else. Only the consumer protocol needs to know.
+    Settled(u64),
     /// Leave; answered when that is done or given up.
     Leave(oneshot::Sender<()>),
 }
 
 /// With what a consumer joins.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Wish {
     /// The topics it wants.
     pub(super) topics: Vec<String>,
-    /// The partitions it keeps meanwhile.
+    /// The pattern that stands for them, where the coordinator may look for them itself.
+    pub(super) pattern: Option<String>,
+    /// The partitions it keeps meanwhile; a coordinator that assigns knows them.
     pub(super) owned: Vec<TopicPartition>,
 }
 
-/// What the task tells the consumer.
+/// What changes the assignment at the consumer's next poll. All but the first are told by the task.
 #[derive(Debug)]
 pub(super) enum Notice {
+    /// The offsets of partitions that are given up were committed, or could not be, in the turn with this serial number.
+    GivenUp(u64, Result<(), CommitError>),
     /// The group divides its partitions anew: prepare, then join.
     Rebalance,
-    /// These partitions are this member's.
-    Assigned(Vec<TopicPartition>),
+    /// These partitions are this member's. With the number the consumer says that it has them.
+    Assigned { number: u64, partitions: Vec<TopicPartition> },
     /// The group has gone on without this member.
     Lost(String),
     /// The group does not take this member.
@@ -113,135 +107,30 @@ impl Drop for Polling {
     }
 }
 
-/// The task.
+/// A consumer's way to its coordinator and back. Cheap to clone.
+#[derive(Clone, Debug)]
 pub(super) struct Membership {
     pub(super) cluster: Cluster,
     pub(super) config: Arc<ConsumerConfig>,
-    pub(super) group: String,
+    pub(super) group: Arc<str>,
     pub(super) shared: Arc<Shared>,
     pub(super) events: mpsc::UnboundedSender<Event>,
-    /// What this member had last, and since which generation: for the assignors' words.
-    pub(super) last: (Vec<TopicPartition>, i32),
-}
-
-/// How a stay in the group ended.
-enum Stay {
-    Ordered(Order),
-    Left,
 }
 
 impl Membership {
-    /// Runs until the consumer is dropped.
-    pub(super) async fn run(mut self, mut orders: mpsc::UnboundedReceiver<Order>) {
-        let mut is_member = false;
-        loop {
-            let order = if is_member {
-                match self.stay(&mut orders).await {
-                    Some(Stay::Ordered(order)) => order,
-                    Some(Stay::Left) => {
-                        is_member = false;
-                        continue;
-                    }
-                    None => return,
-                }
-            } else {
-                match orders.recv().await {
-                    Some(order) => order,
-                    None => return,
-                }
-            };
-            let mut next = Some(order);
-            while let Some(order) = next.take() {
-                match order {
-                    Order::Leave(done) => {
-                        self.leave("the consumer is being closed").await;
-                        is_member = false;
-                        // Who asked and has stopped waiting does not need the answer.
-                        let _ = done.send(());
-                    }
-                    Order::Join(wish) => {
-                        tokio::select! {
-                            joined = self.join(wish) => is_member = joined,
-                            // A newer wish takes the place of this one; to leave need not wait for the others.
-                            order = orders.recv() => match order {
-                                Some(order) => next = Some(order),
-                                None => return,
-                            },
-                        }
-                    }
-                }
-            }
-        }
-    }
-
     pub(super) fn tell(&self, notice: Notice) {
         // A consumer that was dropped does not need it.
         let _ = self.events.send(Event::Group(notice));
     }
 
-    /// Sends heartbeats until there is something else to do; `None` where the consumer was dropped.
-    async fn stay(&mut self, orders: &mut mpsc::UnboundedReceiver<Order>) -> Option<Stay> {
-        let mut told = false;
-        // The first one goes out at once: a coordinator that keeps its answer back can say at any moment that the group changes.
-        let mut next = Instant::now();
-        loop {
-            tokio::select! {
-                order = orders.recv() => return order.map(Stay::Ordered),
-                () = tokio::time::sleep_until(next) => {}
-            }
-            if self.shared.idle() > self.config.max_poll_interval {
-                self.leave("it was not polled for max.poll.interval.ms").await;
-                self.tell(Notice::Lost("it was not polled for `max.poll.interval.ms`".to_owned()));
-                return Some(Stay::Left);
-            }
-            next = Instant::now() + self.config.heartbeat_interval;
-            let code = tokio::select! {
-                order = orders.recv() => return order.map(Stay::Ordered),
-                code = self.heartbeat() => code,
-            };
-            match code {
-                Ok(ErrorCode::None) => {}
-                Ok(ErrorCode::RebalanceInProgress) => {
-                    if !std::mem::replace(&mut told, true) {
-                        self.tell(Notice::Rebalance);
-                    }
-                }
-                Ok(code @ (ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration)) => {
-                    self.forget_membership(code == ErrorCode::UnknownMemberId);
-                    self.tell(Notice::Lost(code.to_string()));
-                    return Some(Stay::Left);
-                }
-                Ok(code @ (ErrorCode::FencedInstanceId | ErrorCode::GroupAuthorizationFailed)) => {
-                    self.forget_membership(true);
-                    self.tell(Notice::Failed(self.refused(code, None)));
-                    return Some(Stay::Left);
-                }
-                // The coordinator has moved, loads, or cannot be reached: it is found again and asked soon.
-                Ok(_) | Err(_) => {
-                    self.cluster.forget_coordinator(CoordinatorKind::Group, &self.group);
-                    next = Instant::now() + self.cluster.retry_pause(1).min(self.config.heartbeat_interval);
-                }
-            }
-        }
+    /// Who this is in the group now.
+    pub(super) fn member(&self) -> ConsumerGroupMetadata {
+        self.shared.member.lock().clone()
     }
 
-    async fn heartbeat(&self) -> Result<ErrorCode, String> {
-        let deadline = Instant::now() + self.cluster.config().request_timeout;
-        let connection = self.coordinator(Purpose::Coordination, deadline).await.map_err(|error| match error {
-            Ok(error) => error.to_string(),
-            Err((code, _)) => code.to_string(),
-        })?;
-        let member = self.shared.member.lock().clone();
-        let request = HeartbeatRequest {
-            group_id: (&self.group).into(),
-            generation_id: member.generation_id,
-            member_id: (&member.member_id).into(),
-            group_instance_id: member.group_instance_id.as_ref().map(Into::into),
-            ..HeartbeatRequest::default()
-        };
-        let timeout = self.config.session_timeout.min(self.cluster.config().request_timeout);
-        let answer = connection.ask_within(&request, timeout).await.map_err(|error| error.to_string())?;
-        Ok(ErrorCode::from_code(answer.error_code))
+    /// Has the program not polled for `max.poll.interval.ms`?
+    pub(super) fn is_neglected(&self) -> bool {
+        self.shared.idle() > self.config.max_poll_interval
     }
 
     pub(super) async fn coordinator(&self, purpose: Purpose, deadline: Instant) -> Result<Connection, NoCoordinator> {
@@ -249,80 +138,26 @@ impl Membership {
         let broker = self.cluster.broker(node, purpose).map_err(Ok)?;
         let connected = self.cluster.connect(&broker, deadline).await;
         if connected.is_err() {
-            self.cluster.forget_coordinator(CoordinatorKind::Group, &self.group);
+            self.forget_coordinator();
         }
         connected.map_err(Ok)
     }
 
-    /// Is no member any more; `id_too`: the coordinator does not know the id either.
-    pub(super) fn forget_membership(&mut self, id_too: bool) {
-        let mut member = self.shared.member.lock();
-        member.generation_id = -1;
-        if id_too {
-            member.member_id.clear();
-        }
-        *self.shared.divided.lock() = None;
-        self.last.0.clear();
+    pub(super) fn forget_coordinator(&self) {
+        self.cluster.forget_coordinator(CoordinatorKind::Group, &self.group);
     }
 
     pub(super) fn refused(&self, code: ErrorCode, message: Option<String>) -> ConsumerError {
-        ConsumerError::Group { group: self.group.clone(), code, message }
+        ConsumerError::Group { group: (*self.group).to_owned(), code, message }
     }
 
-    /// Leaves the group, if it is a member that others should not wait for. A static one keeps its place (KIP-345).
-    async fn leave(&mut self, reason: &str) {
-        let member = self.shared.member.lock().clone();
-        if member.member_id.is_empty() || member.group_instance_id.is_some() {
-            self.forget_membership(false);
-            return;
-        }
+    /// Says goodbye with the request that is made for the coordinator's version. Where nobody hears it, the session ends by itself.
+    pub(super) async fn take_leave<R: Request>(&self, purpose: Purpose, request: impl FnOnce(i16) -> R) {
         let asked = async {
-            let deadline = Instant::now() + LEAVE_PATIENCE;
-            // A join that waits for others would keep it back on its own connection.
-            let connection = self.coordinator(Purpose::Data, deadline).await.ok()?;
-            let version = connection.version::<LeaveGroupRequest>(i16::MAX).ok()?;
-            let request = leave_request(&member, version, reason);
-            connection.ask_version(version, &request, LEAVE_PATIENCE).await.ok()
+            let connection = self.coordinator(purpose, Instant::now() + LEAVE_PATIENCE).await.ok()?;
+            let version = connection.version::<R>(i16::MAX).ok()?;
+            connection.ask_version(version, &request(version), LEAVE_PATIENCE).await.ok()
         };
-        // Where nobody hears it, the session ends by itself.
         let _ = tokio::time::timeout(LEAVE_PATIENCE, asked).await;
-        self.forget_membership(true);
     }
-
-    /// How long a join may take: the others have `max.poll.interval.ms` to take part.
-    pub(super) fn join_patience(&self) -> Duration {
-        let with_others = self.config.max_poll_interval + Duration::from_secs(5);
-        with_others.max(self.cluster.config().request_timeout)
-    }
-
-    /// The partition counts of topics, as fresh as need be for those that are not known.
-    pub(super) async fn counts(&self, topics: &[Arc<str>]) -> Result<PartitionCounts, RequestError> {
-        let deadline = Instant::now() + self.cluster.config().request_timeout;
-        self.cluster.want_topics(topics, Some(self.cluster.config().metadata_max_age * 2));
-        let mut metadata = self.cluster.known_metadata(deadline).await?;
-        if topics.iter().any(|topic| metadata.topic(topic).is_none()) {
-            metadata = self.cluster.metadata_after(metadata.version, deadline).await?;
-        }
-        let mut counts = BTreeMap::new();
-        for topic in topics {
-            if let Some(info) = metadata.topic(topic).filter(|info| info.error == ErrorCode::None) {
-                counts.insert(topic.clone(), info.partitions.len());
-            }
-        }
-        Ok(counts)
-    }
-}
-
-fn leave_request(member: &ConsumerGroupMetadata, version: i16, reason: &str) -> LeaveGroupRequest {
-    let group_id = (&member.group_id).into();
-    if version < MEMBERS_SINCE {
-        return LeaveGroupRequest { group_id, member_id: (&member.member_id).into(), ..LeaveGroupRequest::default() };
-    }
-    let leaving = LeavingMember {
-        member_id: (&member.member_id).into(),
-        group_instance_id: None,
-        reason: Some(reason.into()),
-        ..LeavingMember::default()
-    };
-    LeaveGroupRequest { group_id, members: vec![leaving], ..LeaveGroupRequest::default() }
 }

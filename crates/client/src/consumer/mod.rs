@@ -4,7 +4,7 @@
 //!  program ──poll──▶ Consumer ──▶ fetcher.rs ──▶ brokers          (records)
 //!                       │  ▲
 //!                       │  └── events: answers, assignments, offsets that were looked up
-//!                       ├──▶ membership.rs, join.rs: a task        (the group)
+//!                       ├──▶ classic.rs or reconciler.rs: a task   (the group)
 //!                       └──▶ commits.rs, commit.rs: a task         (offsets)
 //! ```
 //!
@@ -14,13 +14,18 @@
 //! | question | file |
 //! |---|---|
 //! | what happens in a poll? | `polling.rs` |
+//! | what is said of what went wrong? | `error.rs`, `untold.rs` |
 //! | where does reading begin? | `position.rs`, `lookup.rs` |
+//! | what if a new leader lacks what was read? | `truncation.rs` |
 //! | seeking, committing, ends of partitions | `offsets.rs` |
 //! | what becomes of an answer? | `fetcher.rs`, `fetched.rs` |
-//! | who gets which partition? | `assignor/` |
+//! | how does a member of a classic group join? | `classic.rs`, `join.rs` |
+//! | who gets which partition there? | `assignor/` |
+//! | how does one follow a coordinator that assigns (KIP-848)? | `reconciler.rs` |
 //! | what happens when partitions change hands? | `rebalance.rs` |
 
 mod assignor;
+mod classic;
 mod commit;
 mod commits;
 mod error;
@@ -35,9 +40,12 @@ mod polling;
 mod position;
 mod protocol;
 mod rebalance;
+mod reconciler;
 mod records;
 mod session;
 mod stream;
+mod truncation;
+mod untold;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::pin::Pin;
@@ -45,7 +53,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use regex::Regex;
-use tokio::sync::mpsc;
+use tokio::sync::mpsc::{self, error::TrySendError};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, Sleep};
 use types::{NodeId, TopicPartition};
@@ -56,17 +64,21 @@ pub use listener::RebalanceListener;
 pub use records::{ConsumerRecord, ConsumerRecords, Header, TimestampType};
 pub use stream::RecordStream;
 
-use crate::admin::{Admin, Each, ListedOffset};
+use crate::admin::{Admin, Each, EpochEnd, ListedOffset};
 use crate::cluster::{Cluster, Interest};
-use crate::config::{AdminConfig, ConfigError, ConsumerConfig};
+use crate::config::{AdminConfig, ConfigError, ConsumerConfig, GroupProtocol};
 use crate::connection::{ConnectError, Connection, Outcome, ServerKind};
 use crate::group::ConsumerGroupMetadata;
+use classic::ClassicMember;
 use commit::{Committer, Offsets};
 use commits::Commits;
 use fetcher::{Fetcher, Readings};
 use membership::{Membership, Notice, Order};
 use position::{Position, Reading};
 use rebalance::Phase;
+use reconciler::Reconciler;
+use truncation::Doubt;
+use untold::Untold;
 
 /// Longest sleep without anything being due.
 const LONG: Duration = Duration::from_hours(1);
@@ -76,7 +88,7 @@ const CLOSE_PATIENCE: Duration = Duration::from_secs(30);
 /// What comes back to the consumer.
 #[derive(Debug)]
 enum Event {
-    /// From the group.
+    /// The assignment may change.
     Group(Notice),
     /// A connection was made, or not.
     Connected(NodeId, Result<Connection, ConnectError>),
@@ -86,12 +98,10 @@ enum Event {
     Committed(Vec<(TopicPartition, u64)>, Result<Offsets, CommitError>),
     /// The ends of logs were looked up.
     Listed(Vec<(TopicPartition, u64)>, Each<TopicPartition, ListedOffset>),
+    /// Leaders were asked where epochs ended.
+    EpochEnds(Vec<Doubt>, Each<TopicPartition, Option<EpochEnd>>),
     /// Offsets were committed by themselves.
     AutoCommitted(Offsets, Result<(), CommitError>),
-    /// The offsets of partitions that are given up were committed.
-    GivenUp(Result<(), CommitError>),
-    /// The metadata has changed.
-    Metadata,
 }
 
 /// What is read.
@@ -103,6 +113,8 @@ enum Subscribed {
     Topics(BTreeSet<String>),
     Pattern {
         regex: Regex,
+        /// The pattern as it was given, where the coordinator of a group may look for the topics itself.
+        for_coordinator: Option<String>,
         /// `None` before the first look at the topics.
         matched: Option<BTreeSet<String>>,
     },
@@ -136,17 +148,23 @@ pub struct Consumer {
     answers: mpsc::UnboundedReceiver<(u64, Outcome)>,
     events: mpsc::UnboundedReceiver<Event>,
     sender: mpsc::UnboundedSender<Event>,
+    /// The metadata has changed.
+    news: mpsc::Receiver<()>,
     listener: Option<Box<dyn RebalanceListener>>,
     phase: Phase,
+    /// What the next poll does about the assignment.
+    notices: VecDeque<Notice>,
     /// Something has changed while the group was dividing: it has to do so once more.
     rejoin: bool,
     /// The group does not take this member.
     failed: Option<ConsumerError>,
-    errors: VecDeque<ConsumerError>,
+    untold: Untold,
     serial: u64,
     metadata_seen: u64,
     next_auto_commit: Instant,
     handed_out: usize,
+    /// How many records were handed out the last time.
+    usual: usize,
     timer: Pin<Box<Sleep>>,
     watcher: AbortHandle,
 }
@@ -191,7 +209,9 @@ impl Consumer {
         let (answered, answers) = mpsc::unbounded_channel();
         let (sender, events) = mpsc::unbounded_channel();
         let group = config.group_id.as_ref().map(|id| Group::new(&config, &cluster, id, &sender));
-        let watcher = tokio::spawn(watch(cluster.clone(), sender.clone())).abort_handle();
+        // One word waits, however often that happens while nobody polls.
+        let (changed, news) = mpsc::channel(1);
+        let watcher = tokio::spawn(watch(cluster.clone(), changed)).abort_handle();
         Ok(Consumer {
             fetcher: Fetcher::new(cluster.clone(), config.clone(), answered, sender.clone()),
             next_auto_commit: Instant::now() + config.auto_commit_interval,
@@ -204,14 +224,17 @@ impl Consumer {
             answers,
             events,
             sender,
+            news,
             listener: None,
             phase: Phase::Settled,
+            notices: VecDeque::new(),
             rejoin: false,
             failed: None,
-            errors: VecDeque::new(),
+            untold: Untold::default(),
             serial: 0,
             metadata_seen: 0,
             handed_out: 0,
+            usual: 0,
             timer: Box::pin(tokio::time::sleep(LONG)),
             watcher,
         })
@@ -231,9 +254,14 @@ impl Consumer {
 
     /// Reads all topics whose names match the pattern as a whole, also those that come later.
     pub fn subscribe_pattern(&mut self, pattern: &str) -> Result<(), ConsumerError> {
-        let regex = Regex::new(&format!("^(?:{pattern})$"));
+        // Checked alone first: what is put around it must not close a group that it has left open.
+        let regex = Regex::new(pattern).and_then(|_| Regex::new(&format!("^(?:{pattern})$")));
         let regex = regex.map_err(|error| ConsumerError::WrongUse(format!("the pattern cannot be read: {error}")))?;
-        self.subscribe_to(Subscribed::Pattern { regex, matched: None }, Interest::All)
+        // A coordinator leaves nothing out.
+        let internal = [types::CONSUMER_OFFSETS, types::TRANSACTION_STATE, types::SHARE_GROUP_STATE];
+        let finds_too_much = self.config.exclude_internal_topics && internal.iter().any(|topic| regex.is_match(topic));
+        let for_coordinator = (!finds_too_much).then(|| pattern.to_owned());
+        self.subscribe_to(Subscribed::Pattern { regex, for_coordinator, matched: None }, Interest::All)
     }
 
     fn subscribe_to(&mut self, subscribed: Subscribed, interest: Interest) -> Result<(), ConsumerError> {
@@ -281,6 +309,11 @@ impl Consumer {
         self.subscribed = Subscribed::Nothing;
         if was_member {
             self.leave_group().await;
+            // What the group has told until now is about a membership that is over: nothing is read, so it is passed over.
+            while let Ok(event) = self.events.try_recv() {
+                self.happened(event);
+            }
+            self.notices.clear();
         }
         Ok(committed?)
     }
@@ -340,25 +373,45 @@ impl Consumer {
 impl Group {
     fn new(config: &Arc<ConsumerConfig>, cluster: &Cluster, id: &str, events: &mpsc::UnboundedSender<Event>) -> Group {
         let shared = Arc::new(membership::Shared::new(config, id));
-        let committer = Committer { cluster: cluster.clone(), member: shared.member.clone() };
+        let protocol = config.group_protocol;
+        let committer = Committer { cluster: cluster.clone(), member: shared.member.clone(), protocol };
         let (orders, received) = mpsc::unbounded_channel();
         let membership = Membership {
             cluster: cluster.clone(),
             config: config.clone(),
-            group: id.to_owned(),
+            group: id.into(),
             shared: shared.clone(),
             events: events.clone(),
-            last: (Vec::new(), -1),
         };
-        let task = tokio::spawn(membership.run(received)).abort_handle();
-        Group { shared, orders, commits: Commits::start(committer.clone()), committer, task }
+        let task = match protocol {
+            GroupProtocol::Classic => tokio::spawn(ClassicMember::new(membership).run(received)),
+            GroupProtocol::Consumer => tokio::spawn(Reconciler::new(membership).run(received)),
+        };
+        let (commits, task) = (Commits::start(committer.clone()), task.abort_handle());
+        Group { shared, orders, commits, committer, task }
     }
 }
 
 /// Tells the consumer of each change of the metadata.
-async fn watch(cluster: Cluster, events: mpsc::UnboundedSender<Event>) {
+async fn watch(cluster: Cluster, changed: mpsc::Sender<()>) {
     let mut changes = cluster.metadata_changes();
     // The cluster lives as long as the consumer.
     drop(cluster);
-    while changes.changed().await.is_ok() && events.send(Event::Metadata).is_ok() {}
+    while changes.changed().await.is_ok() && !matches!(changed.try_send(()), Err(TrySendError::Closed(()))) {}
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::Metadata;
+
+    #[tokio::test]
+    async fn changes_of_the_metadata_do_not_pile_up_while_nobody_polls() {
+        let consumer = Consumer::new(ConsumerConfig::new("127.0.0.1:1")).expect("a valid configuration");
+        for _ in 0..10 {
+            consumer.cluster.learn(Metadata::default());
+            tokio::task::yield_now().await;
+        }
+        assert_eq!((consumer.news.len(), consumer.events.len()), (1, 0));
+    }
 }

@@ -38,6 +38,7 @@ impl Consumer {
         let serial = self.serial;
         let reading = self.reading(partition)?;
         (reading.position, reading.serial, reading.not_before) = (position, serial, None);
+        self.untold.forget(partition);
         Ok(())
     }
 
@@ -45,11 +46,11 @@ impl Consumer {
     pub async fn position(&mut self, partition: &TopicPartition) -> Result<Offset, ConsumerError> {
         let after = self.config.api_timeout;
         let found = std::future::poll_fn(|context| {
-            self.drive(context);
+            self.drive_positions(context);
             match self.reading(partition).map(|reading| reading.offset()) {
                 Err(error) => Poll::Ready(Err(error)),
                 Ok(Some(offset)) => Poll::Ready(Ok(offset)),
-                Ok(None) => self.errors.pop_front().map_or(Poll::Pending, |error| Poll::Ready(Err(error))),
+                Ok(None) => self.next_error().map_or(Poll::Pending, |error| Poll::Ready(Err(error))),
             }
         });
         let found = tokio::time::timeout(after, found).await;
@@ -152,6 +153,7 @@ impl Consumer {
 
     pub(super) fn commit(&self, offsets: Offsets) -> Result<PendingCommit, CommitError> {
         let group = self.group.as_ref().ok_or(CommitError::NoGroup)?;
-        group.commits.push(offsets, self.config.api_timeout)
+        let generation = group.shared.member.lock().generation_id;
+        group.commits.push(offsets, generation, self.config.api_timeout)
     }
 }

@@ -19,11 +19,11 @@ impl Consumer {
         let _polling = self.group.as_ref().map(|group| group.shared.polls());
         let most = self.config.max_poll_records;
         self.handed_out = usize::MAX;
-        let polled = std::future::poll_fn(|context| self.poll_records(context, most));
-        match tokio::time::timeout(timeout, polled).await {
-            Ok(records) => records.map(ConsumerRecords),
-            Err(_) => Ok(ConsumerRecords(Vec::new())),
-        }
+        let mut records = Vec::new();
+        let polled = std::future::poll_fn(|context| self.poll_records(context, most, &mut records));
+        // When the time is over there are none.
+        tokio::time::timeout(timeout, polled).await.unwrap_or(Ok(()))?;
+        Ok(ConsumerRecords(records))
     }
 
     /// The records one by one, for as long as the stream is polled. A record counts as read when the next one is asked for.
@@ -31,46 +31,51 @@ impl Consumer {
         RecordStream::new(self)
     }
 
+    /// Puts the next records, at most so many, into an empty vector.
     pub(super) fn poll_records(
         &mut self,
         context: &mut Context<'_>,
         most: usize,
-    ) -> Poll<Result<Vec<ConsumerRecord>, ConsumerError>> {
+        records: &mut Vec<ConsumerRecord>,
+    ) -> Poll<Result<(), ConsumerError>> {
         if matches!(self.subscribed, Subscribed::Nothing) {
             let text = "nothing is read: subscribe to topics or assign partitions first";
             return Poll::Ready(Err(ConsumerError::WrongUse(text.to_owned())));
         }
-        // One by one, what is at hand is given out without looking at everything else each time.
-        if self.handed_out < self.config.max_poll_records {
-            let records = self.collect(most);
+        // One by one, what is at hand is given out without looking at everything else each time. A group must not wait for that.
+        let nothing_new = self.events.is_empty() && self.notices.is_empty();
+        if nothing_new && self.handed_out < self.config.max_poll_records {
+            self.collect(most, records);
             if !records.is_empty() {
                 self.handed_out += records.len();
-                return Poll::Ready(Ok(records));
+                return Poll::Ready(Ok(()));
             }
         }
         self.drive(context);
-        if let Some(error) = self.errors.pop_front().or_else(|| self.failed.clone()) {
+        if let Some(error) = self.next_error().or_else(|| self.failed.clone()) {
             return Poll::Ready(Err(error));
         }
-        let records = self.collect(most);
-        if let Some(error) = self.errors.pop_front() {
-            if records.is_empty() {
-                return Poll::Ready(Err(error));
-            }
-            self.errors.push_front(error);
-        }
+        self.collect(most, records);
         if records.is_empty() {
-            return Poll::Pending;
+            return self.next_error().map_or(Poll::Pending, |error| Poll::Ready(Err(error)));
         }
         self.handed_out = records.len();
         // What has been emptied is asked for now, so that more is on its way while the program works.
-        self.fetcher.fetch(&mut self.readings);
-        Poll::Ready(Ok(records))
+        self.fetch();
+        Poll::Ready(Ok(()))
+    }
+
+    /// What the program has to know next of what went wrong.
+    pub(super) fn next_error(&mut self) -> Option<ConsumerError> {
+        self.untold.take(|partition| self.readings.contains_key(partition))
     }
 
     /// Takes records that have arrived.
-    fn collect(&mut self, most: usize) -> Vec<ConsumerRecord> {
-        let mut records = Vec::new();
+    fn collect(&mut self, most: usize, records: &mut Vec<ConsumerRecord>) {
+        if !self.fetcher.ready.is_empty() {
+            // One poll brings about as many as the one before.
+            records.reserve(self.usual.min(most));
+        }
         let mut place = 0;
         while records.len() < most {
             let Some(fetched) = self.fetcher.ready.get_mut(place) else { break };
@@ -89,65 +94,96 @@ impl Consumer {
             while records.len() < most {
                 match fetched.next() {
                     Some(Ok(record)) => records.push(record),
-                    Some(Err(error)) => self.errors.push_back(error),
+                    Some(Err(error)) => self.untold.add(error),
                     None => {
                         ended = true;
                         break;
                     }
                 }
             }
-            reading.position = Position::At { offset: fetched.next_offset(), epoch: fetched.leader_epoch() };
+            if reading.offset() != Some(fetched.next_offset()) {
+                reading.position = Position::At { offset: fetched.next_offset(), epoch: fetched.leader_epoch() };
+            }
             if ended {
                 self.fetcher.ready.remove(place);
                 self.fetcher.due = true;
             }
         }
-        records
+        if !records.is_empty() {
+            self.usual = records.len();
+        }
     }
 
     /// Works on everything that has happened, and starts what is to be done.
-    pub(super) fn drive(&mut self, context: &mut Context<'_>) {
+    fn drive(&mut self, context: &mut Context<'_>) {
         loop {
-            let now = Instant::now();
-            // It may have run out since the last turn, or between two polls: whoever waited for it is asked again.
-            self.fetcher.due |= self.timer.is_elapsed();
-            while let Poll::Ready(Some((tag, outcome))) = self.answers.poll_recv(context) {
-                let errors = self.fetcher.answered(tag, outcome, &mut self.readings);
-                self.errors.extend(errors);
-                self.fetcher.due = true;
-            }
-            while let Poll::Ready(Some(event)) = self.events.poll_recv(context) {
-                self.happened(event);
-                self.fetcher.due = true;
+            self.hear(context);
+            while let Some(notice) = self.notices.pop_front() {
+                self.noticed(notice);
             }
             self.watch_topics();
-            self.look_up();
             self.commit_by_itself();
-            self.fetcher.fetch(&mut self.readings);
             let auto_commit = Some(self.next_auto_commit).filter(|_| self.commits_by_itself());
-            let retry = Fetcher::next_retry(&self.readings, now);
-            let next = [auto_commit, retry].into_iter().flatten().min().unwrap_or(now + LONG);
-            if self.timer.deadline() > next || self.timer.is_elapsed() {
-                self.timer.as_mut().reset(next);
-            }
-            if self.timer.as_mut().poll(context).is_pending() {
+            if self.go_on(context, auto_commit) {
                 return;
             }
+        }
+    }
+
+    /// The same for somebody who only wants to know a position. The program may still be at work on the records that it has: nothing
+    /// is committed by itself, and the assignment changes with the next poll.
+    pub(super) fn drive_positions(&mut self, context: &mut Context<'_>) {
+        loop {
+            self.hear(context);
+            if self.go_on(context, None) {
+                return;
+            }
+        }
+    }
+
+    /// Takes in what has come.
+    fn hear(&mut self, context: &mut Context<'_>) {
+        // It may have run out since the last turn, or between two polls: whoever waited for it is asked again.
+        self.fetcher.due |= self.timer.is_elapsed();
+        while let Poll::Ready(Some((tag, outcome))) = self.answers.poll_recv(context) {
+            let errors = self.fetcher.answered(tag, outcome, &mut self.readings);
+            errors.into_iter().for_each(|error| self.untold.add(error));
+            self.fetcher.due = true;
+        }
+        while let Poll::Ready(Some(event)) = self.events.poll_recv(context) {
+            self.happened(event);
+            self.fetcher.due = true;
+        }
+        while let Poll::Ready(Some(())) = self.news.poll_recv(context) {
             self.fetcher.due = true;
         }
     }
 
-    fn happened(&mut self, event: Event) {
+    /// Asks for positions and records, and sleeps until something is due, at this time at the latest. `false` where that is now.
+    fn go_on(&mut self, context: &mut Context<'_>, latest: Option<Instant>) -> bool {
+        // Before it is looked at what may be asked again: what may a moment later is not forgotten.
+        let now = Instant::now();
+        self.look_up();
+        self.fetch();
+        let retry = Fetcher::next_retry(&self.readings, now);
+        let next = [latest, retry].into_iter().flatten().min().unwrap_or(now + LONG);
+        if self.timer.deadline() > next || self.timer.is_elapsed() {
+            self.timer.as_mut().reset(next);
+        }
+        let sleeps = self.timer.as_mut().poll(context).is_pending();
+        self.fetcher.due |= !sleeps;
+        sleeps
+    }
+
+    pub(super) fn happened(&mut self, event: Event) {
         match event {
-            Event::Group(notice) => self.noticed(notice),
+            Event::Group(notice) => self.notices.push_back(notice),
             Event::Connected(node, outcome) => self.fetcher.connected(node, outcome),
-            Event::Failed(error) => self.errors.push_back(error),
+            Event::Failed(error) => self.untold.add(error),
             Event::Committed(asked, outcome) => self.take_committed(&asked, outcome),
             Event::Listed(asked, outcomes) => self.take_listed(&asked, outcomes),
+            Event::EpochEnds(doubts, ends) => self.take_epoch_ends(doubts, ends),
             Event::AutoCommitted(offsets, outcome) => self.committed_by_itself(&offsets, outcome),
-            Event::GivenUp(outcome) => self.given_up(outcome),
-            // It is looked at in every turn.
-            Event::Metadata => {}
         }
     }
 }

@@ -8,7 +8,7 @@
 //! ```
 
 use tokio::time::Instant;
-use types::{NodeId, Offset};
+use types::{LeaderEpoch, NO_EPOCH, NodeId, Offset};
 
 use crate::admin::OffsetSpec;
 
@@ -43,6 +43,10 @@ pub(super) struct Reading {
     pub(super) log_start: Option<Offset>,
     /// A replica that the leader has sent us to, and until when (KIP-392).
     pub(super) preferred: Option<(NodeId, Instant)>,
+    /// The epoch of the last leader that is known to have everything before the position.
+    pub(super) valid_in: LeaderEpoch,
+    /// A later one is being asked.
+    pub(super) is_in_doubt: bool,
     /// Not asked again before this time.
     pub(super) not_before: Option<Instant>,
     /// The last position that was committed by itself.
@@ -59,6 +63,8 @@ impl Reading {
             last_stable: None,
             log_start: None,
             preferred: None,
+            valid_in: NO_EPOCH,
+            is_in_doubt: false,
             not_before: None,
             committed: None,
         }
@@ -68,6 +74,14 @@ impl Reading {
     pub(super) fn offset(&self) -> Option<Offset> {
         match self.position {
             Position::At { offset, .. } => Some(offset),
+            _ => None,
+        }
+    }
+
+    /// The epoch of the last record, where it is not certain that a leader of this epoch has that record.
+    pub(super) fn doubtful_epoch(&self, leader_epoch: LeaderEpoch) -> Option<LeaderEpoch> {
+        match self.position {
+            Position::At { epoch, .. } => epoch.filter(|epoch| leader_epoch > self.valid_in.max(*epoch)),
             _ => None,
         }
     }

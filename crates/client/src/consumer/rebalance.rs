@@ -5,7 +5,8 @@
 //! ```
 //!
 //! Eager members give everything up before they join. Cooperative ones (all strategies are cooperative) keep reading, give up
-//! what the assignment takes from them, and join once more, so that others can have it (KIP-429).
+//! what the assignment takes from them, and join once more, so that others can have it (KIP-429). Where the coordinator assigns
+//! (KIP-848) there is nothing to join: assignments come whenever it likes, and each is carried out in the same way.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +18,7 @@ use super::error::{CommitError, ConsumerError};
 use super::membership::{Notice, Order, Wish};
 use super::position::{Position, Reading};
 use super::{Consumer, Event, Subscribed};
-use crate::config::AssignmentStrategy;
+use crate::config::{AssignmentStrategy, GroupProtocol};
 
 /// Where the consumer stands in a rebalance.
 #[derive(Debug)]
@@ -25,7 +26,7 @@ pub(super) enum Phase {
     /// It reads what it has.
     Settled,
     /// Offsets of these partitions are being committed before they go.
-    GivingUp { partitions: BTreeSet<TopicPartition>, then: Then },
+    GivingUp { turn: u64, partitions: BTreeSet<TopicPartition>, then: Then },
     /// It waits for its assignment.
     Joining,
 }
@@ -34,8 +35,8 @@ pub(super) enum Phase {
 #[derive(Debug)]
 pub(super) enum Then {
     Join,
-    /// This is the whole assignment.
-    Settle(BTreeSet<TopicPartition>),
+    /// This is the whole assignment, and its number.
+    Settle(BTreeSet<TopicPartition>, u64),
 }
 
 impl Phase {
@@ -50,8 +51,16 @@ impl Consumer {
         self.config.assignment_strategies.iter().copied().all(AssignmentStrategy::is_cooperative)
     }
 
+    fn is_assigned_by_coordinator(&self) -> bool {
+        self.config.group_protocol == GroupProtocol::Consumer
+    }
+
     /// There is a reason to divide anew: gives up what has to be, then joins.
     pub(super) fn rebalance(&mut self) {
+        if self.is_assigned_by_coordinator() {
+            // It will say what has to be given up.
+            return self.order_join(Vec::new());
+        }
         if !matches!(self.phase, Phase::Settled) {
             self.rejoin = true;
             return;
@@ -65,16 +74,18 @@ impl Consumer {
 
     fn give_up(&mut self, partitions: BTreeSet<TopicPartition>, then: Then) {
         let offsets = self.offsets_to_leave(&partitions);
-        self.phase = Phase::GivingUp { partitions, then };
+        self.serial += 1;
+        let turn = self.serial;
+        self.phase = Phase::GivingUp { turn, partitions, then };
         let pending = if offsets.is_empty() { None } else { self.commit(offsets).ok() };
         let Some(pending) = pending else {
-            return self.given_up(Ok(()));
+            return self.given_up(turn, Ok(()));
         };
         let events = self.sender.clone();
         tokio::spawn(async move {
             let outcome = pending.await;
             // A consumer that was dropped does not need it.
-            let _ = events.send(Event::GivenUp(outcome));
+            let _ = events.send(Event::Group(Notice::GivenUp(turn, outcome)));
         });
     }
 
@@ -97,29 +108,45 @@ impl Consumer {
     }
 
     /// Offsets of partitions that go were committed, or could not be.
-    pub(super) fn given_up(&mut self, outcome: Result<(), CommitError>) {
+    fn given_up(&mut self, done: u64, outcome: Result<(), CommitError>) {
         if let Err(error) = outcome {
             tracing::warn!(%error, "offsets were not committed before partitions went");
         }
-        let Phase::GivingUp { partitions, then } = std::mem::replace(&mut self.phase, Phase::Settled) else { return };
+        // The partitions may have been lost meanwhile, and others come.
+        if !matches!(self.phase, Phase::GivingUp { turn, .. } if turn == done) {
+            return;
+        }
+        let phase = std::mem::replace(&mut self.phase, Phase::Settled);
+        let Phase::GivingUp { partitions, then, .. } = phase else { return };
         self.readings.retain(|partition, _| !partitions.contains(partition));
         match then {
             Then::Join => self.join(),
-            Then::Settle(assigned) => self.settle(assigned, !partitions.is_empty()),
+            Then::Settle(assigned, number) => self.settle(assigned, number, !partitions.is_empty()),
         }
     }
 
     fn join(&mut self) {
-        let Some(group) = &self.group else { return };
         self.phase = Phase::Joining;
-        let topics = self.subscription().into_iter().collect();
-        let owned = self.readings.keys().cloned().collect();
-        // The task lives as long as this consumer.
-        let _ = group.orders.send(Order::Join(Wish { topics, owned }));
+        self.order_join(self.readings.keys().cloned().collect());
+    }
+
+    fn order_join(&self, owned: Vec<TopicPartition>) {
+        let pattern = match &self.subscribed {
+            Subscribed::Pattern { for_coordinator, .. } => for_coordinator.clone(),
+            _ => None,
+        };
+        self.order(Order::Join(Wish { topics: self.subscription().into_iter().collect(), pattern, owned }));
+    }
+
+    fn order(&self, order: Order) {
+        if let Some(group) = &self.group {
+            // The task lives as long as this consumer.
+            let _ = group.orders.send(order);
+        }
     }
 
     /// The assignment is in force. `gave_up`: others wait for what this member had.
-    fn settle(&mut self, assigned: BTreeSet<TopicPartition>, gave_up: bool) {
+    fn settle(&mut self, assigned: BTreeSet<TopicPartition>, number: u64, gave_up: bool) {
         self.phase = Phase::Settled;
         self.fetcher.due = true;
         let added: Vec<TopicPartition> =
@@ -131,32 +158,39 @@ impl Consumer {
         if let Some(listener) = &mut self.listener {
             listener.assigned(&added);
         }
-        if std::mem::take(&mut self.rejoin) || gave_up {
+        if self.is_assigned_by_coordinator() {
+            self.order(Order::Settled(number));
+        } else if std::mem::take(&mut self.rejoin) || gave_up {
             self.rebalance();
         }
     }
 
-    /// What the group's task tells.
+    /// What is to be done about the assignment.
     pub(super) fn noticed(&mut self, notice: Notice) {
         if !matches!(self.subscribed, Subscribed::Topics(_) | Subscribed::Pattern { .. }) {
             return;
         }
         match notice {
+            Notice::GivenUp(turn, outcome) => self.given_up(turn, outcome),
             Notice::Rebalance => {
                 if matches!(self.phase, Phase::Settled) {
                     self.rebalance();
                 }
             }
-            Notice::Assigned(partitions) => {
+            Notice::Assigned { number, partitions } => {
                 let assigned: BTreeSet<TopicPartition> = partitions.into_iter().collect();
                 let leaving = self.readings.keys().filter(|partition| !assigned.contains(partition)).cloned();
                 let leaving: BTreeSet<TopicPartition> = leaving.collect();
-                self.give_up(leaving, Then::Settle(assigned));
+                self.give_up(leaving, Then::Settle(assigned, number));
             }
             Notice::Lost(reason) => {
                 tracing::info!(group = ?self.config.group_id, reason, "lost the membership: joining again");
+                let joins_already = matches!(self.phase, Phase::Joining);
                 self.lose();
-                self.rebalance();
+                match joins_already {
+                    true => self.phase = Phase::Joining,
+                    false => self.rebalance(),
+                }
             }
             Notice::Failed(error) => {
                 self.lose();
@@ -183,7 +217,7 @@ impl Consumer {
             return;
         }
         self.metadata_seen = metadata.version;
-        if let Subscribed::Pattern { regex, matched } = &mut self.subscribed {
+        if let Subscribed::Pattern { regex, matched, .. } = &mut self.subscribed {
             let excluded = self.config.exclude_internal_topics;
             let matching = metadata.topics.iter().filter(|(name, topic)| {
                 topic.error.is_none() && regex.is_match(name) && !(excluded && topic.is_internal)
@@ -198,7 +232,7 @@ impl Consumer {
             for topic in topics {
                 let refused = metadata.topic(topic).map(|info| info.error);
                 if let Some(code) = refused.filter(|code| !code.is_none() && !code.is_retriable()) {
-                    self.errors.push_back(ConsumerError::Topic { topic: topic.clone(), code });
+                    self.untold.add(ConsumerError::Topic { topic: topic.clone(), code });
                 }
             }
         }

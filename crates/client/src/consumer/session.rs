@@ -7,6 +7,8 @@ use types::{ErrorCode, Offset, TopicPartition, Uuid};
 /// No session yet: the request names everything, and asks for one.
 const NO_SESSION: i32 = 0;
 const FIRST_EPOCH: i32 = 0;
+/// Ends the session that the request names.
+const FINAL_EPOCH: i32 = -1;
 
 /// What is asked of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,6 +76,12 @@ impl Session {
             // The broker has forgotten the session, or something was lost in between: everything is named again.
             _ => self.end(),
         }
+    }
+
+    /// The request that ends the session at the broker, if there is one.
+    pub(super) fn goodbye(&self) -> Option<SessionRequest> {
+        let goodbye = SessionRequest { id: self.id, epoch: FINAL_EPOCH, asked: Vec::new(), forgotten: Vec::new() };
+        (self.id != NO_SESSION).then_some(goodbye)
     }
 
     /// There was no answer.

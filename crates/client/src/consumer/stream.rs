@@ -1,6 +1,5 @@
 //! The records of a consumer as an asynchronous sequence.
 
-use std::collections::VecDeque;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -16,22 +15,29 @@ pub struct RecordStream<'a> {
     consumer: &'a mut Consumer,
     /// While the program waits for a record it counts as polling; while it works on one, `max.poll.interval.ms` runs.
     waiting: Option<Polling>,
-    next: VecDeque<ConsumerRecord>,
+    /// Empty between two records; its memory is used again.
+    next: Vec<ConsumerRecord>,
 }
 
 impl<'a> RecordStream<'a> {
     pub(super) fn new(consumer: &'a mut Consumer) -> RecordStream<'a> {
-        RecordStream { consumer, waiting: None, next: VecDeque::with_capacity(1) }
+        RecordStream { consumer, waiting: None, next: Vec::with_capacity(1) }
     }
 
-    /// The next record.
+    /// The next record. May be given up at any moment without losing anything; the program does not count as polling then.
     pub async fn next(&mut self) -> Result<ConsumerRecord, ConsumerError> {
+        self.waiting = None;
+        let _waiting = self.consumer.group.as_ref().map(|group| group.shared.polls());
         loop {
-            let next = std::future::poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await;
-            if let Some(record) = next {
+            if let Some(record) = std::future::poll_fn(|context| self.poll_record(context)).await {
                 return record;
             }
         }
+    }
+
+    fn poll_record(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<ConsumerRecord, ConsumerError>>> {
+        let polled = std::task::ready!(self.consumer.poll_records(context, 1, &mut self.next));
+        Poll::Ready(polled.map(|()| self.next.pop()).transpose())
     }
 }
 
@@ -49,17 +55,39 @@ impl Stream for RecordStream<'_> {
         if this.waiting.is_none() {
             this.waiting = this.consumer.group.as_ref().map(|group| group.shared.polls());
         }
-        while this.next.is_empty() {
-            match this.consumer.poll_records(context, 1) {
-                Poll::Pending => return Poll::Pending,
-                Poll::Ready(Ok(records)) => this.next.extend(records),
-                Poll::Ready(Err(error)) => {
-                    this.waiting = None;
-                    return Poll::Ready(Some(Err(error)));
-                }
-            }
-        }
+        let record = std::task::ready!(this.poll_record(context));
         this.waiting = None;
-        Poll::Ready(this.next.pop_front().map(Ok))
+        Poll::Ready(record)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::TopicPartition;
+
+    use super::*;
+    use crate::IsolationLevel;
+    use crate::config::ConsumerConfig;
+    use crate::consumer::Event;
+    use crate::consumer::fetched::Fetched;
+
+    #[tokio::test]
+    async fn what_has_happened_is_heard_between_two_records() {
+        let mut consumer = Consumer::new(ConsumerConfig::new("127.0.0.1:1")).expect("a valid configuration");
+        let partition = TopicPartition::new("t", 0);
+        consumer.assign([partition.clone()]).expect("no group");
+        consumer.seek(&partition, 0).expect("it is assigned");
+        let mut batch = batch::BatchBuilder::new(0);
+        batch.append(1, None, Some(b"a"), &[]).append(1, None, Some(b"b"), &[]);
+        let batch = batch.build().expect("a batch");
+        let fetched = Fetched::new(partition, batch, 0, Vec::new(), IsolationLevel::ReadUncommitted, true);
+        consumer.fetcher.ready.push_back(fetched);
+        let events = consumer.sender.clone();
+        let mut stream = consumer.stream();
+        assert_eq!(stream.next().await.expect("a record").offset, 0);
+        let news = ConsumerError::WrongUse("news".to_owned());
+        events.send(Event::Failed(news.clone())).expect("the consumer is there");
+        assert_eq!(stream.next().await, Err(news));
+        assert_eq!(stream.next().await.expect("the next record").offset, 1);
     }
 }

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
 use batch::{BatchBuilder, Codec, Compression, HEADER_LENGTH};
+use bytes::Bytes;
 use foldhash::HashMap;
 use parking_lot::{Mutex, RwLock};
 use runtime::{Budget, Permit};
@@ -24,6 +25,7 @@ use types::{TimestampMs, TopicPartition};
 use super::delivery::{BatchOutcome, Completion, Delivery};
 use super::partitioner::{Sticky, choose_adaptively};
 use super::record::ProducerRecord;
+use super::spares::Spares;
 
 /// What bounds batches.
 #[derive(Clone, Copy, Debug)]
@@ -39,6 +41,7 @@ pub(super) struct Limits {
 pub(super) struct Accumulator {
     limits: Limits,
     budget: Budget,
+    spares: Spares,
     topics: RwLock<HashMap<Arc<str>, Arc<TopicQueue>>>,
     awakened: Mutex<Vec<Arc<PartitionQueue>>>,
     wake: Notify,
@@ -128,6 +131,7 @@ impl Accumulator {
         Accumulator {
             limits,
             budget: Budget::new(buffer_memory),
+            spares: Spares::new(limits.batch_size),
             topics: RwLock::default(),
             awakened: Mutex::default(),
             wake: Notify::new(),
@@ -261,8 +265,8 @@ impl Accumulator {
     }
 
     fn open_batch(&self, queue: &PartitionQueue, permit: Permit, last_size: usize) -> OpenBatch {
-        let capacity = (last_size + last_size / 8).clamp(512, self.limits.batch_size.max(512));
-        let mut builder = BatchBuilder::new(0).compression(self.limits.compression).capacity(capacity);
+        let expected = (last_size + last_size / 8).clamp(512, self.limits.batch_size.max(512));
+        let mut builder = BatchBuilder::new(0).compression(self.limits.compression).buffer(self.spares.take(expected));
         if self.limits.transactional {
             builder = builder.transactional();
         }
@@ -284,6 +288,11 @@ impl Accumulator {
         if let Some(completion) = completion {
             completion.complete(outcome);
         }
+    }
+
+    /// The bytes of a batch are not needed any more.
+    pub(super) fn reuse(&self, bytes: Bytes) {
+        self.spares.give(bytes);
     }
 
     /// Every batch that has not ended.

@@ -2,7 +2,7 @@
 //! a reference and a number.
 
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
@@ -22,32 +22,25 @@ pub(super) enum BatchOutcome {
     Split(Vec<(i32, Arc<Completion>)>),
 }
 
-/// The end of a batch, waited for by its records.
+/// The end of a batch, waited for by its records. Most of them ask when it is there, and then take no lock.
 #[derive(Debug)]
 pub(super) struct Completion {
     partition: TopicPartition,
-    state: Mutex<State>,
-}
-
-#[derive(Debug, Default)]
-struct State {
-    outcome: Option<BatchOutcome>,
-    wakers: Vec<Waker>,
+    outcome: OnceLock<BatchOutcome>,
+    wakers: Mutex<Vec<Waker>>,
 }
 
 impl Completion {
     pub(super) fn new(partition: TopicPartition) -> Arc<Completion> {
-        Arc::new(Completion { partition, state: Mutex::default() })
+        Arc::new(Completion { partition, outcome: OnceLock::new(), wakers: Mutex::default() })
     }
 
     /// Tells everybody.
     pub(super) fn complete(&self, outcome: BatchOutcome) {
-        let wakers = {
-            let mut state = self.state.lock();
-            debug_assert!(state.outcome.is_none(), "a batch ends once");
-            state.outcome = Some(outcome);
-            std::mem::take(&mut state.wakers)
-        };
+        let is_first = self.outcome.set(outcome).is_ok();
+        debug_assert!(is_first, "a batch ends once");
+        // Whoever has not seen it has left a waker, or looks once more when he has the lock.
+        let wakers = std::mem::take(&mut *self.wakers.lock());
         wakers.into_iter().for_each(Waker::wake);
     }
 
@@ -56,24 +49,27 @@ impl Completion {
         let mut pending: Vec<Arc<Completion>> = vec![self];
         while let Some(completion) = pending.pop() {
             let mut slot = None;
-            let outcome = std::future::poll_fn(|context| completion.poll_outcome(&mut slot, context)).await;
-            if let BatchOutcome::Split(parts) = outcome {
-                pending.extend(parts.into_iter().map(|(_, part)| part));
+            std::future::poll_fn(|context| completion.poll_outcome(&mut slot, context).map(|_| ())).await;
+            if let Some(BatchOutcome::Split(parts)) = completion.outcome.get() {
+                pending.extend(parts.iter().map(|(_, part)| part.clone()));
             }
         }
     }
 
-    fn poll_outcome(&self, slot: &mut Option<usize>, context: &mut Context<'_>) -> Poll<BatchOutcome> {
-        let mut state = self.state.lock();
-        if let Some(outcome) = &state.outcome {
-            return Poll::Ready(outcome.clone());
+    fn poll_outcome(&self, slot: &mut Option<usize>, context: &mut Context<'_>) -> Poll<&BatchOutcome> {
+        if let Some(outcome) = self.outcome.get() {
+            return Poll::Ready(outcome);
+        }
+        let mut wakers = self.wakers.lock();
+        if let Some(outcome) = self.outcome.get() {
+            return Poll::Ready(outcome);
         }
         // A future that is polled again, perhaps by another task, has its place already.
         match *slot {
-            Some(place) => state.wakers[place].clone_from(context.waker()),
+            Some(place) => wakers[place].clone_from(context.waker()),
             None => {
-                *slot = Some(state.wakers.len());
-                state.wakers.push(context.waker().clone());
+                *slot = Some(wakers.len());
+                wakers.push(context.waker().clone());
             }
         }
         Poll::Pending
@@ -82,7 +78,7 @@ impl Completion {
 
 /// What becomes of a record: a future that ends when the record has been written or has failed. It may be dropped, which
 /// changes nothing for the record.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 #[must_use = "a record that fails is told here only"]
 pub struct Delivery {
     completion: Arc<Completion>,
@@ -96,36 +92,41 @@ impl Delivery {
     }
 }
 
+impl Clone for Delivery {
+    /// The clone has no place among those who wait yet: in that of the original it would be woken instead of it.
+    fn clone(&self) -> Delivery {
+        Delivery::new(self.completion.clone(), self.index)
+    }
+}
+
 impl Future for Delivery {
     type Output = Result<RecordMetadata, SendError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         loop {
             let this = &mut *self;
-            match std::task::ready!(this.completion.poll_outcome(&mut this.slot, context)) {
-                BatchOutcome::Failed(error) => return Poll::Ready(Err(error)),
+            let part = match std::task::ready!(this.completion.poll_outcome(&mut this.slot, context)) {
+                BatchOutcome::Failed(error) => return Poll::Ready(Err(error.clone())),
                 BatchOutcome::Written { base_offset, log_append_time_ms } => {
                     return Poll::Ready(Ok(RecordMetadata {
                         partition: this.completion.partition.clone(),
                         offset: base_offset.map(|base| base + i64::from(this.index)),
-                        log_append_time_ms,
+                        log_append_time_ms: *log_append_time_ms,
                     }));
                 }
-                BatchOutcome::Split(parts) => {
-                    let mut begin = 0;
-                    let place = parts.into_iter().find_map(|(end, part)| {
-                        let found = (this.index < end).then(|| (part, this.index - begin));
-                        begin = end;
-                        found
-                    });
-                    let Some((completion, index)) = place else {
-                        return Poll::Ready(Err(SendError::Closed));
-                    };
-                    *this = Delivery { completion, index, slot: None };
-                }
-            }
+                BatchOutcome::Split(parts) => part_of(parts, this.index),
+            };
+            let Some(part) = part else { return Poll::Ready(Err(SendError::Closed)) };
+            *this = part;
         }
     }
+}
+
+/// Where a record of a batch is that was cut.
+fn part_of(parts: &[(i32, Arc<Completion>)], index: i32) -> Option<Delivery> {
+    let place = parts.iter().position(|(end, _)| index < *end)?;
+    let begin = if place == 0 { 0 } else { parts[place - 1].0 };
+    Some(Delivery::new(parts[place].1.clone(), index - begin))
 }
 
 #[cfg(test)]
@@ -148,6 +149,21 @@ mod tests {
         completion.complete(written(40));
         assert_eq!(early.await.expect("no panic").expect("written").offset, Some(42));
         assert_eq!(Delivery::new(completion, 0).await.expect("written").offset, Some(40));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_clone_of_one_who_waits_is_woken_beside_it() {
+        let completion = Completion::new(partition());
+        let mut original = Delivery::new(completion.clone(), 0);
+        let waits = std::future::poll_fn(|context| Poll::Ready(Pin::new(&mut original).poll(context).is_pending()));
+        assert!(waits.await);
+        let both = [tokio::spawn(original.clone()), tokio::spawn(original)];
+        tokio::task::yield_now().await;
+        completion.complete(written(7));
+        for one in both {
+            let told = tokio::time::timeout(std::time::Duration::from_secs(1), one).await.expect("woken");
+            assert_eq!(told.expect("no panic").expect("written").offset, Some(7));
+        }
     }
 
     #[tokio::test]

@@ -41,6 +41,7 @@ impl Sender {
         let base_offset = base_offset.filter(|offset| *offset >= 0);
         if let Some(batch) = self.windows[place].remove(serial) {
             self.windows[place].acknowledged(&batch, base_offset);
+            self.shared.accumulator.reuse(batch.bytes);
         }
         let log_append_time_ms = Some(log_append_time_ms).filter(|time| *time >= 0);
         self.shared.accumulator.complete(serial, BatchOutcome::Written { base_offset, log_append_time_ms });

@@ -2,7 +2,7 @@
 //!
 //! | question | file |
 //! |---|---|
-//! | where do records wait? | `accumulator.rs` |
+//! | where do records wait? | `accumulator.rs`, in buffers from `spares.rs` |
 //! | which partition does a record go to? | `partitioner.rs` |
 //! | who sends, and when? | `sender.rs` and its parts, `request.rs` |
 //! | what keeps the order? | `window.rs` |
@@ -18,6 +18,7 @@ mod partitioner;
 mod record;
 mod request;
 mod sender;
+mod spares;
 mod transaction;
 mod window;
 

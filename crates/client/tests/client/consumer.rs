@@ -145,6 +145,51 @@ async fn reading_begins_where_the_configuration_says() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_partition_that_was_sought_is_not_complained_about_any_more() {
+    let subject = Subject::start().await;
+    let topic = subject.topic(3).await;
+    let partitions = [0, 1, 2].map(|number| TopicPartition::new(topic.as_str(), number));
+    for partition in 0..3 {
+        write(&subject.servers, &topic, partition, ["value".to_owned()]).await;
+    }
+    let mut consumer = consumer(config(&subject).offset_reset(OffsetReset::None));
+    consumer.assign(partitions.clone()).expect("no group");
+    let first = consumer.poll(POLL).await.expect_err("nothing says where to begin");
+    assert!(first.partition().is_some_and(|partition| partitions.contains(partition)), "{first}");
+    for partition in &partitions {
+        consumer.seek(partition, 0).expect("assigned");
+    }
+    assert_eq!(poll_records(&mut consumer, 3).await.len(), 3);
+}
+
+#[tokio::test]
+async fn a_partition_without_a_leader_does_not_keep_back_the_others() {
+    let broker = ScriptedBroker::start(&[]).await;
+    broker.add_leaderless_partition();
+    let config = ConsumerConfig::new(broker.address.as_str()).offset_reset(OffsetReset::Earliest);
+    let mut consumer = consumer(config);
+    consumer.assign([0, 1].map(|number| TopicPartition::new("t", number))).expect("no group");
+    assert_eq!(value(&poll_records(&mut consumer, 1).await[0]), "v");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consumer_that_goes_leaves_no_fetch_session_behind() {
+    const SESSIONS: &str = "kafka_server_fetchsessioncache_numincrementalfetchsessions";
+    let broker = TestBroker::in_memory().await;
+    let servers = broker.address().to_string();
+    let admin = Admin::new(AdminConfig::new(servers.as_str())).expect("valid");
+    let created = admin.create_topics([NewTopic::new("t", 1, 1)], Execution::Apply).await;
+    assert!(created.values().all(Result::is_ok), "{created:?}");
+    write(&servers, "t", 0, ["value".to_owned()]).await;
+    let mut consumer = consumer(ConsumerConfig::new(servers.as_str()).offset_reset(OffsetReset::Earliest));
+    consumer.assign([TopicPartition::new("t", 0)]).expect("no group");
+    poll_records(&mut consumer, 1).await;
+    assert_eq!(broker.metric(SESSIONS), Some(1.0));
+    drop(consumer);
+    eventually("its session has ended", async || broker.metric(SESSIONS) == Some(0.0)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_offset_that_was_deleted_is_gone_over_or_named() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;

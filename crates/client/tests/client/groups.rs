@@ -1,4 +1,5 @@
-//! Members of a group: who reads what, what is committed, what happens when members come and go.
+//! Members of a group: who reads what, what is committed, what happens when members come and go. `consumer_protocol.rs` has those
+//! whose coordinator assigns.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,8 +8,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use vltava_client::{
-    AssignmentStrategy, CommitError, CommittedOffset, Consumer, ConsumerConfig, Execution, NewPartitions, NewTopic,
-    OffsetReset, RebalanceListener, TopicPartition,
+    AssignmentStrategy, CommitError, CommittedOffset, Consumer, ConsumerConfig, ErrorCode, Execution, NewPartitions,
+    NewTopic, OffsetReset, RebalanceListener, TopicPartition,
 };
 
 use crate::consumer::{poll_records, value, write};
@@ -17,11 +18,11 @@ use crate::subject::{Subject, unique};
 /// The shortest that brokers allow.
 const SESSION: Duration = Duration::from_secs(6);
 /// How long a group may take to come to rest.
-const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 /// How long a poll may take.
-const POLL: Duration = Duration::from_millis(100);
+pub(crate) const POLL: Duration = Duration::from_millis(100);
 
-fn config(subject: &Subject, group: &str) -> ConsumerConfig {
+pub(crate) fn config(subject: &Subject, group: &str) -> ConsumerConfig {
     ConsumerConfig::new(subject.servers.as_str())
         .in_group(group)
         .offset_reset(OffsetReset::Earliest)
@@ -29,14 +30,18 @@ fn config(subject: &Subject, group: &str) -> ConsumerConfig {
         .heartbeat_interval(Duration::from_millis(200))
 }
 
-fn member(config: ConsumerConfig, topics: &[&str]) -> Consumer {
+pub(crate) fn member(config: ConsumerConfig, topics: &[&str]) -> Consumer {
     let mut consumer = Consumer::new(config).expect("a valid configuration");
     consumer.subscribe(topics.iter().copied()).expect("it has a group");
     consumer
 }
 
 /// Polls all members until it holds for what they have.
-async fn settle(what: &str, members: &mut [&mut Consumer], holds: impl Fn(&[BTreeSet<TopicPartition>]) -> bool) {
+pub(crate) async fn settle(
+    what: &str,
+    members: &mut [&mut Consumer],
+    holds: impl Fn(&[BTreeSet<TopicPartition>]) -> bool,
+) {
     let deadline = Instant::now() + PATIENCE;
     loop {
         for member in members.iter_mut() {
@@ -50,7 +55,7 @@ async fn settle(what: &str, members: &mut [&mut Consumer], holds: impl Fn(&[BTre
     }
 }
 
-fn sizes(assigned: &[BTreeSet<TopicPartition>]) -> Vec<usize> {
+pub(crate) fn sizes(assigned: &[BTreeSet<TopicPartition>]) -> Vec<usize> {
     let mut all = BTreeSet::new();
     assigned.iter().flatten().for_each(|partition| assert!(all.insert(partition), "{partition} has two owners"));
     assigned.iter().map(BTreeSet::len).collect()
@@ -58,7 +63,14 @@ fn sizes(assigned: &[BTreeSet<TopicPartition>]) -> Vec<usize> {
 
 /// Remembers what it hears.
 #[derive(Clone, Default)]
-struct Ear(Arc<Mutex<Vec<(&'static str, usize)>>>);
+pub(crate) struct Ear(Arc<Mutex<Vec<(&'static str, usize)>>>);
+
+impl Ear {
+    /// What has moved.
+    pub(crate) fn moved(&self) -> Vec<(&'static str, usize)> {
+        self.0.lock().iter().copied().filter(|(_, count)| *count > 0).collect()
+    }
+}
 
 impl RebalanceListener for Ear {
     fn assigned(&mut self, partitions: &[TopicPartition]) {
@@ -237,6 +249,34 @@ async fn offsets_are_committed_by_themselves_while_polling() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_the_program_still_works_on_is_not_committed() {
+    let subject = Subject::start().await;
+    let topic = subject.topic(2).await;
+    let [partition, other] = [0, 1].map(|number| TopicPartition::new(topic.as_str(), number));
+    write(&subject.servers, &topic, 0, (0..10).map(|number| number.to_string())).await;
+    let mut one = member(config(&subject, &unique("group")).auto_commit_interval(Duration::ZERO), &[&topic]);
+    poll_records(&mut one, 10).await;
+    assert_eq!(one.position(&partition).await, Ok(10));
+    // Commits are carried out one after the other: this is the last one.
+    one.commit_offsets([(other, CommittedOffset::new(0))]).await.expect("committed");
+    let committed = one.committed(std::slice::from_ref(&partition)).await.expect("known");
+    assert_ne!(committed.get(&partition).map(|committed| committed.offset), Some(10));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_for_a_topic_that_is_gone_is_refused_soon_and_the_others_are_made() {
+    let subject = Subject::start().await;
+    let (topic, gone) = (subject.topic(1).await, unique("gone"));
+    let mut consumer = Consumer::new(config(&subject, &unique("group"))).expect("a valid configuration");
+    let [there, gone] = [topic, gone].map(|topic| TopicPartition::new(topic, 0));
+    let offsets = [there.clone(), gone].map(|partition| (partition, CommittedOffset::new(0)));
+    // `default.api.timeout.ms` is longer.
+    let committed = tokio::time::timeout(PATIENCE, consumer.commit_offsets(offsets)).await.expect("answered");
+    assert_eq!(committed, Err(CommitError::Refused(ErrorCode::UnknownTopicOrPartition)));
+    assert!(consumer.committed(std::slice::from_ref(&there)).await.expect("known").contains_key(&there));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_listener_commits_is_where_the_next_owner_begins() {
     let subject = Subject::start().await;
     let topic = subject.topic(2).await;
@@ -267,6 +307,7 @@ async fn a_pattern_finds_topics_that_come_later_and_topics_that_grow() {
     let mut config = config(&subject, &unique("group"));
     config.client = config.client.metadata_max_age(Duration::from_millis(300));
     let mut consumer = Consumer::new(config).expect("a valid configuration");
+    consumer.subscribe_pattern("a)|(b").expect_err("no pattern by itself");
     consumer.subscribe_pattern(&format!("{prefix}-.*")).expect("a pattern");
     settle("the first topic", &mut [&mut consumer], |assigned| sizes(assigned) == [1]).await;
     create(format!("{prefix}-b")).await;

@@ -251,6 +251,59 @@ async fn nothing_is_lost_doubled_or_out_of_order_when_connections_break() {
     }
 }
 
+/// CVE-2026-35554: Java's producer gave the memory of a batch that had run out of time to the next one while it was still being sent, and records came
+/// into other topics.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn batches_that_run_out_of_time_on_their_way_leave_nothing_in_others() {
+    const TOPICS: [&str; 2] = ["one", "two"];
+    let proxy = Proxy::to("127.0.0.1:1").await;
+    let advertised = format!("PLAINTEXT://{}", proxy.address());
+    let broker = TestBroker::in_memory_with(&[("advertised.listeners", &advertised)]).await;
+    let own = broker.address().to_string();
+    proxy.turn_to(&own);
+    let admin = vltava_client::Admin::new(vltava_client::AdminConfig::new(proxy.address())).expect("valid");
+    let topics = TOPICS.map(|topic| vltava_client::NewTopic::new(topic, 1, 1));
+    let created = admin.create_topics(topics, Execution::Apply).await;
+    assert!(created.values().all(Result::is_ok), "{created:?}");
+    let client = ClientConfig::new(&proxy.address()).request_timeout(Duration::from_millis(300));
+    let config = ProducerConfig::new(client).linger(Duration::ZERO).delivery_timeout(Duration::from_millis(300));
+    let producer = producer(config.batch_size(2_000usize));
+
+    let value = |topic: &str, number: usize| format!("{topic} {number} ").repeat(1 + number % 40);
+    let mut late = 0;
+    for round in 0..5 {
+        eventually("the broker is reached", async || {
+            match producer.send(ProducerRecord::to("one").value(&value("one", 0))).await {
+                Ok(delivery) => delivery.await.is_ok(),
+                Err(_) => false,
+            }
+        })
+        .await;
+        let mut waiting = Vec::new();
+        for number in 0..400 {
+            let topic = TOPICS[number % 2];
+            let value = value(topic, round * 400 + number);
+            waiting.push(producer.send(ProducerRecord::to(topic).value(&value)).await.expect("taken"));
+            // The first is written by then, and those behind it are on their way.
+            if number == 200 {
+                waiting.remove(0).await.expect("written");
+                proxy.refuse();
+            }
+        }
+        for delivery in waiting {
+            late += usize::from(delivery.await.is_err());
+        }
+        proxy.turn_to(&own);
+    }
+    assert!(late > 0, "nothing ran out of time");
+    for topic in TOPICS {
+        for found in values(&own, topic, 0).await {
+            let number = found.split(' ').nth(1).and_then(|number| number.parse().ok());
+            assert_eq!(Some(found), number.map(|number| value(topic, number)), "in {topic}");
+        }
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_of_a_dropped_producer_fail_and_those_of_a_closed_one_do_not() {
     let subject = Subject::start().await;

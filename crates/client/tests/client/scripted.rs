@@ -1,7 +1,9 @@
-//! A broker that keeps the rules of idempotent producers and breaks down where a test says so. It refuses the first fetch.
+//! A broker that keeps the rules of idempotent producers and breaks down where a test says so. What readers find there is in
+//! `scripted_log.rs`.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use batch::BatchView;
 use bytes::{Bytes, BytesMut};
@@ -13,17 +15,24 @@ use wire::frame::{decode_request_header, response_frame};
 use wire::metadata_response::{Broker, Partition, Topic};
 use wire::produce_response::{PartitionResponse, Response};
 use wire::{
-    ApiKey, ApiVersionsResponse, InitProducerIdResponse, MetadataResponse, ProduceRequest, ProduceResponse, Request,
+    ApiKey, ApiVersionsResponse, FetchRequest, InitProducerIdResponse, ListOffsetsRequest, Message, MetadataResponse,
+    OffsetForLeaderEpochRequest, ProduceRequest, ProduceResponse,
 };
 
+use crate::scripted_log::Log;
+
 /// The versions that it speaks.
-const SPOKEN: [(ApiKey, i16); 5] = [
+const SPOKEN: [(ApiKey, i16); 7] = [
     (ApiKey::Produce, 9),
     (ApiKey::Fetch, 11),
+    (ApiKey::ListOffsets, 5),
     (ApiKey::Metadata, 9),
     (ApiKey::ApiVersions, 2),
     (ApiKey::InitProducerId, 3),
+    (ApiKey::OffsetForLeaderEpoch, 3),
 ];
+/// A fetch that finds nothing is held for so long.
+const HELD: Duration = Duration::from_millis(5);
 
 /// What happens to a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +63,9 @@ struct State {
     values: Vec<String>,
     epochs: Vec<i16>,
     next_producer: i64,
-    fetches: usize,
+    log: Log,
+    /// Is there a partition 1, which nobody leads?
+    has_leaderless: bool,
 }
 
 /// What the broker knows of a producer.
@@ -92,6 +103,16 @@ impl ScriptedBroker {
         self.state.lock().rest = fate;
     }
 
+    /// Looks at what readers find, or changes it.
+    pub(crate) fn with_log<T>(&self, act: impl FnOnce(&mut Log) -> T) -> T {
+        act(&mut self.state.lock().log)
+    }
+
+    /// From now on there is a partition 1, which nobody leads.
+    pub(crate) fn add_leaderless_partition(&self) {
+        self.state.lock().has_leaderless = true;
+    }
+
     /// What has been written.
     pub(crate) fn values(&self) -> Vec<String> {
         self.state.lock().values.clone()
@@ -112,6 +133,9 @@ async fn serve(mut stream: TcpStream, state: Arc<Mutex<State>>) {
             return;
         }
         let answer = answer(frame.freeze(), &mut state.lock());
+        if state.lock().log.is_read() {
+            tokio::time::sleep(HELD).await;
+        }
         if stream.write_all(&answer).await.is_err() {
             return;
         }
@@ -134,46 +158,41 @@ fn answer(frame: Bytes, state: &mut State) -> Bytes {
             let response = ApiVersionsResponse { error_code, api_keys: rows.collect(), ..Default::default() };
             response_frame(correlation, api, if newer { 0 } else { version }, &response)
         }
-        ApiKey::Metadata => response_frame(correlation, api, version, &metadata(state.port)),
+        ApiKey::Metadata => response_frame(correlation, api, version, &metadata(state)),
         ApiKey::InitProducerId => {
             state.next_producer += 1;
             let response = InitProducerIdResponse { producer_id: state.next_producer, ..Default::default() };
             response_frame(correlation, api, version, &response)
         }
         ApiKey::Produce => {
-            let request = <ProduceRequest as wire::Message>::decode(&mut body, version).expect("a produce request");
-            response_frame(correlation, ProduceRequest::API, version, &state.produce(&request))
+            let request = ProduceRequest::decode(&mut body, version).expect("a produce request");
+            response_frame(correlation, api, version, &state.produce(&request))
         }
         ApiKey::Fetch => {
-            state.fetches += 1;
-            response_frame(correlation, api, version, &fetched(state.fetches == 1))
+            let request = FetchRequest::decode(&mut body, version).expect("a fetch request");
+            response_frame(correlation, api, version, &state.log.fetch(&request))
+        }
+        ApiKey::ListOffsets => {
+            let request = ListOffsetsRequest::decode(&mut body, version).expect("a question for offsets");
+            response_frame(correlation, api, version, &state.log.list_offsets(&request))
+        }
+        ApiKey::OffsetForLeaderEpoch => {
+            let request = OffsetForLeaderEpochRequest::decode(&mut body, version).expect("a question for an epoch");
+            response_frame(correlation, api, version, &state.log.end_of_epoch(&request))
         }
         other => panic!("{other} is not spoken"),
     };
     encoded.and_then(wire::Encoded::into_bytes).expect("encoded")
 }
 
-/// One record, or a refusal.
-fn fetched(is_refused: bool) -> wire::FetchResponse {
-    use wire::fetch_response::{Partition, Response};
-    let mut builder = batch::BatchBuilder::new(0);
-    builder.append(1, None, Some(b"v"), &[]);
-    let records = if is_refused { Bytes::new() } else { builder.build().expect("a batch") };
-    let error_code = if is_refused { ErrorCode::FencedLeaderEpoch.code() } else { 0 };
-    let partition = Partition {
-        error_code,
-        high_watermark: 1,
-        records: Some(wire::Records::Bytes(records)),
-        ..Partition::default()
-    };
-    let topic = Response { topic: "t".into(), partitions: vec![partition], ..Response::default() };
-    wire::FetchResponse { responses: vec![topic], ..wire::FetchResponse::default() }
-}
-
-fn metadata(port: u16) -> MetadataResponse {
-    let broker = Broker { node_id: 1, host: "127.0.0.1".into(), port: port.into(), ..Broker::default() };
-    let partition = Partition { leader_id: 1, leader_epoch: 0, ..Partition::default() };
-    let topic = Topic { name: Some("t".into()), partitions: vec![partition], ..Topic::default() };
+fn metadata(state: &State) -> MetadataResponse {
+    let broker = Broker { node_id: 1, host: "127.0.0.1".into(), port: state.port.into(), ..Broker::default() };
+    let mut partitions = vec![Partition { leader_id: 1, leader_epoch: state.log.epoch(), ..Partition::default() }];
+    if state.has_leaderless {
+        let error_code = ErrorCode::LeaderNotAvailable.code();
+        partitions.push(Partition { partition_index: 1, leader_id: -1, error_code, ..Partition::default() });
+    }
+    let topic = Topic { name: Some("t".into()), partitions, ..Topic::default() };
     MetadataResponse { brokers: vec![broker], controller_id: 1, topics: vec![topic], ..MetadataResponse::default() }
 }
 

@@ -108,6 +108,30 @@ async fn who_is_not_believed_hears_why() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_shows_a_certificate_that_has_expired_is_refused() {
+    let authority = Authority::default();
+    let roots = authority.certificate();
+    let trust = ("ssl.truststore.certificates", roots.as_str());
+    // The first day of 2020.
+    let (key, chain) = authority.issue_until("localhost", 1_577_836_800);
+    let old = broker(&authority, &[("ssl.keystore.key", &key), ("ssl.keystore.certificate.chain", &chain)]).await;
+    let login = login("admin", "admin-secret");
+    let sasl = [("sasl.mechanism", "PLAIN"), ("sasl.jaas.config", login.as_str()), trust];
+    let refused = failure(&admin(&old, "SASL_SSL", &sasl)).await;
+    assert!(
+        matches!(&refused, ConnectFailure::TlsHandshake(told) if told == "the certificate expired on 2020-01-01"),
+        "{refused:?}"
+    );
+    let subject = broker(&authority, &[]).await;
+    let (key, chain) = authority.issue_until("admin", 1_577_836_800);
+    let own = [("ssl.keystore.key", key.as_str()), ("ssl.keystore.certificate.chain", chain.as_str()), trust];
+    let soon = ("default.api.timeout.ms", "1000");
+    let refused = failure(&admin(&subject, "SSL", &[&own[..], &[soon]].concat())).await;
+    // The reason may be lost where the server closes the connection before it is read.
+    assert!(matches!(refused, ConnectFailure::TlsHandshake(_) | ConnectFailure::ClosedAtOnce), "{refused:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_outlives_its_sessions() {
     let authority = Authority::default();
     let broker = broker(&authority, &[("connections.max.reauth.ms", "300")]).await;

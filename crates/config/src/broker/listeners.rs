@@ -25,8 +25,9 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         for good."
     "connection.failed.authentication.delay.ms" Int = Is("100"), AtLeast(0), Low, ReadOnly, Yes;
         "How long the answer to a failed authentication is held back, in milliseconds."
-    "max.connections" Int = Is("2147483647"), AtLeast(0), Medium, ClusterWide, Yes;
-        "The most connections open at once: on the node, those of controllers aside, and on each listener."
+    "max.connections" Int = Is("100000"), AtLeast(0), Medium, ClusterWide, Yes;
+        "The most connections open at once: on the node, those of controllers aside, and on each listener. Kafka's \
+        default is 2147483647; here it is 100000, so that strangers cannot take all memory."
     "max.connections.per.ip" Int = Is("2147483647"), AtLeast(0), Medium, ClusterWide, Yes;
         "The most connections open from one address at once."
     "max.connections.per.ip.overrides" Str = Is(""), AddressCounts, Medium, ClusterWide, Yes;

@@ -55,6 +55,6 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "How long a removed metadata file waits before it is deleted, in milliseconds."
     "internal.metadata.log.segment.bytes" Int = Null, Any, Internal, ReadOnly, Yes;
         "Replaces `metadata.log.segment.bytes` in tests, in bytes, without its lower bound."
-    "internal.metadata.max.batch.size.in.bytes" Int = Is("8388608"), Any, Internal, ReadOnly, Yes;
+    "internal.metadata.max.batch.size.in.bytes" Int = Is("8388608"), Any, Internal, ReadOnly, FIXED;
         "The largest batch of metadata records, in bytes."
 };

@@ -25,6 +25,6 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "How long a follower waits for an answer, in milliseconds."
     "num.replica.fetchers" Int = Is("1"), AtLeast(1), High, ClusterWide, CLUSTERS;
         "How many connections copy from each leader."
-    "num.replica.alter.log.dirs.threads" Int = Null, Any, High, ReadOnly, CLUSTERS;
-        "How many partitions move between log directories at a time."
+    "num.replica.alter.log.dirs.threads" Int = Null, Any, High, ReadOnly, Yes;
+        "How many partitions move between log directories at a time; unset: as many as there are directories."
 };

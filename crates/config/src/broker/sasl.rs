@@ -10,7 +10,7 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "sasl.mechanism.controller.protocol" Str = Is("GSSAPI"), Any, High, ReadOnly, CLUSTERS;
         "The mechanism used towards controllers."
     "sasl.jaas.config" Password = Null, Any, Medium, PerBroker, Yes;
-        "The login module and its options, as one JAAS entry."
+        "The login module and its options, as one JAAS entry. At run time only the users of PLAIN change; OAUTHBEARER goes by the file."
     "sasl.client.callback.handler.class" Class = Null, Any, Medium, ReadOnly, JVM;
         "The class that answers a SASL client's questions."
     "sasl.server.callback.handler.class" Class = Null, Any, Medium, ReadOnly, Yes;

@@ -9,11 +9,12 @@ use types::{ErrorCode, Str, TimestampMs};
 
 use super::member::Member;
 use super::members::Members;
+use super::pending::PendingJoins;
 use super::subscription::subscribed_topics;
 use super::{CONSUMER, GroupState, JoinAnswer, JoinedMember, SyncAnswer};
 use crate::stored::StoredGroup;
 use crate::timers::{Timer, Timers};
-use crate::{Answer, GroupRecord};
+use crate::{Answer, GroupRecord, Usage};
 
 /// The first rebalance of a group waits while members keep coming: in steps, and not longer than their rebalance timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,8 +37,7 @@ pub(crate) struct ClassicGroup {
     pub(crate) protocol_name: Option<Str>,
     pub(crate) leader: Option<Str>,
     pub(crate) members: Members,
-    /// Ids that were handed out and not used yet; each has a session timer.
-    pub(crate) pending_joins: BTreeSet<Str>,
+    pub(crate) pending_joins: PendingJoins,
     /// Members of this generation that have not synced yet.
     pub(crate) pending_syncs: BTreeSet<Str>,
     /// Somebody joined during the step of the initial delay that is under way.
@@ -62,7 +62,7 @@ impl ClassicGroup {
             protocol_name: None,
             leader: None,
             members: Members::default(),
-            pending_joins: BTreeSet::new(),
+            pending_joins: PendingJoins::default(),
             pending_syncs: BTreeSet::new(),
             new_member_added: false,
             initial_delay: None,
@@ -85,6 +85,12 @@ impl ClassicGroup {
         }
         group.note_subscribed_topics();
         group
+    }
+
+    /// What it takes is a part of this from now on.
+    pub(crate) fn count_in(&mut self, usage: &Usage) {
+        self.members.count_in(usage);
+        self.pending_joins.count_in(usage);
     }
 
     pub(crate) fn state(&self) -> GroupState {
@@ -282,7 +288,7 @@ impl ClassicGroup {
     pub(crate) fn cancel_timers(&self, timers: &mut Timers) {
         timers.cancel(Timer::Join(self.id.clone()));
         timers.cancel(Timer::Sync(self.id.clone()));
-        for member_id in self.members.ids().iter().chain(&self.pending_joins) {
+        for member_id in self.members.ids().iter().chain(self.pending_joins.iter()) {
             timers.cancel(Timer::Session { group: self.id.clone(), member: member_id.clone() });
             timers.cancel(Timer::HeldHeartbeat { group: self.id.clone(), member: member_id.clone() });
         }

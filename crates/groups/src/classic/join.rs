@@ -12,8 +12,7 @@ use bytes::Bytes;
 use machine::Ticket;
 use types::{ErrorCode, Str};
 
-use super::member::{Member, detached_protocols};
-use super::members::bytes_of;
+use super::member::{Member, bytes_of, bytes_with, detached_protocols};
 use super::{GroupState, GroupTurn};
 use crate::coordinator::Turn;
 use crate::{Answer, GroupRecord};
@@ -150,6 +149,9 @@ impl Turn<'_> {
             || command.session_timeout_ms > options.max_session_timeout_ms
         {
             Err(ErrorCode::InvalidSessionTimeout)
+        } else if command.member_id.is_empty() && command.new_member_id.len() > i16::MAX as usize {
+            // Made of a client id that is as long as it can be. No answer and no record could name the member.
+            Err(ErrorCode::InvalidRequest)
         } else if self.soft.is_being_deleted(&command.group_id) {
             Err(ErrorCode::CoordinatorLoadInProgress)
         } else if is_new_group && !command.member_id.is_empty() {
@@ -214,8 +216,14 @@ impl GroupTurn<'_> {
             Some(instance_id) => members.of_instance(instance_id).and_then(|id| members.get(id)),
             None => members.get(&command.member_id),
         };
-        let before = known.map_or(0, |member| bytes_of(member.protocols()));
-        let growth = bytes_of(&command.protocols).saturating_sub(before);
+        let said = bytes_of(&command.protocols);
+        let growth = match known {
+            Some(member) => said.saturating_sub(bytes_of(member.protocols())),
+            None => {
+                let (id, instance_id) = (&command.new_member_id, command.instance_id.as_deref());
+                said + bytes_with(id, instance_id, &command.client_id, &command.client_host)
+            }
+        };
         growth == 0 || members.bytes_of_all().saturating_add(growth) <= self.options.max_member_bytes
     }
 

@@ -11,6 +11,21 @@ use crate::stored::StoredMember;
 /// A member's protocols with its metadata for each, in the order of its preference.
 pub(crate) type Protocols = Vec<(Str, Bytes)>;
 
+/// About what a member takes beside texts, its timers included.
+pub(super) const MEMBER_BYTES: usize = 512;
+/// About what a protocol takes beside its name and its metadata.
+const PROTOCOL_BYTES: usize = 64;
+
+/// About how many bytes protocols take.
+pub(super) fn bytes_of(protocols: &Protocols) -> usize {
+    protocols.iter().map(|(name, metadata)| PROTOCOL_BYTES + name.len() + metadata.len()).sum()
+}
+
+/// About how many bytes a member takes with these texts, without its protocols.
+pub(super) fn bytes_with(member_id: &str, instance_id: Option<&str>, client_id: &str, client_host: &str) -> usize {
+    MEMBER_BYTES + member_id.len() + instance_id.map_or(0, str::len) + client_id.len() + client_host.len()
+}
+
 /// One member.
 #[derive(Debug)]
 pub(crate) struct Member {
@@ -22,6 +37,7 @@ pub(crate) struct Member {
     pub(crate) session_timeout_ms: i32,
     /// Counted by `Members`: changed through it only.
     pub(super) protocols: Protocols,
+    /// Counted by `Members`: changed through it only.
     pub(crate) assignment: Bytes,
     /// Counted by `Members`: changed through it only.
     pub(super) awaiting_join: Option<Ticket>,
@@ -48,6 +64,12 @@ impl Member {
             held_heartbeat: None,
             is_new: false,
         }
+    }
+
+    /// About how many bytes it takes.
+    pub(super) fn bytes(&self) -> usize {
+        let texts = bytes_with(&self.member_id, self.instance_id.as_deref(), &self.client_id, &self.client_host);
+        texts + bytes_of(&self.protocols) + self.assignment.len()
     }
 
     /// Static members keep their place while they are away, up to their session timeout.

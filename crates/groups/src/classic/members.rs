@@ -3,16 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use machine::Ticket;
+use machine::{Share, Ticket};
 use types::Str;
 
-use super::member::{Member, Protocols};
-use crate::usage::{Share, Usage};
-
-/// About what a member takes beside its protocols.
-const MEMBER_BYTES: usize = 512;
-/// About what a protocol takes beside its name and its metadata.
-const PROTOCOL_BYTES: usize = 64;
+use super::member::{Member, Protocols, bytes_of};
+use crate::Usage;
 
 /// The members of a group in the order of their ids.
 #[derive(Debug, Default)]
@@ -25,12 +20,6 @@ pub(crate) struct Members {
     awaiting_join: usize,
     /// The bytes that they take.
     bytes: Share,
-}
-
-/// About how many bytes a member takes that says this.
-pub(crate) fn bytes_of(protocols: &Protocols) -> usize {
-    let of_one = |(name, metadata): &(Str, Bytes)| PROTOCOL_BYTES + name.len() + metadata.len();
-    MEMBER_BYTES + protocols.iter().map(of_one).sum::<usize>()
 }
 
 impl Members {
@@ -58,10 +47,6 @@ impl Members {
         self.by_id.values()
     }
 
-    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Member> {
-        self.by_id.values_mut()
-    }
-
     pub(crate) fn ids(&self) -> Vec<Str> {
         self.by_id.keys().cloned().collect()
     }
@@ -73,12 +58,17 @@ impl Members {
 
     /// Their bytes are a part of this from now on.
     pub(crate) fn count_in(&mut self, usage: &Usage) {
-        self.bytes = usage.share_of_member_bytes().of(self.bytes.amount());
+        self.bytes.move_to(&usage.member_bytes);
+    }
+
+    /// How many bytes they take.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes.amount()
     }
 
     /// How many bytes the members of all groups take that are counted together.
     pub(crate) fn bytes_of_all(&self) -> usize {
-        self.bytes.total()
+        self.bytes.total().get()
     }
 
     /// How many joins wait.
@@ -92,6 +82,7 @@ impl Members {
             self.by_instance.insert(instance_id.clone(), member.member_id.clone());
         }
         self.count(&member.protocols, true);
+        self.resize(member.bytes(), 0);
         self.awaiting_join += usize::from(member.is_awaiting_join());
         self.by_id.insert(member.member_id.clone(), member);
     }
@@ -104,6 +95,7 @@ impl Members {
             self.by_instance.remove(instance_id.as_str());
         }
         self.count(&member.protocols, false);
+        self.resize(0, member.bytes());
         self.awaiting_join -= usize::from(member.is_awaiting_join());
         Some(member)
     }
@@ -114,6 +106,19 @@ impl Members {
         let before = std::mem::replace(&mut member.protocols, protocols.clone());
         self.count(&before, false);
         self.count(&protocols, true);
+        self.resize(bytes_of(&protocols), bytes_of(&before));
+    }
+
+    /// Gives each member what is there for it, or nothing.
+    pub(crate) fn assign(&mut self, mut assignments: BTreeMap<Str, Bytes>) {
+        let (mut more, mut less) = (0, 0);
+        for member in self.by_id.values_mut() {
+            let given = assignments.remove(member.member_id.as_str()).unwrap_or_default();
+            more += given.len();
+            less += member.assignment.len();
+            member.assignment = Bytes::copy_from_slice(&given);
+        }
+        self.resize(more, less);
     }
 
     /// Sets or takes the join that a member waits in; the one before is returned.
@@ -152,9 +157,11 @@ impl Members {
         self.by_id.values().map(|member| member.rebalance_timeout_ms).max().unwrap_or(0).max(0)
     }
 
+    fn resize(&mut self, more: usize, less: usize) {
+        self.bytes.set(self.bytes.amount() + more - less);
+    }
+
     fn count(&mut self, protocols: &Protocols, more: bool) {
-        let (bytes, change) = (self.bytes.amount(), bytes_of(protocols));
-        self.bytes.set(if more { bytes + change } else { bytes.saturating_sub(change) });
         for (name, _) in protocols {
             let speakers = self.speakers.entry(name.clone()).or_default();
             *speakers = if more { *speakers + 1 } else { speakers.saturating_sub(1) };
@@ -168,6 +175,7 @@ impl Members {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::classic::member::MEMBER_BYTES;
 
     fn member(id: &str, protocols: &[&str]) -> Member {
         Member {
@@ -220,6 +228,8 @@ mod tests {
         members.insert(member("b", &["range", "sticky"]));
         members.set_protocols("b", vec![("range".into(), Bytes::from_static(&[0; 100]))]);
         assert_eq!(usage.member_bytes(), 2 * one + 100);
+        members.assign([("b".into(), Bytes::from_static(&[0; 50])), ("c".into(), Bytes::from_static(&[0; 70]))].into());
+        assert_eq!(usage.member_bytes(), 2 * one + 150);
         members.remove("b");
         assert_eq!(usage.member_bytes(), one);
         drop(members);

@@ -16,6 +16,7 @@ mod join;
 mod leave;
 mod member;
 mod members;
+mod pending;
 mod rebalance;
 mod session;
 mod state;

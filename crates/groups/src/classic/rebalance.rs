@@ -1,5 +1,7 @@
 //! How a rebalance runs: it begins, members rejoin or are dropped, the next generation is made, members sync.
 
+use std::collections::BTreeMap;
+
 use types::{ErrorCode, Str};
 
 use super::group::InitialDelay;
@@ -136,9 +138,7 @@ impl GroupTurn<'_> {
 
     /// Takes every assignment back and tells all who wait for one why.
     pub(crate) fn fail_syncs(&mut self, code: ErrorCode) {
-        for member in self.group.members.iter_mut() {
-            member.assignment = bytes::Bytes::new();
-        }
+        self.group.members.assign(BTreeMap::new());
         for member_id in self.group.members.ids() {
             self.answer_waiting_sync(&member_id, SyncAnswer::refused(code));
         }

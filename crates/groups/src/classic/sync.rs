@@ -2,16 +2,14 @@
 //!
 //! Nobody is answered before the record with the assignment is committed; then the group is stable.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use machine::Ticket;
 use types::{ErrorCode, Str};
 
 use super::{GroupState, GroupTurn};
-use crate::Answer;
 use crate::coordinator::Turn;
 use crate::timers::Timer;
+use crate::{Answer, GroupRecord};
 
 /// A member wants its assignment; the leader brings those of all.
 #[derive(Clone, Debug, PartialEq)]
@@ -127,15 +125,11 @@ impl GroupTurn<'_> {
     /// Takes the leader's assignment: it is written, everybody who waits is answered, the group is stable. Members that the
     /// leader forgot get nothing; what it says about strangers is dropped.
     fn assign(&mut self, assignments: Vec<(Str, Bytes)>) {
-        let mut assignments: BTreeMap<Str, Bytes> = assignments.into_iter().collect();
-        for member in self.group.members.iter_mut() {
-            let given = assignments.remove(member.member_id.as_str()).unwrap_or_default();
-            member.assignment = Bytes::copy_from_slice(&given);
-        }
+        let before = self.group.members.bytes();
+        self.group.members.assign(assignments.into_iter().collect());
         let record = self.group.record();
-        if record.estimated_bytes() > self.options.max_record_bytes {
-            // The log could not take it. The members hear of it now, and the other groups of this log do not at all.
-            self.fail_syncs(ErrorCode::UnknownServerError);
+        if let Err(code) = self.check_assigned(&record, before) {
+            self.fail_syncs(code);
             self.prepare_rebalance();
             return;
         }
@@ -147,6 +141,19 @@ impl GroupTurn<'_> {
         }
         self.transition_to(GroupState::Stable);
         self.tally.classic_rebalances += 1;
+    }
+
+    /// May the group be as it is assigned now? `before` is what its members took until then.
+    fn check_assigned(&self, record: &GroupRecord, before: usize) -> Result<(), ErrorCode> {
+        let members = &self.group.members;
+        if record.estimated_bytes() > self.options.max_record_bytes {
+            // The log could not take it. The members hear of it now, and the other groups of this log do not at all.
+            Err(ErrorCode::UnknownServerError)
+        } else if members.bytes() > before && members.bytes_of_all() > self.options.max_member_bytes {
+            Err(ErrorCode::GroupMaxSizeReached)
+        } else {
+            Ok(())
+        }
     }
 }
 

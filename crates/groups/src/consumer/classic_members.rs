@@ -1,8 +1,9 @@
 //! Members that speak the classic protocol in a group of the consumer protocol: JoinGroup, SyncGroup, Heartbeat, LeaveGroup.
 //!
 //! To such a member the group looks like a classic one whose rebalances are short: a generation is its member epoch, a join
-//! and a sync are answered at once, and nobody is leader. A heartbeat tells it to rejoin when the group has gone on, when it must
-//! give something up, or when something it waits for is free.
+//! and a sync are answered at once, and nobody is leader. A heartbeat tells it to rejoin when there is a new target, when it must
+//! give something up, or when something it waits for is free. While a target is not due it would rejoin in vain, again and again
+//! (KAFKA-20272).
 
 use std::collections::BTreeMap;
 
@@ -102,7 +103,7 @@ impl Turn<'_> {
 
     fn classic_sync(&mut self, command: &SyncGroup) -> Result<SyncAnswer, Refusal> {
         let (id, member) = self.classic_member(&command.group_id, &command.member_id, command.instance_id.as_ref())?;
-        let group_epoch = self.consumer_group(&command.group_id).map_or(0, |group| group.epoch);
+        let target_epoch = self.consumer_group(&command.group_id).map_or(0, |group| group.target_epoch);
         if member.epoch != command.generation {
             return Err(ErrorCode::IllegalGeneration.into());
         }
@@ -113,7 +114,7 @@ impl Turn<'_> {
             return Err(ErrorCode::InconsistentGroupProtocol.into());
         }
         // One that gives something up has rejoined already, and does so again when it has.
-        if group_epoch > member.epoch && member.state != MemberState::UnrevokedPartitions {
+        if target_epoch > member.epoch && member.state != MemberState::UnrevokedPartitions {
             self.expect_classic_join(&command.group_id, &id, &member);
             return Err(ErrorCode::RebalanceInProgress.into());
         }
@@ -145,7 +146,7 @@ impl Turn<'_> {
         let session_ms = member.classic.as_ref().map_or(0, |classic| classic.session_timeout_ms);
         self.restart_classic_session(&group_id, &id, session_ms);
         let Some(group) = self.consumer_group(&group_id) else { return Ok(()) };
-        let must_rejoin = member.epoch < group.epoch
+        let must_rejoin = member.epoch < group.target_epoch
             || member.state == MemberState::UnrevokedPartitions
             || (member.state == MemberState::UnreleasedPartitions && !waits_for_others(group, &id, &member));
         if must_rejoin {

@@ -106,7 +106,12 @@ fn text(rest: &mut Bytes) -> Result<Option<Str>, MalformedProtocol> {
         return Ok(None);
     }
     let bytes = take(rest, usize::try_from(length).map_err(|_| MalformedProtocol)?)?;
-    Ok(Some(Str::from(String::from_utf8_lossy(&bytes).into_owned())))
+    let text = String::from_utf8_lossy(&bytes);
+    // What is no UTF-8 grows when it is replaced, and no record can say a longer text.
+    if text.len() > i16::MAX as usize {
+        return Err(MalformedProtocol);
+    }
+    Ok(Some(Str::from(text.into_owned())))
 }
 
 fn skip_bytes(rest: &mut Bytes) -> Result<(), MalformedProtocol> {
@@ -141,6 +146,20 @@ mod tests {
         for end in 0..SUBSCRIPTION.len() {
             assert!(subscription(&Bytes::from_static(&SUBSCRIPTION[..end])).is_err(), "{end}");
         }
+    }
+
+    #[test]
+    fn a_name_that_no_record_can_say_is_malformed() {
+        let named = |length: i16, byte: u8| {
+            let mut bytes = BytesMut::from(&b"\0\0\0\0\0\x01"[..]);
+            bytes.put_i16(length);
+            bytes.put_bytes(byte, length as usize);
+            bytes.put_i32(-1);
+            subscription(&bytes.freeze())
+        };
+        assert!(named(i16::MAX, b'a').is_ok());
+        assert!(named(10_000, 0xff).is_ok());
+        assert_eq!(named(i16::MAX, 0xff), Err(MalformedProtocol));
     }
 
     #[test]

@@ -80,14 +80,14 @@ impl Turn<'_> {
         for (id, protocols) in protocols {
             classic.members.set_protocols(&id, protocols);
         }
-        draft.records.push(classic.record());
+        draft.write_beside(classic.record());
         self.commit_draft(draft)?;
         self.drafts.insert(group_id.clone(), None);
         for id in group.member_ids() {
             let code = if Some(&id) == without { ErrorCode::UnknownMemberId } else { ErrorCode::RebalanceInProgress };
             self.forget_consumer(&group_id, &id, code);
         }
-        classic.members.count_in(&self.soft.usage);
+        classic.count_in(&self.soft.usage);
         self.soft.groups.insert(group_id.clone(), classic);
         self.open_group(&group_id).restart_sessions();
         Ok(())

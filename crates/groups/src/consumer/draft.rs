@@ -16,17 +16,19 @@ pub(crate) struct Draft<'a> {
     changed: Option<ConsumerGroup>,
     empty: ConsumerGroup,
     pub(crate) records: Vec<GroupRecord>,
+    /// About what the records take.
+    bytes: usize,
 }
 
 impl<'a> Draft<'a> {
     /// A group that exists, or a new one.
     pub(crate) fn of(id: Str, base: Option<&'a ConsumerGroup>) -> Draft<'a> {
-        Draft { id, base, changed: None, empty: ConsumerGroup::default(), records: Vec::new() }
+        Draft { id, base, changed: None, empty: ConsumerGroup::default(), records: Vec::new(), bytes: 0 }
     }
 
     /// A group that was changed before in this decision.
     pub(crate) fn continued(id: Str, changed: ConsumerGroup) -> Draft<'a> {
-        Draft { id, base: None, changed: Some(changed), empty: ConsumerGroup::default(), records: Vec::new() }
+        Draft { changed: Some(changed), ..Draft::of(id, None) }
     }
 
     /// The group as it will be.
@@ -38,7 +40,13 @@ impl<'a> Draft<'a> {
     pub(crate) fn write(&mut self, entry: ConsumerEntry) {
         let base = self.base;
         self.changed.get_or_insert_with(|| base.cloned().unwrap_or_default()).apply(&entry);
-        self.records.push(GroupRecord::Consumer(ConsumerRecord { group: self.id.clone(), entry }));
+        self.write_beside(GroupRecord::Consumer(ConsumerRecord { group: self.id.clone(), entry }));
+    }
+
+    /// Writes a record that changes nothing in the draft: one about the classic group of the same id.
+    pub(crate) fn write_beside(&mut self, record: GroupRecord) {
+        self.bytes += record.estimated_bytes();
+        self.records.push(record);
     }
 
     /// Has anything been written?
@@ -48,7 +56,7 @@ impl<'a> Draft<'a> {
 
     /// About how many bytes were written.
     pub(crate) fn estimated_bytes(&self) -> usize {
-        self.records.iter().map(GroupRecord::estimated_bytes).sum()
+        self.bytes
     }
 
     /// The records and the group as they leave it.

@@ -9,29 +9,37 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use machine::SharedMap;
 use types::{Str, Uuid};
 
 use super::member::ConsumerMember;
 use super::partitions::Partitions;
 use super::record::ConsumerEntry;
 use super::regex::ResolvedRegex;
+use super::size;
 use super::state::ConsumerGroupState;
 
-/// A group. Cheap to copy: members and targets are shared.
+/// A group. Cheap to copy and to change, however many members it has: every decision does both.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ConsumerGroup {
     pub(crate) epoch: i32,
     pub(crate) metadata_hash: i64,
     pub(crate) target_epoch: i32,
-    /// When the target was computed; 0 for never, or long ago.
+    /// When the target was computed, or the last member went; 0 for never, or long ago.
     pub(crate) target_timestamp: i64,
-    members: BTreeMap<Str, Arc<ConsumerMember>>,
+    members: SharedMap<Str, Arc<ConsumerMember>>,
     /// Instance id to member id, of static members.
-    instances: BTreeMap<Str, Str>,
-    targets: BTreeMap<Str, Arc<Partitions>>,
+    instances: SharedMap<Str, Str>,
+    targets: SharedMap<Str, Arc<Partitions>>,
     regexes: BTreeMap<Str, Arc<ResolvedRegex>>,
     /// How many members hold each partition: one, except while a log is read that compaction has been through.
-    owners: BTreeMap<(Uuid, i32), u32>,
+    owners: SharedMap<(Uuid, i32), u32>,
+    /// How many members name each topic that they read.
+    readers: SharedMap<Str, u32>,
+    /// About what the members take with what they say.
+    said_bytes: usize,
+    /// About what the members take with what they have and shall have, and patterns with their topics.
+    given_bytes: usize,
 }
 
 impl ConsumerGroup {
@@ -55,9 +63,24 @@ impl ConsumerGroup {
         self.targets.get(member_id).map(|target| &**target)
     }
 
+    /// Was the last target for anybody?
+    pub(crate) fn has_targets(&self) -> bool {
+        !self.targets.is_empty()
+    }
+
     /// Which topics a pattern stands for.
     pub fn regex(&self, pattern: &str) -> Option<&ResolvedRegex> {
         self.regexes.get(pattern).map(|resolved| &**resolved)
+    }
+
+    /// About how many bytes the members take with what they say.
+    pub(crate) fn said_bytes(&self) -> usize {
+        self.said_bytes
+    }
+
+    /// About how many bytes the group takes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.said_bytes + self.given_bytes
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -109,15 +132,13 @@ impl ConsumerGroup {
 
     /// The topics that the group reads.
     pub(crate) fn subscribed_topics(&self) -> BTreeSet<Str> {
-        let by_name = self.members.values().flat_map(|member| &member.topics);
         let by_pattern = self.regexes.values().flat_map(|resolved| &resolved.topics);
-        by_name.chain(by_pattern).cloned().collect()
+        self.readers.keys().chain(by_pattern).cloned().collect()
     }
 
     /// Does the group read this topic?
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
-        self.members.values().any(|member| member.topics.contains(topic))
-            || self.regexes.values().any(|resolved| resolved.topics.contains(topic))
+        self.readers.contains_key(topic) || self.regexes.values().any(|resolved| resolved.topics.contains(topic))
     }
 
     /// What the group is doing.
@@ -171,10 +192,14 @@ impl ConsumerGroup {
             }
             ConsumerEntry::Target(id, Some(value)) => {
                 let topics = value.topic_partitions.iter().map(|topic| (topic.topic_id, topic.partitions.clone()));
-                self.targets.insert(id.clone(), Arc::new(super::partitions::collect(topics)));
+                let target = super::partitions::collect(topics);
+                self.given_bytes += size::of_target(&target);
+                let replaced = self.targets.insert(id.clone(), Arc::new(target));
+                self.given_bytes -= replaced.map_or(0, |target| size::of_target(&target));
             }
             ConsumerEntry::Target(id, None) => {
-                self.targets.remove(id.as_str());
+                let removed = self.targets.remove(id.as_str());
+                self.given_bytes -= removed.map_or(0, |target| size::of_target(&target));
             }
             ConsumerEntry::Assignment(id, Some(value)) => self.change(id, |member| member.set_assignment(value)),
             ConsumerEntry::Assignment(id, None) => {
@@ -185,51 +210,57 @@ impl ConsumerGroup {
             ConsumerEntry::Regex(regex, Some(value)) => {
                 let topics = value.topics.iter().cloned().collect();
                 let resolved = ResolvedRegex { topics, version: value.version, timestamp: value.timestamp };
-                self.regexes.insert(regex.clone(), Arc::new(resolved));
+                self.given_bytes += size::of_pattern(regex, &resolved);
+                let replaced = self.regexes.insert(regex.clone(), Arc::new(resolved));
+                self.given_bytes -= replaced.map_or(0, |resolved| size::of_pattern(regex, &resolved));
             }
             ConsumerEntry::Regex(regex, None) => {
-                self.regexes.remove(regex.as_str());
+                let removed = self.regexes.remove(regex.as_str());
+                self.given_bytes -= removed.map_or(0, |resolved| size::of_pattern(regex, &resolved));
             }
         }
     }
 
     /// Changes a member, or a new one: after compaction any of its records may come first.
     fn change(&mut self, id: &Str, change: impl FnOnce(&mut ConsumerMember)) {
-        let before = self.members.remove(id.as_str());
-        if let Some(member) = &before {
-            self.let_go(id, member);
-        }
-        let mut member = before.map_or_else(ConsumerMember::new, Arc::unwrap_or_clone);
-        change(&mut member);
-        for place in member.held() {
-            *self.owners.entry(place).or_default() += 1;
-        }
-        if let Some(instance_id) = &member.instance_id {
-            self.instances.insert(instance_id.clone(), id.clone());
-        }
-        self.members.insert(id.clone(), Arc::new(member));
+        let before = self.members.get(id.as_str()).cloned();
+        let mut after = before.as_deref().cloned().unwrap_or_else(ConsumerMember::new);
+        change(&mut after);
+        self.recount(id, before.as_deref(), Some(&after));
+        self.members.insert(id.clone(), Arc::new(after));
     }
 
     fn remove(&mut self, id: &Str) {
         if let Some(member) = self.members.remove(id.as_str()) {
-            self.let_go(id, &member);
+            self.recount(id, Some(&*member), None);
         }
     }
 
-    fn let_go(&mut self, id: &Str, member: &ConsumerMember) {
-        for place in member.held() {
-            if let Some(owners) = self.owners.get_mut(&place) {
-                *owners -= 1;
-                if *owners == 0 {
-                    self.owners.remove(&place);
-                }
-            }
+    /// Counts what a member holds, reads and takes now instead of what it did before.
+    fn recount(&mut self, id: &Str, before: Option<&ConsumerMember>, after: Option<&ConsumerMember>) {
+        self.said_bytes += after.map_or(0, |member| size::of_member(id, member));
+        self.said_bytes -= before.map_or(0, |member| size::of_member(id, member));
+        self.given_bytes += after.map_or(0, size::of_held);
+        self.given_bytes -= before.map_or(0, size::of_held);
+        let nobody = ConsumerMember::default();
+        let (before, after) = (before.unwrap_or(&nobody), after.unwrap_or(&nobody));
+        if before.assigned != after.assigned || before.revoking != after.revoking {
+            let holds = |member: &ConsumerMember, (topic, partition)| member.held_since(topic, partition).is_some();
+            before.held().filter(|it| !holds(after, *it)).for_each(|it| count(&mut self.owners, &it, false));
+            after.held().filter(|it| !holds(before, *it)).for_each(|it| count(&mut self.owners, &it, true));
+        }
+        if before.topics != after.topics {
+            before.topics.difference(&after.topics).for_each(|it| count(&mut self.readers, it, false));
+            after.topics.difference(&before.topics).for_each(|it| count(&mut self.readers, it, true));
         }
         // A static member that came back under another id may have taken the instance over.
-        if let Some(instance_id) = &member.instance_id
+        if let Some(instance_id) = &before.instance_id
             && self.instances.get(instance_id.as_str()) == Some(id)
         {
             self.instances.remove(instance_id.as_str());
+        }
+        if let Some(instance_id) = &after.instance_id {
+            self.instances.insert(instance_id.clone(), id.clone());
         }
     }
 
@@ -244,5 +275,59 @@ impl ConsumerGroup {
         entries.push(ConsumerEntry::PartitionMetadata(None));
         entries.push(ConsumerEntry::Group(None));
         entries
+    }
+}
+
+/// There is one more of something, or one less. What there is none of has no entry.
+fn count<K: Ord + Clone>(counts: &mut SharedMap<K, u32>, key: &K, is_more: bool) {
+    let before = counts.get(key).copied().unwrap_or(0);
+    let after = if is_more { before + 1 } else { before.saturating_sub(1) };
+    if after == 0 {
+        counts.remove(key);
+    } else {
+        counts.insert(key.clone(), after);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[test]
+    fn a_change_copies_next_to_nothing_of_a_large_group() {
+        let mut group = ConsumerGroup::default();
+        let reader = ConsumerMember { topics: BTreeSet::from([Str::from("t")]), ..ConsumerMember::new() };
+        for number in 0..10_000 {
+            group.apply(&ConsumerEntry::member(&Str::from(format!("m{number}")), &reader));
+        }
+        let mut tried = group.clone();
+        let one = Str::from("m5000");
+        tried.apply(&ConsumerEntry::Member(one.clone(), None));
+        let compared = Cell::new(0);
+        let same = |a: &Arc<ConsumerMember>, b: &Arc<ConsumerMember>| {
+            compared.set(compared.get() + 1);
+            Arc::ptr_eq(a, b)
+        };
+        group.members.differences(&tried.members, same, |id, _, _| assert_eq!(*id, one));
+        assert!(compared.get() < 100, "{} members are not shared", compared.get());
+        assert_eq!((group.len(), tried.len()), (10_000, 9_999));
+    }
+
+    #[test]
+    fn topics_are_read_as_long_as_somebody_names_them() {
+        let mut group = ConsumerGroup::default();
+        let reader = |topics: &[&str]| ConsumerMember {
+            topics: topics.iter().map(|topic| Str::from(*topic)).collect(),
+            ..ConsumerMember::new()
+        };
+        let (a, b) = (Str::from("a"), Str::from("b"));
+        group.apply(&ConsumerEntry::member(&a, &reader(&["t", "u"])));
+        group.apply(&ConsumerEntry::member(&b, &reader(&["t"])));
+        group.apply(&ConsumerEntry::member(&a, &reader(&["v"])));
+        assert_eq!(group.subscribed_topics(), BTreeSet::from([Str::from("t"), Str::from("v")]));
+        group.apply(&ConsumerEntry::Member(b, None));
+        assert!(group.is_subscribed_to("v") && !group.is_subscribed_to("t"));
     }
 }

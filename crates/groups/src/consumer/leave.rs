@@ -13,6 +13,7 @@ use super::partitions::HeldPartitions;
 use super::record::ConsumerEntry;
 use crate::Answer;
 use crate::coordinator::Turn;
+use crate::timers::Timer;
 
 impl Turn<'_> {
     pub(super) fn consumer_leave(&mut self, ticket: Ticket, command: &ConsumerHeartbeat) -> Result<(), Refusal> {
@@ -52,6 +53,7 @@ impl Turn<'_> {
         draft.write(ConsumerEntry::assignment(member_id, &member));
         let (group_id, target) = (draft.id.clone(), super::target::Target::Current);
         self.commit_draft(draft)?;
+        self.soft.timers.cancel(Timer::Revocation { group: group_id.clone(), member: member_id.clone() });
         self.release_consumer(&group_id, member_id);
         self.expect_target(&group_id, target, true);
         Ok(())

@@ -31,6 +31,7 @@ mod reconcile;
 mod record;
 mod regex;
 mod resume;
+mod size;
 mod state;
 mod target;
 mod tend;

@@ -136,12 +136,6 @@ impl ConsumerEntry {
     }
 }
 
-/// About how many bytes a member takes in memory.
-pub(crate) fn member_bytes(member_id: &Str, member: &ConsumerMember) -> usize {
-    const FIXED_BYTES: usize = 512;
-    FIXED_BYTES + ConsumerEntry::member(member_id, member).estimated_bytes()
-}
-
 fn metadata_bytes(value: &ConsumerGroupMemberMetadataValue) -> usize {
     let text = |text: &Option<Str>| text.as_ref().map_or(0, |text| text.len());
     let classic = value.classic_member_metadata.iter().flat_map(|classic| &classic.supported_protocols);

@@ -3,8 +3,7 @@
 use types::Str;
 
 use super::group::ConsumerGroup;
-use super::member::MemberState;
-use super::record::member_bytes;
+use super::member::{AWAY, MemberState};
 use crate::coordinator::Turn;
 use crate::timers::Timer;
 
@@ -15,12 +14,10 @@ impl Turn<'_> {
             return;
         }
         let session_ms = self.soft.options.of_group(group_id).session_timeout_ms;
-        let bytes: usize = group.members().map(|(id, member)| member_bytes(id, member)).sum();
-        self.soft.consumer_bytes.set(self.soft.consumer_bytes.amount() + bytes);
         for (id, member) in group.members() {
             let session_ms = member.classic.as_ref().map_or(session_ms, |classic| classic.session_timeout_ms);
             self.restart_classic_session(group_id, id, session_ms);
-            if member.state == MemberState::UnrevokedPartitions && !member.is_classic() {
+            if member.state == MemberState::UnrevokedPartitions && !member.is_classic() && member.epoch != AWAY {
                 let timer = Timer::Revocation { group: group_id.clone(), member: id.clone() };
                 self.soft.timers.schedule(timer, self.now.after_ms(member.rebalance_timeout_ms.into()));
             }

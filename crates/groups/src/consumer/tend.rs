@@ -90,12 +90,15 @@ impl Turn<'_> {
     /// Brings forward everybody who is held, as far as one decision may write; the second value says whether that was all.
     fn find_news(&self, draft: &mut Draft<'_>) -> (Vec<News>, bool) {
         let mut news = Vec::new();
+        let target_epoch = draft.group().target_epoch;
         let living = self.soft.consumers.get(draft.id.as_str()).into_iter().flatten();
         for (member_id, _) in living.filter(|(_, member)| member.held.is_some()) {
             if draft.estimated_bytes() > self.soft.options.max_record_bytes / 2 {
                 return (news, false);
             }
-            let Some(before) = draft.group().member(member_id).cloned() else { continue };
+            // Whenever one of many members says something, nearly all others have what they shall have.
+            let waiting = draft.group().member(member_id).filter(|member| !member.is_reconciled_to(target_epoch));
+            let Some(before) = waiting.cloned() else { continue };
             let change = Change { id: member_id.clone(), after: before.clone(), before, replaced: None };
             // A member in a state that is not known here cannot be held; it hears of it at its next heartbeat.
             let Ok(after) = self.reconcile(draft, &change, false, None) else { continue };

@@ -72,13 +72,8 @@ impl Topics {
 
     /// The hash over all of these topics, which are in order; 0 if none of them exists.
     pub(crate) fn hash_of<'n>(&self, names: impl IntoIterator<Item = &'n Str>) -> i64 {
-        let mut bytes = Vec::new();
-        for name in names {
-            if let Some(topic) = self.topic(name) {
-                put_text(&mut bytes, name);
-                bytes.extend(self.topic_hash(&topic).to_le_bytes());
-            }
-        }
+        let topics = names.into_iter().filter_map(|name| self.topic(name));
+        let bytes: Vec<u8> = topics.flat_map(|topic| self.topic_hash(&topic).to_le_bytes()).collect();
         if bytes.is_empty() { 0 } else { XxHash3_64::oneshot(&bytes) as i64 }
     }
 
@@ -126,4 +121,53 @@ impl TopicView for NoTopics {
         Vec::new()
     }
     fn each_name(&self, _: &mut dyn FnMut(&Str)) {}
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Two topics; the first has replicas in several racks.
+    #[derive(Debug)]
+    struct TwoTopics;
+
+    const FOO: Uuid = Uuid::from_bytes([
+        0x01, 0x23, 0x45, 0x67, 0x89, 0xab, 0xcd, 0xef, 0xfe, 0xdc, 0xba, 0x98, 0x76, 0x54, 0x32, 0x10,
+    ]);
+    const BAR: Uuid = Uuid::from_bytes([
+        0x11, 0x11, 0x11, 0x11, 0x11, 0x11, 0x11, 0x11, 0x22, 0x22, 0x22, 0x22, 0x22, 0x22, 0x22, 0x22,
+    ]);
+
+    impl TopicView for TwoTopics {
+        fn topic(&self, name: &str) -> Option<TopicFacts> {
+            let (id, partitions) = match name {
+                "foo" => (FOO, 2),
+                "bar" => (BAR, 1),
+                _ => return None,
+            };
+            Some(TopicFacts { id, name: name.into(), partitions })
+        }
+        fn name(&self, _: Uuid) -> Option<Str> {
+            None
+        }
+        fn racks(&self, id: Uuid, partition: i32) -> Vec<Str> {
+            let racks: &[&str] = match partition {
+                _ if id == BAR => &[],
+                0 => &["rack1", "rack0"],
+                _ => &["rack2", "rack1"],
+            };
+            racks.iter().map(|rack| Str::from(*rack)).collect()
+        }
+        fn each_name(&self, _: &mut dyn FnMut(&Str)) {}
+    }
+
+    /// The numbers are those that Apache Kafka's coordinator comes to.
+    #[test]
+    fn hash_is_kafkas() {
+        let topics = Topics::new(Arc::new(TwoTopics));
+        let hash_of = |names: &[&str]| topics.hash_of(&names.iter().map(|name| Str::from(*name)).collect::<Vec<_>>());
+        assert_eq!(hash_of(&["foo"]), -3_651_539_661_068_893_492);
+        assert_eq!(hash_of(&["bar", "foo", "gone"]), -556_879_919_459_959_918);
+        assert_eq!(hash_of(&["gone"]), 0);
+    }
 }

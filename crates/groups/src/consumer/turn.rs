@@ -11,11 +11,11 @@ use super::heartbeat::{Change, Refusal};
 use super::member::{ConsumerMember, MemberState};
 use super::partitions::Partitions;
 use super::reconcile::Step;
-use super::record::{ConsumerEntry, ConsumerRecord, member_bytes};
+use super::record::ConsumerEntry;
 use super::target::Target;
+use crate::Answer;
 use crate::coordinator::Turn;
 use crate::timers::Timer;
-use crate::{Answer, GroupRecord};
 
 impl<'a> Turn<'a> {
     /// A group of the consumer protocol, as the decision so far leaves it.
@@ -62,7 +62,7 @@ impl<'a> Turn<'a> {
             // The log could not take it. Who asked hears of it, and the other groups of this log do not at all.
             return Err(ErrorCode::UnknownServerError.into());
         }
-        self.count_members_of(&draft)?;
+        self.check_memory(&draft)?;
         let id = draft.id.clone();
         let (mut records, changed) = draft.finish();
         if let Some(changed) = changed {
@@ -72,28 +72,18 @@ impl<'a> Turn<'a> {
         Ok(())
     }
 
-    /// Counts the bytes of the members that a draft writes; an error where they take more than before and there is no room for it.
-    fn count_members_of(&mut self, draft: &Draft<'_>) -> Result<(), Refusal> {
-        let written = draft.records.iter().filter_map(|record| match record {
-            GroupRecord::Consumer(ConsumerRecord { entry: ConsumerEntry::Member(id, _), .. }) => Some(id),
-            _ => None,
-        });
-        let written: BTreeSet<&Str> = written.collect();
-        if written.is_empty() {
+    /// Is there memory for the group as the draft leaves it? Members who say no more than before are always heard.
+    fn check_memory(&self, draft: &Draft<'_>) -> Result<(), Refusal> {
+        let (before, after) = (self.consumer_group(&draft.id), draft.group());
+        if after.said_bytes() <= before.map_or(0, ConsumerGroup::said_bytes) {
             return Ok(());
         }
-        let bytes = |group: Option<&ConsumerGroup>| -> usize {
-            written.iter().filter_map(|&id| Some(member_bytes(id, group?.member(id)?))).sum()
-        };
-        let (before, after) = (bytes(self.consumer_group(&draft.id)), bytes(Some(draft.group())));
-        let growth = after.saturating_sub(before);
-        if growth > 0 && self.soft.usage.member_bytes().saturating_add(growth) > self.soft.options.max_member_bytes {
-            let message = "The members of all groups take as much memory as they may.";
-            return Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message));
+        let growth = after.bytes().saturating_sub(before.map_or(0, ConsumerGroup::bytes));
+        if self.soft.usage.member_bytes().saturating_add(growth) <= self.soft.options.max_member_bytes {
+            return Ok(());
         }
-        let share = &mut self.soft.consumer_bytes;
-        share.set((share.amount() + after).saturating_sub(before));
-        Ok(())
+        let message = "The members of all groups take as much memory as they may.";
+        Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message))
     }
 
     /// Brings a member as far as it can go now, and writes that.

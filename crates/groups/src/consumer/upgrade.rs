@@ -24,7 +24,7 @@ impl Turn<'_> {
             let message = format!("Cannot upgrade classic group {group_id} to consumer group because {reason}.");
             Err(Refusal::new(ErrorCode::GroupIdNotFound, message))
         };
-        draft.records.push(GroupRecord::group_tombstone(&group_id));
+        draft.write_beside(GroupRecord::group_tombstone(&group_id));
         let living = self.soft.groups.get(group_id.as_str());
         let Some(living) = living.filter(|group| group.state() != GroupState::Empty) else { return Ok(()) };
         let options = self.soft.options.of_group(&group_id);
@@ -87,11 +87,8 @@ const CUSTOM: &str = "an unsupported custom assignor is in use. Please refer to 
 fn members_of(classic: &ClassicGroup, topics: &Topics) -> Result<Vec<(Str, ConsumerMember)>, &'static str> {
     let mut members = Vec::with_capacity(classic.members.len());
     for member in classic.members.iter() {
-        // Before its first generation a group has no protocol: what each prefers is as good.
-        let metadata = match &classic.protocol_name {
-            Some(name) => member.metadata(name),
-            None => member.protocols().first().map(|(_, metadata)| metadata.clone()).unwrap_or_default(),
-        };
+        // Not the selected protocol's: who joined since the last generation need not speak that.
+        let metadata = member.protocols().first().map(|(_, metadata)| metadata.clone()).unwrap_or_default();
         let said = consumer_protocol::subscription(&metadata).map_err(|_| MALFORMED)?;
         let given = consumer_protocol::assignment(&member.assignment).map_err(|_| MALFORMED)?;
         if given.has_user_data {

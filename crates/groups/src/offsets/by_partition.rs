@@ -6,6 +6,19 @@ use std::collections::BTreeMap;
 
 use types::Str;
 
+/// About what a group with anything in here takes beside its name, a topic of it, and a partition of that.
+const GROUP_BYTES: usize = 700;
+const TOPIC_BYTES: usize = 1_000;
+const PARTITION_BYTES: usize = 150;
+/// The most that one more value takes beside names and texts.
+pub(crate) const MOST_BYTES: usize = GROUP_BYTES + TOPIC_BYTES + PARTITION_BYTES;
+
+/// A value that may have a text, which takes memory of its own.
+pub(crate) trait WithText {
+    /// The length of the text.
+    fn text_bytes(&self) -> usize;
+}
+
 /// What a group has, by topic and partition.
 pub(crate) type Topics<T> = BTreeMap<Str, BTreeMap<i32, T>>;
 
@@ -14,11 +27,12 @@ pub(crate) type Topics<T> = BTreeMap<Str, BTreeMap<i32, T>>;
 pub(crate) struct ByPartition<T> {
     groups: BTreeMap<Str, Topics<T>>,
     len: usize,
+    bytes: usize,
 }
 
 impl<T> Default for ByPartition<T> {
     fn default() -> Self {
-        ByPartition { groups: BTreeMap::new(), len: 0 }
+        ByPartition { groups: BTreeMap::new(), len: 0, bytes: 0 }
     }
 }
 
@@ -36,6 +50,11 @@ impl<T> ByPartition<T> {
         self.len
     }
 
+    /// About how many bytes all of it takes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// All that a group has.
     pub(crate) fn group(&self, group: &str) -> Option<&Topics<T>> {
         self.groups.get(group)
@@ -46,25 +65,6 @@ impl<T> ByPartition<T> {
         self.groups.iter()
     }
 
-    pub(crate) fn insert(&mut self, group: &Str, topic: &Str, partition: i32, value: T) {
-        let topics = child(&mut self.groups, group);
-        self.len += usize::from(child(topics, topic).insert(partition, value).is_none());
-    }
-
-    pub(crate) fn remove(&mut self, group: &str, topic: &str, partition: i32) -> Option<T> {
-        let topics = self.groups.get_mut(group)?;
-        let partitions = topics.get_mut(topic)?;
-        let removed = partitions.remove(&partition);
-        self.len -= usize::from(removed.is_some());
-        if partitions.is_empty() {
-            topics.remove(topic);
-        }
-        if topics.is_empty() {
-            self.groups.remove(group);
-        }
-        removed
-    }
-
     /// Everything, in order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Str, &Str, i32, &T)> {
         self.groups.iter().flat_map(|(group, topics)| {
@@ -72,6 +72,41 @@ impl<T> ByPartition<T> {
                 partitions.iter().map(move |(&partition, value)| (group, topic, partition, value))
             })
         })
+    }
+}
+
+impl<T: WithText> ByPartition<T> {
+    pub(crate) fn insert(&mut self, group: &Str, topic: &Str, partition: i32, value: T) {
+        let topics = child(&mut self.groups, group);
+        if topics.is_empty() {
+            self.bytes += GROUP_BYTES + group.len();
+        }
+        let partitions = child(topics, topic);
+        if partitions.is_empty() {
+            self.bytes += TOPIC_BYTES + topic.len();
+        }
+        self.bytes += PARTITION_BYTES + value.text_bytes();
+        match partitions.insert(partition, value) {
+            Some(replaced) => self.bytes -= PARTITION_BYTES + replaced.text_bytes(),
+            None => self.len += 1,
+        }
+    }
+
+    pub(crate) fn remove(&mut self, group: &str, topic: &str, partition: i32) -> Option<T> {
+        let topics = self.groups.get_mut(group)?;
+        let partitions = topics.get_mut(topic)?;
+        let removed = partitions.remove(&partition)?;
+        self.len -= 1;
+        self.bytes -= PARTITION_BYTES + removed.text_bytes();
+        if partitions.is_empty() {
+            topics.remove(topic);
+            self.bytes -= TOPIC_BYTES + topic.len();
+        }
+        if topics.is_empty() {
+            self.groups.remove(group);
+            self.bytes -= GROUP_BYTES + group.len();
+        }
+        Some(removed)
     }
 }
 
@@ -87,6 +122,27 @@ fn child<'m, V: Default>(map: &'m mut BTreeMap<Str, V>, name: &Str) -> &'m mut V
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl WithText for char {
+        fn text_bytes(&self) -> usize {
+            self.len_utf8()
+        }
+    }
+
+    #[test]
+    fn what_is_there_is_counted_with_its_names_and_texts() {
+        let mut values = ByPartition::default();
+        let (group, topic) = (Str::from("g"), Str::from("topic"));
+        values.insert(&group, &topic, 0, 'a');
+        assert_eq!(values.bytes(), MOST_BYTES + 7);
+        values.insert(&group, &topic, 0, '😀');
+        values.insert(&group, &topic, 1, 'a');
+        assert_eq!(values.bytes(), MOST_BYTES + 6 + 4 + PARTITION_BYTES + 1);
+        values.remove("g", "topic", 0);
+        assert_eq!(values.bytes(), MOST_BYTES + 7);
+        values.remove("g", "topic", 1);
+        assert_eq!(values.bytes(), 0);
+    }
 
     #[test]
     fn names_go_with_their_last_partition() {

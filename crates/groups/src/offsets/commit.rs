@@ -7,6 +7,7 @@
 use machine::Ticket;
 use types::{ErrorCode, LeaderEpoch, Offset, Str, Uuid};
 
+use super::by_partition::MOST_BYTES;
 use super::{OffsetAndMetadata, PartitionResult};
 use crate::classic::GroupState;
 use crate::consumer::HeldSince;
@@ -91,6 +92,7 @@ impl Turn<'_> {
         let size: usize = records.iter().map(GroupRecord::estimated_bytes).sum();
         let refusal = match checked {
             Ok(_) if size > self.soft.options.max_record_bytes => Some(ErrorCode::UnknownServerError),
+            Ok(_) if !self.has_memory_for(&records, size) => Some(ErrorCode::PolicyViolation),
             Ok(_) => None,
             Err(code) => Some(code),
         };
@@ -99,6 +101,20 @@ impl Turn<'_> {
             Some(code) => topics = topics.into_iter().map(|topic| topic.failed(code)).collect(),
         }
         self.answer(ticket, Answer::CommitOffsets(topics));
+    }
+
+    /// Is there memory for these offsets? Those that take the place of others and say no more need none.
+    fn has_memory_for(&self, records: &[GroupRecord], size: usize) -> bool {
+        let most = size + records.len() * MOST_BYTES;
+        let takes_place = |record: &GroupRecord| match record {
+            GroupRecord::OffsetCommit { key, value: Some(value) } => {
+                let standing = self.durable.offsets.get(&key.group, &key.topic, key.partition);
+                standing.is_some_and(|standing| value.metadata.len() <= standing.metadata.len())
+            }
+            _ => false,
+        };
+        self.soft.usage.offset_bytes().saturating_add(most) <= self.soft.options.max_offset_bytes
+            || records.iter().all(takes_place)
     }
 
     /// May this be committed? A commit also tells that its member is alive, and must not wait behind its held heartbeat.

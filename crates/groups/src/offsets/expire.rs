@@ -3,8 +3,7 @@
 //! | group | an offset expires the retention after |
 //! |---|---|
 //! | only commits, never had members | it was committed |
-//! | empty | the group became empty (old records do not say when: after its commit) |
-//! | consumer protocol | it was committed, if nobody reads its topic now |
+//! | empty, of either protocol | the group became empty, or it was committed, whichever came later (an administrator may have set it) |
 //! | stable, consumers | it was committed, if nobody reads its topic now |
 //! | all others | never |
 //!
@@ -48,7 +47,8 @@ impl Turn<'_> {
         }
         for (group_id, group) in &durable.consumers {
             let is_read = |topic: &str| group.is_subscribed_to(topic);
-            let (mut records, all_expired) = self.expired_offsets(group_id, Since::Commit, is_read);
+            let since = if group.is_empty() { Since::Moment(group.target_timestamp) } else { Since::Commit };
+            let (mut records, all_expired) = self.expired_offsets(group_id, since, is_read);
             let is_over = all_expired && !durable.pending.has_group(group_id) && !self.has_consumers(group_id);
             let is_over = is_over && group.is_empty();
             if is_over {
@@ -114,7 +114,7 @@ impl Turn<'_> {
         let start_ms = match since {
             Since::Never => return false,
             Since::Commit => offset.commit_timestamp,
-            Since::Moment(at) => at,
+            Since::Moment(at) => at.max(offset.commit_timestamp),
         };
         match offset.expire_timestamp {
             Some(at) => now_ms >= at,

@@ -11,7 +11,7 @@ mod fetch;
 mod pending;
 mod topics_deleted;
 
-use by_partition::ByPartition;
+use by_partition::{ByPartition, WithText};
 pub use commit::{CommitOffsets, CommitPartition, CommitTopic, CommittedTopic};
 pub use delete::{DeleteOffsets, DeleteOffsetsAnswer, DeletedOffsets};
 pub use fetch::{FetchGroup, FetchOffsets, FetchTopic, FetchedGroup, FetchedPartition, FetchedTopic};
@@ -66,6 +66,12 @@ impl OffsetAndMetadata {
             topic_id: self.topic_id,
             ..Default::default()
         }
+    }
+}
+
+impl WithText for OffsetAndMetadata {
+    fn text_bytes(&self) -> usize {
+        self.metadata.len()
     }
 }
 

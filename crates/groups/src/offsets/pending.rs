@@ -4,15 +4,23 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use types::Str;
 
-use super::by_partition::{ByPartition, Topics};
+use super::by_partition::{ByPartition, Topics, WithText};
 use super::{OffsetAndMetadata, Offsets};
 
 /// Offsets that take effect when their transactions commit.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct PendingOffsets {
     by_producer: BTreeMap<i64, Offsets>,
+    /// About what these take.
+    bytes: usize,
     /// The producers that have an open offset for a partition.
     open: ByPartition<BTreeSet<i64>>,
+}
+
+impl WithText for BTreeSet<i64> {
+    fn text_bytes(&self) -> usize {
+        0
+    }
 }
 
 impl PendingOffsets {
@@ -24,13 +32,21 @@ impl PendingOffsets {
         partition: i32,
         offset: OffsetAndMetadata,
     ) {
-        self.by_producer.entry(producer).or_default().insert(group, topic, partition, offset);
+        let offsets = self.by_producer.entry(producer).or_default();
+        self.bytes -= offsets.bytes();
+        offsets.insert(group, topic, partition, offset);
+        self.bytes += offsets.bytes();
         match self.open.get_mut(group, topic, partition) {
             Some(producers) => {
                 producers.insert(producer);
             }
             None => self.open.insert(group, topic, partition, BTreeSet::from([producer])),
         }
+    }
+
+    /// About how many bytes all of it takes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes + self.open.bytes()
     }
 
     /// Is an offset of this partition pending?
@@ -57,7 +73,9 @@ impl PendingOffsets {
     pub(crate) fn forget(&mut self, group: &str, topic: &str, partition: i32) {
         for producer in self.open.remove(group, topic, partition).unwrap_or_default() {
             if let Some(offsets) = self.by_producer.get_mut(&producer) {
+                self.bytes -= offsets.bytes();
                 offsets.remove(group, topic, partition);
+                self.bytes += offsets.bytes();
             }
         }
     }
@@ -65,6 +83,7 @@ impl PendingOffsets {
     /// Ends a producer's transaction and hands out what was pending.
     pub(crate) fn end(&mut self, producer: i64) -> Offsets {
         let ended = self.by_producer.remove(&producer).unwrap_or_default();
+        self.bytes -= ended.bytes();
         for (group, topic, partition, _) in ended.iter() {
             let Some(producers) = self.open.get_mut(group, topic, partition) else { continue };
             producers.remove(&producer);

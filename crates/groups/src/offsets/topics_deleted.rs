@@ -40,6 +40,7 @@ impl Turn<'_> {
                 self.out.records.push(record);
             }
             self.soft.deleted_topics.pop_front();
+            self.soft.cleared_topics.push(topic);
         }
     }
 }

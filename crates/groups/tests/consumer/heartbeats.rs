@@ -171,6 +171,20 @@ fn a_full_group_takes_no_more() {
 }
 
 #[test]
+fn what_members_are_given_takes_memory_too() {
+    let mut on = Coordinated::new(GroupOptions { max_member_bytes: 100_000, ..at_once() });
+    on.set_topic("large", 10_000);
+    on.set_topic("small", 10);
+    let mut b = Client::new("b", &["large"]);
+    let told = b.ask(&mut on, b.clone().heartbeat());
+    assert_eq!(told.error, ErrorCode::GroupMaxSizeReached);
+    assert!(on.coordinator.consumer_group("g").is_none(), "nothing is left of it");
+    let mut a = Client::new("a", &["small"]);
+    a.beat(&mut on);
+    assert_eq!(a.count(), 10);
+}
+
+#[test]
 fn topics_that_come_grow_and_go_are_followed_without_a_heartbeat() {
     let mut on = Coordinated::with_topics(&[("t", 1)]);
     let mut a = Client::new("a", &["t", "u"]);

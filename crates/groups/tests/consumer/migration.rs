@@ -274,6 +274,20 @@ fn an_empty_group_of_either_kind_gives_way_to_the_other() {
 }
 
 #[test]
+fn a_classic_member_rejoins_when_there_is_a_new_target_and_not_before() {
+    let consumer = ConsumerOptions { assignment_interval_ms: 1_000, ..at_once().consumer };
+    let mut on = Coordinated::new(GroupOptions { consumer, ..at_once() });
+    on.set_topic("t", 4);
+    let mut a = Client::new("a", &["t"]);
+    a.beat(&mut on);
+    let mut b = Classic::new("b");
+    b.rejoin(&mut on);
+    assert_eq!((b.beat(&mut on), b.owned.len()), (ErrorCode::None, 0), "the next target is not due");
+    on.pass(1_000);
+    assert_eq!(b.beat(&mut on), ErrorCode::RebalanceInProgress);
+}
+
+#[test]
 fn a_classic_member_that_does_not_rejoin_in_time_is_dropped() {
     let mut on = Coordinated::with_topics(&[("t", 4)]);
     let (a, mut b) = classic_pair(&mut on);
@@ -304,6 +318,31 @@ fn a_group_that_rebalances_is_upgraded_and_who_waits_rejoins() {
     assert!(matches!(on.answer(waiting), Answer::Join(told) if told.error == ErrorCode::RebalanceInProgress));
     assert_eq!(on.group().members().count(), 3);
     assert_eq!(on.coordinator.group("g"), None);
+}
+
+#[test]
+fn a_group_is_upgraded_while_a_member_joins_that_does_not_speak_its_last_protocol() {
+    let mut on = Coordinated::with_topics(&[("t", 4)]);
+    let mut a = Classic::new("a");
+    let range = (Str::from("range"), a.metadata());
+    let protocols = vec![(Str::from("cooperative-sticky"), a.metadata()), range.clone()];
+    let first = JoinGroup { member_id: Str::EMPTY, protocols, requires_known_member_id: false, ..a.join() };
+    let joining = on.ask(Command::Join(first));
+    on.pass(10);
+    let Answer::Join(told) = on.answer(joining) else { panic!("not a join") };
+    a.take_join(&told);
+    a.sync(&mut on, vec![(Str::from("a"), assignment(&[0, 1, 2, 3]))]);
+    let b = JoinGroup {
+        member_id: Str::EMPTY,
+        protocols: vec![range],
+        requires_known_member_id: false,
+        ..Classic::new("b").join()
+    };
+    let waiting = on.ask(Command::Join(b));
+    assert!(on.take(waiting).is_none(), "it waits for the other");
+    let mut c = Client::new("c", &["t"]);
+    c.beat(&mut on);
+    assert_eq!(on.group().members().count(), 3);
 }
 
 #[test]

@@ -1,10 +1,12 @@
 //! Which members may commit and fetch.
 
-use groups::{Answer, Command, CommitOffsets, CommitPartition, CommitTopic, FetchGroup, FetchOffsets, FetchTopic};
+use groups::{
+    Answer, Command, CommitOffsets, CommitPartition, CommitTopic, FetchGroup, FetchOffsets, FetchTopic, GroupOptions,
+};
 use types::{ErrorCode, Str, Uuid};
 
 use super::client::{Client, settle};
-use super::coordinator::Coordinated;
+use super::coordinator::{Coordinated, at_once};
 
 fn committed(on: &mut Coordinated, member: &str, epoch: i32, partition: i32, offset: i64, new: bool) -> ErrorCode {
     let partitions = vec![CommitPartition { partition, offset, leader_epoch: -1, metadata: None }];
@@ -57,6 +59,28 @@ fn anybody_commits_for_an_empty_group() {
     a.leave(&mut on);
     commit(&mut on, "", -1, 0, 7);
     assert_eq!(on.coordinator.offset("g", "t", 0).unwrap().offset, 7);
+}
+
+#[test]
+fn offsets_outlive_the_last_member_however_old_they_are() {
+    let retention_ms = 100_000;
+    let options = GroupOptions { offsets_retention_ms: retention_ms, retention_check_interval_ms: 1_000, ..at_once() };
+    let mut on = Coordinated::new(options);
+    on.set_topic("t", 1);
+    let mut a = Client::new("a", &["t"]);
+    settle(&mut on, &mut [&mut a]);
+    commit(&mut on, "a", a.epoch, 0, 7);
+    // Nothing arrives, and nothing is committed, for a long time.
+    for _ in 0..3 {
+        settle(&mut on, &mut [&mut a]);
+    }
+    a.leave(&mut on);
+    on.compact();
+    on.fail_over();
+    on.pass(retention_ms as u64 - 1_000);
+    assert_eq!(on.coordinator.offset("g", "t", 0).map(|committed| committed.offset), Some(7));
+    on.pass(2_000);
+    assert_eq!(on.coordinator.group_count(), 0);
 }
 
 #[test]

@@ -1,10 +1,10 @@
 //! Static members: they go away for a while and come back to what they had, under another id.
 
-use groups::ConsumerHeartbeat;
+use groups::{ConsumerHeartbeat, ConsumerOptions, GroupOptions};
 use types::{ErrorCode, Str};
 
 use super::client::{Client, settle};
-use super::coordinator::Coordinated;
+use super::coordinator::{Coordinated, at_once};
 
 fn pair(on: &mut Coordinated) -> (Client, Client) {
     let (mut a, mut b) = (Client::static_one("a", "one", &["t"]), Client::static_one("b", "two", &["t"]));
@@ -34,6 +34,27 @@ fn one_that_stays_away_is_dropped_after_its_session() {
     a.ask(&mut on, ConsumerHeartbeat { member_epoch: -2, ..a.clone().heartbeat() });
     settle(&mut on, &mut [&mut b]);
     assert_eq!(b.count(), 4);
+}
+
+#[test]
+fn one_that_goes_while_it_gives_something_up_may_stay_away_as_long_as_others() {
+    for moves in [false, true] {
+        let consumer = ConsumerOptions { session_timeout_ms: 200_000, ..at_once().consumer };
+        let mut on = Coordinated::new(GroupOptions { consumer, ..at_once() });
+        on.set_topic("t", 4);
+        let (mut a, mut b) = (Client::static_one("a", "one", &["t"]), Client::static_one("b", "two", &["t"]));
+        a.beat(&mut on);
+        b.beat(&mut on);
+        a.beat(&mut on);
+        assert_eq!(a.count(), 2, "the others it must give up");
+        a.ask(&mut on, ConsumerHeartbeat { member_epoch: -2, ..a.clone().heartbeat() });
+        if moves {
+            on.fail_over();
+        }
+        // Longer than it had for that, and shorter than its session.
+        on.pass(100_000);
+        assert_eq!(on.group().members().count(), 2);
+    }
 }
 
 #[test]

@@ -14,6 +14,7 @@ fn groups_are_counted_by_state_and_rebalances_when_they_are_over() {
     let census = play.coordinator.census(&play.soft);
     assert_eq!((census.classic(), census.consumer(), census.offsets), (2, 0, 1));
     assert_eq!((census.classic_in(GroupState::Stable), census.classic_in(GroupState::Empty)), (1, 1));
+    assert_eq!((census.classic_members, census.consumer_members), (2, 0));
     assert_eq!(play.soft.take_tally().classic_rebalances, 1);
 }
 

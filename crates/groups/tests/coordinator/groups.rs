@@ -1,6 +1,7 @@
 //! Groups are listed, described and deleted.
 
 use groups::{Answer, Command, CommitOffsets, DeleteGroups, DescribeGroups, GroupOptions, JoinGroup, ListGroups};
+use machine::{Ledger, Now};
 use types::{ErrorCode, Str};
 
 use super::commands::{commit, join, leave, rejoin};
@@ -218,4 +219,17 @@ fn a_half_deleted_group_is_still_known_to_the_next_coordinator() {
     play.fail_over(GroupOptions::default());
     play.ask("deletes again", delete(&["g"]));
     expect(&mut play, &["0 log: g/t-2 gone", "0 log: g/t-3 gone", "0 log: g gone", "0 deletes again: g NONE"]);
+}
+
+#[test]
+fn what_befalls_many_groups_at_once_is_written_in_turns_that_the_log_takes() {
+    let mut play = Play::new(GroupOptions { max_record_bytes: 400, ..GroupOptions::default() });
+    for number in 0..20 {
+        let joins = JoinGroup { group_id: Str::from(format!("group-{number}")), ..join("a") };
+        play.ask("joins", Command::Join(joins));
+    }
+    // Nobody fetches an assignment in the ten seconds after the first generation began: all groups are empty.
+    play.until(12_999);
+    let decision = play.coordinator.expire(&mut play.soft, Now::at_ms(13_000));
+    assert!((1..=3).contains(&decision.records.len()), "{}", decision.records.len());
 }

@@ -4,6 +4,7 @@ mod commands;
 mod counts;
 mod groups;
 mod heartbeats;
+mod memory;
 mod offsets;
 mod play;
 mod rebalances;

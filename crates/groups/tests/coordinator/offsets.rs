@@ -224,6 +224,20 @@ fn the_offsets_of_a_group_expire_after_it_became_empty() {
 }
 
 #[test]
+fn an_offset_that_is_set_while_the_group_is_empty_is_kept_for_as_long_as_any() {
+    let mut play = stable_group(retention(100_000), &["a"]);
+    play.ask("a commits", commits(member_commit("a", 1, "t", 5)));
+    play.ask("a leaves", Command::Leave(leave(&["a"])));
+    play.until(90_000);
+    play.ask("somebody sets it", commits(commit("t", 2)));
+    play.said();
+    play.until(189_999);
+    expect(&mut play, &[]);
+    play.until(190_000);
+    expect(&mut play, &["190000 log: g/t-0 gone", "190000 log: g gone"]);
+}
+
+#[test]
 fn consumers_lose_offsets_only_of_topics_that_they_do_not_read() {
     let mut play = stable_group(retention(50_000), &["a"]);
     play.ask("a commits", commits(member_commit("a", 1, "t", 5)));

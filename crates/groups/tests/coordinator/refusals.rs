@@ -38,6 +38,7 @@ fn joins_that_are_refused_make_no_group() {
         ("unknown", rejoin("a")),
         ("no type", JoinGroup { protocol_type: Str::EMPTY, ..join("a") }),
         ("no protocols", JoinGroup { protocols: Vec::new(), ..join("a") }),
+        ("no such long name", join(&"a".repeat(0x8000))),
     ] {
         play.ask(name, Command::Join(command));
     }
@@ -49,6 +50,7 @@ fn joins_that_are_refused_make_no_group() {
             "0 unknown: UNKNOWN_MEMBER_ID as 'a'",
             "0 no type: INCONSISTENT_GROUP_PROTOCOL as ''",
             "0 no protocols: INCONSISTENT_GROUP_PROTOCOL as ''",
+            "0 no such long name: INVALID_REQUEST as ''",
         ],
     );
     assert_eq!(play.coordinator.group_count(), 0);

@@ -16,6 +16,8 @@ use crate::image::acl::{entry, record};
 
 /// The most entries that one request may create or delete.
 pub const MAX_ACLS_PER_REQUEST: usize = 10_000;
+/// The most entries that the answer to a deletion names. One that several filters mean is named for each of them.
+const MAX_ACLS_TOLD: usize = 10 * MAX_ACLS_PER_REQUEST;
 
 /// Access control entries are added.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,15 +99,17 @@ pub(super) fn delete(draft: &mut Draft<'_>, command: &DeleteAcls) -> Vec<Result<
     let entries: Vec<(Uuid, Acl)> =
         draft.image().acls().iter().filter_map(|(id, record)| Some((*id, entry(record)?))).collect();
     let mut gone = BTreeSet::new();
-    let mut results = Vec::with_capacity(command.filters.len());
+    let mut told = 0;
+    let mut results = Vec::new();
     for filter in &command.filters {
         let meant: Vec<&(Uuid, Acl)> = entries.iter().filter(|(_, acl)| filter.matches(acl)).collect();
         gone.extend(meant.iter().map(|(id, _)| *id));
+        told += meant.len();
+        if gone.len() > MAX_ACLS_PER_REQUEST || told > MAX_ACLS_TOLD {
+            let message = format!("Cannot remove more than {MAX_ACLS_PER_REQUEST} acls in a single delete operation.");
+            return vec![Err(Refusal::new(ErrorCode::InvalidRequest, message)); command.filters.len()];
+        }
         results.push(Ok(meant.into_iter().map(|(_, acl)| acl.clone()).collect()));
-    }
-    if gone.len() > MAX_ACLS_PER_REQUEST {
-        let message = format!("Cannot remove more than {MAX_ACLS_PER_REQUEST} acls in a single delete operation.");
-        return vec![Err(Refusal::new(ErrorCode::InvalidRequest, message)); results.len()];
     }
     for id in gone {
         let record = RemoveAccessControlEntryRecord { id, ..Default::default() };

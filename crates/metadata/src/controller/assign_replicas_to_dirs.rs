@@ -1,11 +1,12 @@
 //! A broker tells in which of its log directories its replicas live (AssignReplicasToDirs, key 73).
 //!
-//! A replica in a directory that is not online is out of the in-sync set from now on.
+//! A replica in a directory that is not online is out of the in-sync set from now on. One that was in such a directory and is found in
+//! another may lead again at once.
 
 use types::{ErrorCode, NodeId, Uuid};
 
 use super::draft::Draft;
-use super::elections::{Departure, remove_from_partitions};
+use super::elections::{Departure, elect_where_leaderless, remove_from_partitions};
 use crate::Refusal;
 
 /// The most replicas that one request may assign.
@@ -70,17 +71,18 @@ pub(super) fn assign(draft: &mut Draft<'_>, command: AssignReplicasToDirs) -> Re
         let message = format!("One request may assign at most {MAX_ASSIGNMENTS} replicas, not {assignments}.");
         return Err(Refusal::new(ErrorCode::InvalidRequest, message));
     }
-    let mut offline = Vec::new();
+    let (mut online, mut offline) = (Vec::new(), Vec::new());
     let mut assigned = Vec::with_capacity(command.directories.len());
     for DirectoryAssignment { directory, topics } in command.directories {
-        let online = broker.has_online_directory(directory);
+        let is_online = broker.has_online_directory(directory);
         let mut assigned_topics = Vec::with_capacity(topics.len());
         for TopicAssignment { topic_id, partitions: numbers } in topics {
             let mut partitions = Vec::with_capacity(numbers.len());
             for number in numbers {
                 let result = assign_one(draft, broker.id, directory, topic_id, number);
-                if result.is_ok() && !online {
-                    offline.push((topic_id, number));
+                if result.is_ok() {
+                    let alike = if is_online { &mut online } else { &mut offline };
+                    alike.push((topic_id, number));
                 }
                 partitions.push((number, result));
             }
@@ -89,6 +91,7 @@ pub(super) fn assign(draft: &mut Draft<'_>, command: AssignReplicasToDirs) -> Re
         assigned.push(AssignedDirectory { directory, topics: assigned_topics });
     }
     remove_from_partitions(draft, broker.id, Departure::Clean, &offline);
+    elect_where_leaderless(draft, &online);
     Ok(assigned)
 }
 

@@ -2,7 +2,7 @@
 
 use machine::Now;
 use security::Acl;
-use types::{ErrorCode, NodeId, TimestampMs};
+use types::{NodeId, TimestampMs};
 
 use super::*;
 use crate::Refusal;
@@ -155,69 +155,63 @@ pub(super) fn carry_out(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, comman
 }
 
 impl Answer {
-    /// The answer when its records could not be written: what was refused stays refused, nothing else happened.
-    pub(super) fn refused(self, code: ErrorCode) -> Answer {
+    /// The answer when none of its records is written, for this reason: what was refused stays refused, nothing else happened.
+    pub(super) fn refused(self, why: &Refusal) -> Answer {
         match self {
-            Answer::Activate(it) => Answer::Activate(refuse(it, code)),
-            Answer::RegisterBroker(it) => Answer::RegisterBroker(refuse(it, code)),
-            Answer::BrokerHeartbeat(it) => Answer::BrokerHeartbeat(refuse(it, code)),
-            Answer::FenceBroker(it) => Answer::FenceBroker(refuse(it, code)),
-            Answer::UnregisterBroker(it) => Answer::UnregisterBroker(refuse(it, code)),
-            Answer::RegisterController(it) => Answer::RegisterController(refuse(it, code)),
-            Answer::CreateTopics(it) => Answer::CreateTopics(refuse_each(it, code, |entry| &mut entry.result)),
-            Answer::DeleteTopics(it) => Answer::DeleteTopics(refuse_each(it, code, |entry| &mut entry.result)),
-            Answer::CreatePartitions(it) => Answer::CreatePartitions(refuse_each(it, code, |entry| &mut entry.result)),
-            Answer::AlterConfigs(it) => Answer::AlterConfigs(refuse_each(it, code, |entry| &mut entry.result)),
+            Answer::Activate(it) => Answer::Activate(refuse(it, why)),
+            Answer::RegisterBroker(it) => Answer::RegisterBroker(refuse(it, why)),
+            Answer::BrokerHeartbeat(it) => Answer::BrokerHeartbeat(refuse(it, why)),
+            Answer::FenceBroker(it) => Answer::FenceBroker(refuse(it, why)),
+            Answer::UnregisterBroker(it) => Answer::UnregisterBroker(refuse(it, why)),
+            Answer::RegisterController(it) => Answer::RegisterController(refuse(it, why)),
+            Answer::CreateTopics(it) => Answer::CreateTopics(refuse_each(it, why, |entry| &mut entry.result)),
+            Answer::DeleteTopics(it) => Answer::DeleteTopics(refuse_each(it, why, |entry| &mut entry.result)),
+            Answer::CreatePartitions(it) => Answer::CreatePartitions(refuse_each(it, why, |entry| &mut entry.result)),
+            Answer::AlterConfigs(it) => Answer::AlterConfigs(refuse_each(it, why, |entry| &mut entry.result)),
             Answer::IncrementalAlterConfigs(it) => {
-                Answer::IncrementalAlterConfigs(refuse_each(it, code, |entry| &mut entry.result))
+                Answer::IncrementalAlterConfigs(refuse_each(it, why, |entry| &mut entry.result))
             }
             Answer::ElectLeaders(mut topics) => {
                 for topic in &mut topics {
-                    topic.partitions.iter_mut().for_each(|partition| refuse_in_place(&mut partition.result, code));
+                    topic.partitions.iter_mut().for_each(|partition| refuse_in_place(&mut partition.result, why));
                 }
                 Answer::ElectLeaders(topics)
             }
-            Answer::AlterPartition(it) => Answer::AlterPartition(refuse(it, code)),
+            Answer::AlterPartition(it) => Answer::AlterPartition(refuse(it, why)),
             Answer::AlterPartitionReassignments(mut topics) => {
                 for topic in &mut topics {
-                    topic.partitions.iter_mut().for_each(|partition| refuse_in_place(&mut partition.result, code));
+                    topic.partitions.iter_mut().for_each(|partition| refuse_in_place(&mut partition.result, why));
                 }
                 Answer::AlterPartitionReassignments(topics)
             }
-            Answer::AssignReplicasToDirs(it) => Answer::AssignReplicasToDirs(refuse(it, code)),
-            Answer::AllocateProducerIds(it) => Answer::AllocateProducerIds(refuse(it, code)),
-            Answer::UpdateFeatures(it) => Answer::UpdateFeatures(refuse(it, code)),
-            Answer::CreateAcls(it) => Answer::CreateAcls(refuse_each(it, code, |entry| entry)),
-            Answer::DeleteAcls(it) => Answer::DeleteAcls(refuse_each(it, code, |entry| entry)),
+            Answer::AssignReplicasToDirs(it) => Answer::AssignReplicasToDirs(refuse(it, why)),
+            Answer::AllocateProducerIds(it) => Answer::AllocateProducerIds(refuse(it, why)),
+            Answer::UpdateFeatures(it) => Answer::UpdateFeatures(refuse(it, why)),
+            Answer::CreateAcls(it) => Answer::CreateAcls(refuse_each(it, why, |entry| entry)),
+            Answer::DeleteAcls(it) => Answer::DeleteAcls(refuse_each(it, why, |entry| entry)),
             Answer::AlterScramCredentials(it) => {
-                Answer::AlterScramCredentials(refuse_each(it, code, |entry| &mut entry.result))
+                Answer::AlterScramCredentials(refuse_each(it, why, |entry| &mut entry.result))
             }
-            Answer::AlterClientQuotas(it) => {
-                Answer::AlterClientQuotas(refuse_each(it, code, |entry| &mut entry.result))
-            }
-            Answer::CreateDelegationToken(it) => Answer::CreateDelegationToken(refuse(it, code)),
-            Answer::RenewDelegationToken(it) => Answer::RenewDelegationToken(refuse(it, code)),
-            Answer::ExpireDelegationToken(it) => Answer::ExpireDelegationToken(refuse(it, code)),
-            Answer::NoOp(it) => Answer::NoOp(refuse(it, code)),
+            Answer::AlterClientQuotas(it) => Answer::AlterClientQuotas(refuse_each(it, why, |entry| &mut entry.result)),
+            Answer::CreateDelegationToken(it) => Answer::CreateDelegationToken(refuse(it, why)),
+            Answer::RenewDelegationToken(it) => Answer::RenewDelegationToken(refuse(it, why)),
+            Answer::ExpireDelegationToken(it) => Answer::ExpireDelegationToken(refuse(it, why)),
+            Answer::NoOp(it) => Answer::NoOp(refuse(it, why)),
         }
     }
 }
 
-fn refuse<T>(result: Result<T, Refusal>, code: ErrorCode) -> Result<T, Refusal> {
-    result.and_then(|_| Err(Refusal::not_written(code)))
+fn refuse<T>(result: Result<T, Refusal>, why: &Refusal) -> Result<T, Refusal> {
+    result.and_then(|_| Err(why.clone()))
 }
 
-fn refuse_in_place<T>(result: &mut Result<T, Refusal>, code: ErrorCode) {
+fn refuse_in_place<T>(result: &mut Result<T, Refusal>, why: &Refusal) {
     if result.is_ok() {
-        *result = Err(Refusal::not_written(code));
+        *result = Err(why.clone());
     }
 }
 
-fn refuse_each<E, T>(
-    mut entries: Vec<E>,
-    code: ErrorCode,
-    result: impl Fn(&mut E) -> &mut Result<T, Refusal>,
-) -> Vec<E> {
-    entries.iter_mut().for_each(|entry| refuse_in_place(result(entry), code));
+fn refuse_each<E, T>(mut entries: Vec<E>, why: &Refusal, result: impl Fn(&mut E) -> &mut Result<T, Refusal>) -> Vec<E> {
+    entries.iter_mut().for_each(|entry| refuse_in_place(result(entry), why));
     entries
 }

@@ -3,7 +3,7 @@
 use types::Str;
 
 use crate::Refusal;
-use crate::image::{ConfigResource, Configs, ResourceType};
+use crate::image::{ClusterImage, ConfigResource, Configs, ResourceType};
 
 /// What the controller must know about configuration keys.
 pub trait ConfigRules: Send + Sync {
@@ -16,8 +16,9 @@ pub trait ConfigRules: Send + Sync {
     /// The value of this key where nothing is set, if it has one.
     fn default_value(&self, kind: ResourceType, name: &str) -> Option<Str>;
 
-    /// Every configuration of a topic for which these are set, in the order of the names, for the answer to its creator.
-    fn effective_topic_configs(&self, configs: &Configs) -> Vec<EffectiveConfig>;
+    /// Every configuration of a topic for which these are set, in the order of the names, for the answer to its creator. What is set for
+    /// all brokers counts, too.
+    fn effective_topic_configs(&self, configs: &Configs, image: &ClusterImage) -> Vec<EffectiveConfig>;
 }
 
 /// A configuration as it is in force.
@@ -29,7 +30,7 @@ pub struct EffectiveConfig {
     pub value: Option<Str>,
     /// Can it not be changed?
     pub read_only: bool,
-    /// Kafka's number of where the value comes from: 1 set for the topic, 4 static, 5 default.
+    /// Kafka's number of where the value comes from: 1 set for the topic, 2 for the broker, 3 for all brokers, 4 static, 5 default.
     pub source: i8,
     /// Must its value not be shown?
     pub is_sensitive: bool,
@@ -52,7 +53,7 @@ impl ConfigRules for AnyConfig {
         None
     }
 
-    fn effective_topic_configs(&self, configs: &Configs) -> Vec<EffectiveConfig> {
+    fn effective_topic_configs(&self, configs: &Configs, _: &ClusterImage) -> Vec<EffectiveConfig> {
         let set = configs.iter().map(|(name, value)| EffectiveConfig {
             name: name.clone(),
             value: Some(value.clone()),

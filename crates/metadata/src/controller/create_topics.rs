@@ -124,7 +124,7 @@ fn create_topic(
         topic_id,
         num_partitions: partitions.len() as i32,
         replication_factor: partitions.first().map_or(0, |partition| partition.replicas.len() as i16),
-        configs: draft.options().configs.effective_topic_configs(&configs),
+        configs: draft.options().configs.effective_topic_configs(&configs, draft.image()),
     };
     draft.push(MetadataRecord::Topic(TopicRecord { name: topic.name.clone(), topic_id, ..Default::default() }));
     for (name, value) in configs {

@@ -55,6 +55,19 @@ impl<'c> Draft<'c> {
         self.records.truncate(mark.length);
     }
 
+    /// May what was pushed take what it takes? Whatever makes the cluster smaller may.
+    pub fn check_growth(&self, before: &ClusterImage) -> Result<(), Refusal> {
+        let (bytes, limit) = (self.image.entry_bytes(), self.options.max_entry_bytes);
+        if bytes <= limit.max(before.entry_bytes()) {
+            return Ok(());
+        }
+        let message = format!(
+            "Configurations, quotas, ACLs, credentials and delegation tokens would take {bytes} bytes; the cluster allows {limit} \
+             (vltava.metadata.memory.bytes)."
+        );
+        Err(Refusal::new(ErrorCode::PolicyViolation, message))
+    }
+
     pub fn into_records(self) -> Vec<MetadataRecord> {
         self.records
     }

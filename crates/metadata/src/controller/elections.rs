@@ -141,10 +141,18 @@ pub(super) fn remove_from_partitions(
 
 /// Looks for leaders of the partitions that have none: a broker has come.
 pub(super) fn elect_for_leaderless_partitions(draft: &mut Draft<'_>) {
-    for (topic_id, number) in draft.partitions_where(|partition| !partition.has_leader()) {
-        let Some(topic) = draft.image().topic_by_id(topic_id).cloned() else { continue };
-        let Some(partition) = topic.partitions.get(&number) else { continue };
-        let record = draft.change(&topic, number, partition).into_record();
+    let leaderless = draft.partitions_where(|partition| !partition.has_leader());
+    elect_where_leaderless(draft, &leaderless);
+}
+
+/// The same among the partitions named.
+pub(super) fn elect_where_leaderless(draft: &mut Draft<'_>, concerned: &[(types::Uuid, i32)]) {
+    for (topic_id, number) in concerned {
+        let Some(topic) = draft.image().topic_by_id(*topic_id).cloned() else { continue };
+        let Some(partition) = topic.partitions.get(number).filter(|partition| !partition.has_leader()) else {
+            continue;
+        };
+        let record = draft.change(&topic, *number, partition).into_record();
         draft.push_partition_change(record);
     }
 }

@@ -11,7 +11,7 @@
 //! returns its answer. A record that was pushed shows in the draft's image at once, so that the second entry of a request is
 //! judged by what the first one did. What a command refuses it takes back: a draft can be rolled back to a mark.
 //!
-//! Limits: `ControllerOptions::max_partitions`, `MAX_PARTITIONS_PER_REQUEST`, `MAX_BROKERS`, `MAX_CONFIG_VALUE_LENGTH`, `MAX_ASSIGNMENTS`,
+//! Limits: `ControllerOptions::max_partitions` and `max_entry_bytes`, `MAX_PARTITIONS_PER_REQUEST`, `MAX_BROKERS`, `MAX_CONFIG_VALUE_LENGTH`, `MAX_ASSIGNMENTS`,
 //! `MAX_ACLS_PER_REQUEST`, `MAX_QUOTA_CHANGES_PER_REQUEST`, `MAX_DELEGATION_TOKENS`.
 
 mod acls;
@@ -88,6 +88,7 @@ pub use scram_credentials::{AlterScramCredentials, AlteredScramUser, NewScramCre
 pub use soft::Soft;
 pub use update_features::{FeatureUpdate, UpdateFeatures, UpgradeType};
 
+use crate::Refusal;
 use crate::image::{ClusterImage, InvalidRecord};
 use draft::Draft;
 
@@ -136,6 +137,12 @@ impl Ledger for Controller {
     fn decide(&self, soft: &mut Soft, now: Now, ticket: Ticket, command: Command) -> Decision<MetadataRecord, Answer> {
         let mut draft = Draft::new(&self.image, &self.options);
         let answer = command::carry_out(&mut draft, soft, now, command);
+        // A cluster begins with what it was formatted with.
+        if !matches!(answer, Answer::Activate(_))
+            && let Err(refusal) = draft.check_growth(&self.image)
+        {
+            return Decision::write(Vec::new(), ticket, answer.refused(&refusal));
+        }
         Decision::write(draft.into_records(), ticket, answer)
     }
 
@@ -158,6 +165,6 @@ impl Ledger for Controller {
     }
 
     fn refuse(answer: Answer, code: ErrorCode) -> Answer {
-        answer.refused(code)
+        answer.refused(&Refusal::not_written(code))
     }
 }

@@ -35,6 +35,9 @@ pub struct ControllerOptions {
     pub delete_topics: bool,
     /// The most partitions that the cluster may have; more are refused with POLICY_VIOLATION.
     pub max_partitions: usize,
+    /// The most that configurations, quotas, access control entries, credentials and tokens may take together; a request for more
+    /// is refused with POLICY_VIOLATION.
+    pub max_entry_bytes: usize,
     /// How long a delegation token can be renewed: `delegation.token.max.lifetime.ms`.
     pub token_max_lifetime_ms: i64,
     /// How long one is valid until it is renewed: `delegation.token.expiry.time.ms`.
@@ -79,6 +82,7 @@ impl Default for ControllerOptions {
             leader_rebalance: true,
             delete_topics: true,
             max_partitions: 4_000_000,
+            max_entry_bytes: 512 * 1024 * 1024,
             token_max_lifetime_ms: 604_800_000,
             token_expiry_ms: 86_400_000,
             token_check_interval_ms: 3_600_000,

@@ -5,17 +5,18 @@
 
 use std::sync::Arc;
 
+use machine::SharedMap;
 use records::{
     BrokerRegistrationChangeRecord, ClearElrRecord, ClientQuotaRecord, ConfigRecord, FeatureLevelRecord,
     MetadataRecord, PartitionChangeRecord, PartitionRecord, TopicRecord, UserScramCredentialRecord,
 };
 use types::{NodeId, Str, Uuid};
 
-use super::map::SharedMap;
 use super::nodes::{Broker, ControllerNode};
 use super::topic::{Partition, Topic};
 use super::{
-    ClusterImage, ConfigResource, DelegationToken, QuotaEntity, ResourceType, ScramCredential, ScramKey, unified_name,
+    ClusterImage, ConfigResource, DelegationToken, QuotaEntity, ResourceType, ScramCredential, ScramKey, size,
+    unified_name,
 };
 use crate::MetadataVersion;
 use crate::features::METADATA_VERSION;
@@ -83,20 +84,27 @@ impl ClusterImage {
             MetadataRecord::ClientQuota(record) => self.apply_quota(record),
             MetadataRecord::ProducerIds(record) => self.next_producer_id = Some(record.next_producer_id),
             MetadataRecord::AccessControlEntry(record) => {
-                self.acls.insert(record.id, Arc::new(record.clone()));
+                let replaced = self.acls.insert(record.id, Arc::new(record.clone()));
+                self.count_entry(Some(size::of_acl(record)), replaced.map(|gone| size::of_acl(&gone)));
             }
             MetadataRecord::RemoveAccessControlEntry(record) => {
-                self.acls.remove(&record.id);
+                let gone = self.acls.remove(&record.id);
+                self.count_entry(None, gone.map(|gone| size::of_acl(&gone)));
             }
             MetadataRecord::UserScramCredential(record) => self.apply_scram(record),
             MetadataRecord::RemoveUserScramCredential(record) => {
-                self.scram_credentials.remove(&ScramKey { user: record.name.clone(), mechanism: record.mechanism });
+                let key = ScramKey { user: record.name.clone(), mechanism: record.mechanism };
+                let gone = self.scram_credentials.remove(&key);
+                self.count_entry(None, gone.map(|gone| size::of_scram(&gone.0)));
             }
             MetadataRecord::DelegationToken(record) => {
-                self.delegation_tokens.insert(record.token_id.detached(), Arc::new(DelegationToken(record.clone())));
+                let token = Arc::new(DelegationToken(record.clone()));
+                let replaced = self.delegation_tokens.insert(record.token_id.detached(), token);
+                self.count_entry(Some(size::of_token(record)), replaced.map(|gone| size::of_token(&gone.0)));
             }
             MetadataRecord::RemoveDelegationToken(record) => {
-                self.delegation_tokens.remove(&record.token_id);
+                let gone = self.delegation_tokens.remove(&record.token_id);
+                self.count_entry(None, gone.map(|gone| size::of_token(&gone.0)));
             }
             MetadataRecord::BeginTransaction(_) => self.begin_transaction()?,
             MetadataRecord::EndTransaction(_) => {
@@ -110,6 +118,11 @@ impl ClusterImage {
             MetadataRecord::ZkMigrationState(_) | MetadataRecord::NoOp(_) => {}
         }
         Ok(())
+    }
+
+    /// Something came that takes so much, or went, or took the place of something.
+    fn count_entry(&mut self, came: Option<usize>, went: Option<usize>) {
+        self.entry_bytes = self.entry_bytes + came.unwrap_or(0) - went.unwrap_or(0);
     }
 
     fn begin_transaction(&mut self) -> Result<(), InvalidRecord> {
@@ -167,7 +180,9 @@ impl ClusterImage {
             self.collision_names.remove(&(unified, topic.name.clone()));
         }
         self.partition_count -= topic.partitions.len();
-        self.configs.remove(&ConfigResource::topic(&topic.name));
+        let resource = ConfigResource::topic(&topic.name);
+        let gone = self.configs.remove(&resource);
+        self.count_entry(None, gone.map(|configs| size::of_configs(&resource, &configs)));
         Ok(())
     }
 
@@ -226,12 +241,17 @@ impl ClusterImage {
     fn apply_config(&mut self, record: &ConfigRecord) {
         let resource =
             ConfigResource { kind: ResourceType(record.resource_type), name: record.resource_name.detached() };
-        let mut configs = self.configs.remove(&resource).unwrap_or_default();
-        match &record.value {
+        let present = self.configs.remove(&resource);
+        self.count_entry(None, present.as_ref().map(|_| size::of_resource(&resource)));
+        let mut configs = present.unwrap_or_default();
+        let replaced = match &record.value {
             Some(value) => Arc::make_mut(&mut configs).insert(record.name.detached(), value.detached()),
             None => Arc::make_mut(&mut configs).remove(&record.name),
         };
+        let came = record.value.as_ref().map(|value| size::of_config(&record.name, value));
+        self.count_entry(came, replaced.map(|value| size::of_config(&record.name, &value)));
         if !configs.is_empty() {
+            self.count_entry(Some(size::of_resource(&resource)), None);
             self.configs.insert(resource, configs);
         }
     }
@@ -241,19 +261,25 @@ impl ClusterImage {
         let entity = QuotaEntity(
             parts.map(|part| (part.entity_type.detached(), part.entity_name.as_ref().map(Str::detached))).collect(),
         );
-        let mut quotas = self.client_quotas.remove(&entity).unwrap_or_default();
-        if record.remove {
-            Arc::make_mut(&mut quotas).remove(&record.key);
+        let present = self.client_quotas.remove(&entity);
+        self.count_entry(None, present.as_ref().map(|_| size::of_entity(&entity)));
+        let mut quotas = present.unwrap_or_default();
+        let replaced = if record.remove {
+            Arc::make_mut(&mut quotas).remove(&record.key)
         } else {
-            Arc::make_mut(&mut quotas).insert(record.key.detached(), record.value);
-        }
+            Arc::make_mut(&mut quotas).insert(record.key.detached(), record.value)
+        };
+        let bytes = size::of_quota(&record.key);
+        self.count_entry((!record.remove).then_some(bytes), replaced.map(|_| bytes));
         if !quotas.is_empty() {
+            self.count_entry(Some(size::of_entity(&entity)), None);
             self.client_quotas.insert(entity, quotas);
         }
     }
 
     fn apply_scram(&mut self, record: &UserScramCredentialRecord) {
         let key = ScramKey { user: record.name.detached(), mechanism: record.mechanism };
-        self.scram_credentials.insert(key, Arc::new(ScramCredential(record.clone())));
+        let replaced = self.scram_credentials.insert(key, Arc::new(ScramCredential(record.clone())));
+        self.count_entry(Some(size::of_scram(record)), replaced.map(|gone| size::of_scram(&gone.0)));
     }
 }

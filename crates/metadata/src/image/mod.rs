@@ -11,21 +11,21 @@ pub(crate) mod acl;
 mod apply;
 mod changes;
 mod config;
-mod map;
 mod nodes;
 pub mod quota;
+mod size;
 mod snapshot;
 mod topic;
 
 use std::sync::Arc;
 
+use machine::SharedMap;
 use records::AccessControlEntryRecord;
 use types::{NodeId, Str, Uuid};
 
 pub use apply::InvalidRecord;
 pub use changes::{Changes, TopicChange, TopicEvent};
 pub use config::{ConfigResource, Configs, DelegationToken, ResourceType, ScramCredential, ScramKey};
-pub use map::{Iter, SharedMap};
 pub use nodes::{Broker, ControllerNode, Endpoint, FeatureRange};
 pub use quota::{QuotaEntity, QuotaKey};
 pub use snapshot::feature_record;
@@ -52,6 +52,8 @@ pub struct ClusterImage {
     acls: SharedMap<Uuid, Arc<AccessControlEntryRecord>>,
     scram_credentials: SharedMap<ScramKey, Arc<ScramCredential>>,
     delegation_tokens: SharedMap<Str, Arc<DelegationToken>>,
+    /// What configurations, quotas, access control entries, credentials and tokens take.
+    entry_bytes: usize,
     /// The image from before the metadata transaction that is open.
     before_transaction: Option<Arc<ClusterImage>>,
 }
@@ -214,6 +216,11 @@ impl ClusterImage {
     /// Delegation tokens by their id.
     pub fn delegation_tokens(&self) -> &SharedMap<Str, Arc<DelegationToken>> {
         &self.delegation_tokens
+    }
+
+    /// What configurations, quotas, access control entries, SCRAM credentials and delegation tokens take in memory.
+    pub fn entry_bytes(&self) -> usize {
+        self.entry_bytes
     }
 }
 

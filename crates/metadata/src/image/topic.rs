@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use machine::SharedMap;
 use records::{PartitionChangeRecord, PartitionRecord};
 use types::{LeaderEpoch, NO_NODE, NodeId, Str, Uuid};
 
-use super::map::SharedMap;
 use crate::MetadataVersion;
 
 /// In a PartitionChangeRecord: the leader stays, and so does the leader epoch.

@@ -32,8 +32,8 @@ impl ConfigRules for Rules {
         (name == "cleanup.policy").then(|| Str::from("delete"))
     }
 
-    fn effective_topic_configs(&self, configs: &Configs) -> Vec<EffectiveConfig> {
-        AnyConfig.effective_topic_configs(configs)
+    fn effective_topic_configs(&self, configs: &Configs, image: &ClusterImage) -> Vec<EffectiveConfig> {
+        AnyConfig.effective_topic_configs(configs, image)
     }
 }
 

@@ -302,6 +302,14 @@ impl File {
         }
     }
 
+    /// When it was last written, in milliseconds since 1970; `None` where the disk does not remember that.
+    pub fn modified_ms(&self) -> io::Result<Option<i64>> {
+        match &self.0 {
+            FileKind::Os(file) => file.modified_ms().map(Some),
+            FileKind::Memory(_) | FileKind::Simulated(_) => Ok(None),
+        }
+    }
+
     /// Empty?
     pub fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)

@@ -4,6 +4,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 use super::{Entry, Open, Space};
 
@@ -134,6 +135,11 @@ impl OsFile {
 
     pub(super) fn len(&self) -> io::Result<u64> {
         Ok(self.0.metadata()?.len())
+    }
+
+    pub(super) fn modified_ms(&self) -> io::Result<i64> {
+        let since_1970 = self.0.metadata()?.modified()?.duration_since(UNIX_EPOCH);
+        Ok(since_1970.map_or(0, |time| time.as_millis() as i64))
     }
 }
 

@@ -17,6 +17,7 @@ pub use scram::{
     ScramServer,
 };
 
+use crate::jaas::{OAUTH_LOGIN_MODULE, PLAIN_LOGIN_MODULE, SCRAM_LOGIN_MODULE};
 use crate::jwt::{Accepted, TokenError};
 
 /// A mechanism that is served.
@@ -51,6 +52,15 @@ impl Mechanism {
             Mechanism::Scram(ScramHash::Sha256) => "SCRAM-SHA-256",
             Mechanism::Scram(ScramHash::Sha512) => "SCRAM-SHA-512",
             Mechanism::OAuthBearer => "OAUTHBEARER",
+        }
+    }
+
+    /// Kafka's login module for it.
+    pub const fn login_module(self) -> &'static str {
+        match self {
+            Mechanism::Plain => PLAIN_LOGIN_MODULE,
+            Mechanism::Scram(_) => SCRAM_LOGIN_MODULE,
+            Mechanism::OAuthBearer => OAUTH_LOGIN_MODULE,
         }
     }
 }

@@ -20,18 +20,21 @@ use crate::names;
 /// CRC and length of what each file holds.
 pub(super) type Written = HashMap<&'static str, (u32, usize)>;
 
-/// What each file says about logs that cannot be used, and about those that have just moved here.
+/// What each file says about logs that cannot be used, and about those that whoever writes it may not know of yet.
 pub(super) type Kept = HashMap<&'static str, Offsets>;
 
 impl LogDirectory {
     /// Checkpoints the logs: each is synced as far as it has changed, then the recovery points and log starts are written. A log
-    /// that fails keeps its old recovery point, and does not keep the others from theirs; the first failure is given back.
+    /// that fails keeps its old recovery point, and does not keep the others from theirs; the first failure is given back. One that was
+    /// deleted since the list was made is none.
     pub fn checkpoint(&self, logs: &[Arc<Log>]) -> Result<(), StorageError> {
         let mut failure = Ok(());
         for log in logs {
-            let checkpointed = log.checkpoint();
-            if failure.is_ok() {
-                failure = checkpointed.map(|_| ());
+            if let Err(error) = log.checkpoint()
+                && failure.is_ok()
+                && !matches!(error, StorageError::Deleted { .. })
+            {
+                failure = Err(error);
             }
         }
         self.write_recovery_points(logs)?;
@@ -44,14 +47,27 @@ impl LogDirectory {
         self.write_offsets(names::RECOVERY_POINTS, logs, Log::recovery_point)
     }
 
-    /// Writes the logs' first offsets.
+    /// Writes the logs' first offsets. They stay in the file, whoever writes it next: his list may be older than one of these logs, and
+    /// what was deleted must not come back.
     pub fn write_log_starts(&self, logs: &[Arc<Log>]) -> Result<(), StorageError> {
+        {
+            let mut kept = self.kept.lock();
+            let begun = logs.iter().filter(|log| self.has(log) && log.log_start_offset() > 0);
+            let lines = begun.map(|log| (log.partition().clone(), log.log_start_offset()));
+            kept.entry(names::LOG_STARTS).or_default().extend(lines);
+        }
         self.write_offsets(names::LOG_STARTS, logs, Log::log_start_offset)
     }
 
     /// Writes the high watermarks.
     pub fn write_high_watermarks(&self, logs: &[Arc<Log>]) -> Result<(), StorageError> {
         self.write_offsets(names::HIGH_WATERMARKS, logs, Log::high_watermark)
+    }
+
+    /// Is the log here? A list of logs may be older than a move to another directory, or than a deletion: then the lines are gone, and
+    /// another log of the name must not find them again.
+    fn has(&self, log: &Log) -> bool {
+        log.is_in(&self.health) && !log.is_deleted()
     }
 
     fn write_offsets(
@@ -67,8 +83,7 @@ impl LogDirectory {
         let kept = self.kept.lock();
         let mut lines: BTreeMap<&TopicPartition, Offset> =
             kept.get(name).into_iter().flatten().map(|(partition, &offset)| (partition, offset)).collect();
-        // A log that has moved to another directory since the list was made has its line there.
-        lines.extend(logs.iter().filter(|log| log.is_in(&self.health)).map(|log| (log.partition(), offset(log))));
+        lines.extend(logs.iter().filter(|log| self.has(log)).map(|log| (log.partition(), offset(log))));
         lines.retain(|_, offset| *offset > 0);
         let content = offset_checkpoint::encode(lines.into_iter());
         let mark = (crc_fast::crc32_iscsi(&content), content.len());
@@ -138,9 +153,7 @@ impl LogDirectory {
     /// deleted, a log of the same name must not take the line for its own.
     pub fn set_cleaned_to(&self, log: &Log, offset: Offset) -> Result<(), StorageError> {
         self.edit(names::CLEANED_TO, |offsets| {
-            log.is_in(&self.health)
-                && !log.is_deleted()
-                && offsets.insert(log.partition().clone(), offset) != Some(offset)
+            self.has(log) && offsets.insert(log.partition().clone(), offset) != Some(offset)
         })
     }
 

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use types::{Offset, TopicPartition};
 
 use super::LogDirectory;
+use super::progress::Progress;
 use crate::error::{DirectoryError, StorageError};
 use crate::format::clean_shutdown;
 use crate::format::logs_checkpoint::{self, Summary};
@@ -48,6 +49,15 @@ pub struct LoadedLogs {
     pub clean_broker_epoch: Option<i64>,
 }
 
+/// Loads these directories beside each other, as [`LogDirectory::load`] does each: a disk need not wait for another one.
+pub fn load_all(
+    directories: &[Arc<LogDirectory>],
+    options: &(dyn Fn(&TopicPartition) -> Arc<LogOptions> + Sync),
+    threads: usize,
+) -> Vec<Result<LoadedLogs, DirectoryError>> {
+    on_threads(directories.len(), directories, |directory| directory.load(options, threads))
+}
+
 impl LogDirectory {
     /// Loads all logs. `options` tells each one's options; recoveries run on at most `threads` threads. The mark of a clean stop is
     /// gone afterwards.
@@ -59,16 +69,23 @@ impl LogDirectory {
         let clean_broker_epoch = self.read(names::CLEAN_SHUTDOWN)?.and_then(|mark| clean_shutdown::decode(&mark));
         // From here on the directory is not clean, whatever happens.
         self.remove(names::CLEAN_SHUTDOWN)?;
-        let summaries = self.summaries(clean_broker_epoch)?;
+        let closed = self.summaries(clean_broker_epoch)?;
         self.remove(names::LOGS)?;
         self.disk.sync_dir(&self.path).map_err(|error| DirectoryError::io("sync", &self.path, error))?;
         let high_watermarks = self.offsets(names::HIGH_WATERMARKS)?;
-        let (logs, failed) = match summaries {
-            Some(summaries) => {
-                let logs = summaries.iter().map(|(partition, summary)| self.loaded(partition, summary, options));
+        let partitions = self.partitions()?;
+        let (logs, failed) = match closed {
+            Some(closed) if are_these(&closed, &partitions) => {
+                let logs = closed.iter().map(|(partition, summary)| self.loaded(partition, summary, options));
                 (logs.collect(), Vec::new())
             }
-            None => self.load_directories(clean_broker_epoch.is_some(), options, threads)?,
+            // Kafka's mark speaks for all logs, ours for those that were closed.
+            closed => {
+                let was_closed =
+                    |partition: &TopicPartition| closed.as_ref().is_none_or(|all| is_among(all, partition));
+                let is_clean = |partition: &TopicPartition| clean_broker_epoch.is_some() && was_closed(partition);
+                self.load_directories(&partitions, &is_clean, options, threads)?
+            }
         };
         for log in &logs {
             log.advance_high_watermark(high_watermarks.get(log.partition()).copied().unwrap_or(0));
@@ -101,19 +118,26 @@ impl LogDirectory {
 
     fn load_directories(
         &self,
-        clean: bool,
+        partitions: &[TopicPartition],
+        is_clean: &(dyn Fn(&TopicPartition) -> bool + Sync),
         options: &(dyn Fn(&TopicPartition) -> Arc<LogOptions> + Sync),
         threads: usize,
     ) -> Result<(Vec<Arc<Log>>, Vec<FailedLog>), DirectoryError> {
         let recovery_points = self.offsets(names::RECOVERY_POINTS)?;
         let log_starts = self.offsets(names::LOG_STARTS)?;
-        let partitions = self.partitions()?;
+        let progress = Progress::new(&self.path, &self.clock, partitions.len());
         let load_one = |partition: &TopicPartition| {
             let offset = |offsets: &Offsets| offsets.get(partition).copied().unwrap_or(0).max(0);
-            let hints = Hints { recovery_point: offset(&recovery_points), log_start: offset(&log_starts), clean };
-            self.load_one(partition, hints, &options(partition))
+            let hints = Hints {
+                recovery_point: offset(&recovery_points),
+                log_start: offset(&log_starts),
+                clean: is_clean(partition),
+            };
+            let loaded = self.load_one(partition, hints, &options(partition));
+            progress.advance();
+            loaded
         };
-        let results = on_threads(threads, &partitions, load_one);
+        let results = on_threads(threads, partitions, load_one);
         let (mut logs, mut failed) = (Vec::new(), Vec::new());
         let mut broken_promise = false;
         for (partition, result) in partitions.iter().zip(results) {
@@ -152,7 +176,8 @@ impl LogDirectory {
     }
 
     fn unwritten(&self, name: &str, error: &StorageError) -> DirectoryError {
-        DirectoryError::io("write", &self.path.join(name), io::Error::other(error.to_string()))
+        let kind = if error.is_full() { io::ErrorKind::StorageFull } else { io::ErrorKind::Other };
+        DirectoryError::io("write", &self.path.join(name), io::Error::new(kind, error.to_string()))
     }
 
     fn load_one(
@@ -227,6 +252,18 @@ impl LogDirectory {
             _ => Ok(()),
         }
     }
+}
+
+/// Are the logs that were closed those that are here? Somebody may have moved some by hand since, and a damaged one is never closed.
+fn are_these(closed: &[(TopicPartition, Summary)], partitions: &[TopicPartition]) -> bool {
+    // A log without records may have no files.
+    let mut with_files = closed.iter().filter(|(_, summary)| !summary.segments.is_empty());
+    with_files.all(|(partition, _)| partitions.binary_search(partition).is_ok())
+        && partitions.iter().all(|partition| is_among(closed, partition))
+}
+
+fn is_among(closed: &[(TopicPartition, Summary)], partition: &TopicPartition) -> bool {
+    closed.binary_search_by(|(other, _)| other.cmp(partition)).is_ok()
 }
 
 /// Does something with each item, on at most so many threads; the results are in the items' order. One thread is this one, so that

@@ -16,7 +16,8 @@ impl LogDirectories {
     /// These directories, whose ids must differ.
     pub fn new(directories: Vec<Arc<LogDirectory>>) -> Result<LogDirectories, DirectoryError> {
         for (index, directory) in directories.iter().enumerate() {
-            if let Some(other) = directories[..index].iter().find(|other| other.id() == directory.id()) {
+            let is_copy = |other: &&Arc<LogDirectory>| other.id() == directory.id() && !directory.id().is_reserved();
+            if let Some(other) = directories[..index].iter().find(is_copy) {
                 return Err(DirectoryError::SameId(other.path().to_owned(), directory.path().to_owned()));
             }
         }
@@ -28,9 +29,9 @@ impl LogDirectories {
         &self.0
     }
 
-    /// The directory with this id.
+    /// The directory with this id. A reserved one is nobody's.
     pub fn by_id(&self, id: Uuid) -> Option<&Arc<LogDirectory>> {
-        self.0.iter().find(|directory| directory.id() == id)
+        self.0.iter().find(|directory| directory.id() == id && !id.is_reserved())
     }
 
     /// Where a new log goes: the online directory with the fewest logs, the first of equals, and one that takes in records if there is any.

@@ -5,9 +5,11 @@ mod identity;
 mod load;
 mod many;
 mod moves;
+mod progress;
 mod room;
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,12 +19,12 @@ use parking_lot::Mutex;
 use runtime::{Clock, Disk, Lock, Space};
 use types::{NodeId, TopicPartition, Uuid};
 
-pub use load::{FailedLog, Leftovers, LoadedLogs};
+pub use load::{FailedLog, Leftovers, LoadedLogs, load_all};
 pub use many::LogDirectories;
 pub use moves::settle_duplicates;
 pub use room::RoomMarks;
 
-use crate::error::{DirectoryError, StorageError};
+use crate::error::DirectoryError;
 use crate::format::properties::{self, MetaProperties};
 use crate::log::Log;
 use crate::names;
@@ -30,7 +32,7 @@ use crate::options::LogOptions;
 use crate::segment::Health;
 use checkpoints::{Kept, Written};
 
-/// A log directory that this process holds.
+/// A log directory that this process holds, or that it would if it could be read.
 #[derive(Debug)]
 pub struct LogDirectory {
     disk: Disk,
@@ -43,7 +45,7 @@ pub struct LogDirectory {
     kept: Mutex<Kept>,
     /// Names of directories that replicas are copied to.
     futures: Mutex<BTreeSet<String>>,
-    _lock: Lock,
+    _lock: Option<Lock>,
 }
 
 impl LogDirectory {
@@ -90,10 +92,28 @@ impl LogDirectory {
             written: Mutex::default(),
             kept: Mutex::default(),
             futures: Mutex::default(),
-            _lock: lock,
+            _lock: Some(lock),
         };
         directory.find_reserve();
         Ok(directory)
+    }
+
+    /// A directory that cannot be used, and why: it has its place among the node's directories, and nothing is in it. Its id is that of lost
+    /// directories.
+    pub fn offline(disk: &Disk, path: &Path, clock: Clock, reason: &DirectoryError) -> LogDirectory {
+        let directory = LogDirectory {
+            disk: disk.clone(),
+            path: path.to_owned(),
+            id: Uuid::DIRECTORY_LOST,
+            clock,
+            health: Arc::default(),
+            written: Mutex::default(),
+            kept: Mutex::default(),
+            futures: Mutex::default(),
+            _lock: None,
+        };
+        directory.fail(reason);
+        directory
     }
 
     /// The directory's id.
@@ -117,7 +137,7 @@ impl LogDirectory {
     }
 
     /// Takes the directory offline, for a reason that somebody else found.
-    pub fn fail(&self, error: &StorageError) {
+    pub fn fail(&self, error: &impl fmt::Display) {
         self.health.fail(error);
     }
 

@@ -1,6 +1,7 @@
 //! Replicas that change their log directory, and what a start makes of one that was caught in between.
 
 use std::cmp::Reverse;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use foldhash::HashMap;
@@ -40,6 +41,15 @@ impl LogDirectory {
             tracing::warn!(partition = %log.partition(), %error, "offsets of a log that is elsewhere cannot be removed");
         }
         moved
+    }
+
+    /// Keeps the files of a log that cannot be used under another name, so that another log can have theirs. Gives back where they are.
+    pub fn set_aside(&self, partition: &TopicPartition) -> Result<PathBuf, StorageError> {
+        let path = self.path.join(names::partition_directory(partition));
+        let home = Home::new(self.disk.clone(), partition.clone(), path, self.health.clone());
+        let kept = home.move_away(&names::stray_directory(partition, Uuid::from_bytes(runtime::random_bytes())))?;
+        self.forget(std::slice::from_ref(partition))?;
+        Ok(kept)
     }
 
     fn take_over_as(

@@ -11,6 +11,7 @@ use types::{TopicPartition, Uuid};
 
 use super::*;
 use crate::Append;
+use crate::error::StorageError;
 
 fn formatted() -> Disk {
     let disk = Disk::memory();
@@ -82,6 +83,46 @@ fn checkpoint_files_are_kafkas_and_change_only_with_the_logs() {
     disk.remove_file(Path::new("/d/recovery-point-offset-checkpoint")).unwrap();
     directory.checkpoint(&logs).unwrap();
     assert!(!disk.exists(Path::new("/d/recovery-point-offset-checkpoint")), "the same content is not written again");
+}
+
+/// A checkpoint takes as long as the disk takes to sync all logs: its list is from before.
+#[test]
+fn a_checkpoint_under_way_says_nothing_of_a_deleted_log_to_the_next_of_its_name() {
+    let disk = formatted();
+    let directory = open(&disk, "c", 1).unwrap();
+    directory.load(&|_| Arc::default(), 1).unwrap();
+    let name = TopicPartition::new("t", 0);
+    let former = [directory.create_log(name.clone(), Uuid::from_bytes([1; 16]), Arc::default())];
+    append(&former[0], 9);
+    former[0].advance_high_watermark(9);
+    former[0].delete_records_before(9).unwrap();
+    directory.write_log_starts(&former).unwrap();
+    former[0].delete().unwrap().unwrap().run().unwrap();
+    directory.forget(std::slice::from_ref(&name)).unwrap();
+    directory.checkpoint(&former).unwrap();
+    append(&directory.create_log(name, Uuid::from_bytes([2; 16]), Arc::default()), 3);
+    drop((former, directory));
+
+    let loaded = open(&disk, "c", 1).unwrap().load(&|_| Arc::default(), 1).unwrap();
+    assert_eq!((loaded.logs[0].log_start_offset(), loaded.logs[0].log_end_offset()), (0, 3));
+}
+
+#[test]
+fn a_checkpoint_under_way_brings_back_no_deleted_records_of_a_log_that_came_since() {
+    let disk = formatted();
+    let directory = open(&disk, "c", 1).unwrap();
+    directory.load(&|_| Arc::default(), 1).unwrap();
+    let new = |topic: &str| directory.create_log(TopicPartition::new(topic, 0), Uuid::ZERO, Arc::default());
+    let logs = [new("early"), new("late")];
+    logs.iter().for_each(|log| append(log, 5));
+    logs[1].advance_high_watermark(5);
+    logs[1].delete_records_before(4).unwrap();
+    directory.write_log_starts(&logs).unwrap();
+    directory.checkpoint(&logs[..1]).unwrap();
+    drop((logs, directory));
+
+    let loaded = open(&disk, "c", 1).unwrap().load(&|_| Arc::default(), 1).unwrap();
+    assert_eq!(loaded.logs.iter().map(|log| log.log_start_offset()).collect::<Vec<_>>(), [0, 4]);
 }
 
 #[test]
@@ -183,4 +224,82 @@ fn unreadable_checkpoint_is_named() {
     disk.write_durably(Path::new("/d/recovery-point-offset-checkpoint"), b"garbage").unwrap();
     let error = open(&disk, "c", 1).unwrap().load(&|_| Arc::default(), 1).unwrap_err();
     assert!(error.to_string().contains("recovery-point-offset-checkpoint"));
+}
+
+#[test]
+fn directories_are_loaded_beside_each_other_and_one_that_fails_is_alone_with_it() {
+    let disk = Disk::memory();
+    let open = |path: &str| Arc::new(LogDirectory::open(&disk, Path::new(path), "c", 1, Clock::manual(0)).unwrap());
+    for (path, count) in [("/a", 1), ("/b", 2), ("/c", 3)] {
+        LogDirectory::format(&disk, Path::new(path), "c", 1).unwrap();
+        let directory = open(path);
+        for partition in 0..count {
+            append(&directory.create_log(TopicPartition::new("t", partition), Uuid::ZERO, Arc::default()), 1);
+        }
+    }
+    disk.write_durably(Path::new("/b/recovery-point-offset-checkpoint"), b"garbage").unwrap();
+    let directories = [open("/a"), open("/b"), open("/c")];
+    let loaded = load_all(&directories, &|_| Arc::default(), 2);
+    let counts = loaded.iter().map(|loaded| loaded.as_ref().map(|loaded| loaded.logs.len()).ok());
+    assert_eq!(counts.collect::<Vec<_>>(), [Some(1), None, Some(3)]);
+    assert!(loaded[1].as_ref().is_err_and(DirectoryError::is_failure));
+}
+
+#[test]
+fn directory_that_cannot_be_read_has_its_place_and_no_id() {
+    let disk = formatted();
+    disk.write_durably(Path::new("/d/meta.properties"), b"garbage").unwrap();
+    let reason = open(&disk, "c", 1).unwrap_err();
+    assert!(reason.is_failure());
+    let offline = || Arc::new(LogDirectory::offline(&disk, Path::new("/d"), Clock::manual(0), &reason));
+    let directories = LogDirectories::new(vec![offline(), offline()]).unwrap();
+    assert!(directories.all()[0].failure().unwrap().contains("/d/meta.properties"));
+    assert!(directories.choose().is_none() && directories.by_id(Uuid::DIRECTORY_LOST).is_none());
+    LogDirectory::format(&disk, Path::new("/e"), "c", 1).unwrap();
+    let missing = LogDirectory::open(&disk, Path::new("/f"), "c", 1, Clock::manual(0)).unwrap_err();
+    assert!(missing.is_failure(), "a disk that is gone");
+    disk.remove_file(Path::new("/e/meta.properties")).unwrap();
+    let unformatted = LogDirectory::open(&disk, Path::new("/e"), "c", 1, Clock::manual(0)).unwrap_err();
+    assert!(!unformatted.is_failure(), "somebody must format it, or correct the configuration");
+}
+
+#[test]
+fn logs_that_were_moved_by_hand_after_a_clean_stop_are_found() {
+    let disk = formatted();
+    let directory = open(&disk, "c", 1).unwrap();
+    directory.load(&|_| Arc::default(), 1).unwrap();
+    let new = |topic: &str| directory.create_log(TopicPartition::new(topic, 0), Uuid::ZERO, Arc::default());
+    let logs = [new("stays"), new("taken"), new("unused")];
+    logs.iter().take(2).for_each(|log| append(log, 3));
+    directory.close(&logs, 7, 1).unwrap();
+    drop((logs, directory));
+    disk.rename(Path::new("/d/taken-0"), Path::new("/d/put-0")).unwrap();
+
+    let loaded = open(&disk, "c", 1).unwrap().load(&|_| Arc::default(), 1).unwrap();
+    let ends: Vec<_> = loaded.logs.iter().map(|log| (&*log.partition().topic, log.log_end_offset())).collect();
+    assert_eq!(ends, [("put", 3), ("stays", 3)]);
+}
+
+#[test]
+fn damaged_log_is_still_damaged_after_a_clean_stop() {
+    let disk = formatted();
+    let directory = open(&disk, "c", 1).unwrap();
+    directory.load(&|_| Arc::default(), 1).unwrap();
+    let logs =
+        ["bad", "good"].map(|topic| directory.create_log(TopicPartition::new(topic, 0), Uuid::ZERO, Arc::default()));
+    logs.iter().for_each(|log| append(log, 3));
+    for log in &logs {
+        log.sync().unwrap();
+    }
+    directory.checkpoint(&logs).unwrap();
+    drop((logs, directory));
+    let file = Path::new("/d/bad-0/00000000000000000000.log");
+    disk.write_durably(file, &disk.read(file).unwrap()[..20]).unwrap();
+
+    for _ in 0..2 {
+        let directory = open(&disk, "c", 1).unwrap();
+        let loaded = directory.load(&|_| Arc::default(), 1).unwrap();
+        assert_eq!(loaded.failed.iter().map(|failed| &*failed.partition.topic).collect::<Vec<_>>(), ["bad"]);
+        directory.close(&loaded.logs, 7, 1).unwrap();
+    }
 }

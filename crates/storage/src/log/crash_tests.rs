@@ -14,7 +14,7 @@ use runtime::{Fault, Random};
 use super::Append;
 use super::tests::plain;
 use crate::error::StorageError;
-use script::{Step, script, with_moves};
+use script::{Step, script, with_moves, with_retention};
 use world::World;
 
 /// Runs a test of one seed; where it fails, says which one it was.
@@ -193,6 +193,11 @@ fn nothing_acknowledged_is_lost_when_any_operation_fails() {
 #[test]
 fn log_that_moves_is_whole_wherever_the_power_is_cut() {
     cut_power_everywhere((300..302).map(|seed| (seed, with_moves(seed, 8))), false);
+}
+
+#[test]
+fn retention_takes_nothing_that_is_not_committed_wherever_the_power_is_cut() {
+    cut_power_everywhere((500..502).map(|seed| (seed, with_retention(seed, 10))), false);
 }
 
 #[test]

@@ -18,6 +18,7 @@ mod recovery;
 mod relocate;
 mod replay;
 mod retention;
+mod seams;
 mod state;
 mod swap;
 mod sync;
@@ -140,6 +141,8 @@ pub struct Log {
     promised: AtomicI64,
     /// Counts truncations, so that whoever works beside the writer notices one.
     truncations: AtomicU64,
+    /// Segments that were begun before everything in front of them was synced.
+    seams: Mutex<seams::Seams>,
     last_sync_ms: AtomicI64,
     /// Blocks are put aside for the active segment.
     has_reserve: AtomicBool,
@@ -237,6 +240,7 @@ impl Log {
             recovery_point: AtomicI64::new(summary.recovery_point),
             promised: AtomicI64::new(summary.recovery_point),
             truncations: AtomicU64::new(0),
+            seams: Mutex::default(),
             last_sync_ms: AtomicI64::new(now),
             has_reserve: AtomicBool::new(false),
             is_followed: AtomicBool::new(false),
@@ -481,9 +485,12 @@ impl Log {
         self.producer_count.load(Ordering::Relaxed)
     }
 
-    /// Lets go the files of closed segments; they are opened again when somebody reads them.
+    /// Lets go the files of closed segments; they are opened again when somebody reads them. What is not synced yet stays open: the system
+    /// tells those who have a file open that its content did not reach the disk.
     pub fn release_files(&self) {
-        for segment in self.state.load().segments.iter() {
+        let (synced, state) = (self.synced_offset(), self.state.load());
+        let ends = state.segments.iter().skip(1).map(|next| next.base_offset).chain([state.end.offset]);
+        for (segment, _) in state.segments.iter().zip(ends).filter(|(_, end)| *end <= synced) {
             segment.release();
         }
     }

@@ -5,7 +5,8 @@
 //! 1. Reading begins at the newest producer snapshot that is not above the recovery point, which is where the last checkpoint
 //!    took one. Segments before that are left alone, apart from indexes that are missing.
 //! 2. Every batch from there on is read: format, length, CRC, offsets and epochs that never fall. The first one that is not as
-//!    it should be ends the log, and so does a tail of zeros; later segments are removed.
+//!    it should be ends the log, and so do a tail of zeros and a gap that a loss of power left between two segments (`seams`); later
+//!    segments are removed.
 //! 3. That end is never before the recovery point, because everything before it was synced: damage there is reported, the
 //!    partition stays out of use, and another replica can repair it. Nothing is cut off.
 //! 4. Indexes, aborted transactions, leader epochs and producers are rebuilt from what was read.
@@ -18,6 +19,7 @@ use batch::{BatchView, Header};
 use types::{CLUSTER_METADATA, LeaderEpoch, NO_EPOCH, Offset, Uuid, canary};
 
 use super::replay::{apply, newest_snapshot, snapshot_offsets};
+use super::seams::{self, Seams};
 use super::state::{LogState, Mark, Recent};
 use super::swap;
 use super::trusted::{Trusted, trusted_part};
@@ -46,7 +48,7 @@ pub(crate) struct Hints {
 pub(crate) fn load(home: &Arc<Home>, options: &LogOptions, hints: Hints) -> Result<Summary, StorageError> {
     let topic_id = read_topic_id(home)?;
     swap::tidy(home)?;
-    let segments = find_segments(home)?;
+    let (segments, seams) = find_segments(home)?;
     for segment in &segments {
         rebuild_missing_index(home, segment, options)?;
     }
@@ -56,8 +58,9 @@ pub(crate) fn load(home: &Arc<Home>, options: &LogOptions, hints: Hints) -> Resu
         None => epochs_of_batches(&segments)?,
     };
     let end = hints.log_start;
-    let mut recovery = Recovery { home, options, hints, epochs, file_epochs, segments, end, epoch: NO_EPOCH };
+    let mut recovery = Recovery { home, options, hints, epochs, file_epochs, segments, seams, end, epoch: NO_EPOCH };
     let scanned = if hints.clean && recovery.clean_end()? { None } else { Some(recovery.scan()?) };
+    seams::settle(home, &recovery.segments, &recovery.seams)?;
     recovery.summarize(topic_id, scanned)
 }
 
@@ -118,19 +121,22 @@ fn read_topic_id(home: &Home) -> Result<Uuid, StorageError> {
     Ok(topic_id)
 }
 
-/// The segments that have a file, in order, each as large as its file.
-fn find_segments(home: &Arc<Home>) -> Result<Vec<Arc<Segment>>, StorageError> {
+/// The segments that have a file, in order, each as large as its file; and those that are marked.
+fn find_segments(home: &Arc<Home>) -> Result<(Vec<Arc<Segment>>, Seams), StorageError> {
     let path = home.path();
     let entries = home.disk.list(&path).map_err(|error| home.failed("list", &path, error))?;
-    let mut segments: Vec<_> = entries
-        .iter()
-        .filter_map(|entry| match names::parse_file_name(&entry.name) {
-            Some((offset, names::LOG)) => Some(Arc::new(Segment::new(home.clone(), offset, entry.length))),
-            _ => None,
-        })
-        .collect();
+    let (mut segments, mut seams) = (Vec::new(), Seams::new());
+    for entry in &entries {
+        match names::parse_file_name(&entry.name) {
+            Some((offset, names::LOG)) => segments.push(Arc::new(Segment::new(home.clone(), offset, entry.length))),
+            Some((offset, names::UNSYNCED)) => {
+                seams.insert(offset);
+            }
+            _ => {}
+        }
+    }
     segments.sort_unstable_by_key(|segment| segment.base_offset);
-    Ok(segments)
+    Ok((segments, seams))
 }
 
 /// A segment without an index file gets one. What cannot be walked is left to the scan.
@@ -158,6 +164,7 @@ struct Recovery<'a> {
     /// What the file holds; `None` where it cannot be read.
     file_epochs: Option<Epochs>,
     segments: Vec<Arc<Segment>>,
+    seams: Seams,
     /// Offset after the last batch.
     end: Offset,
     /// Leader epoch of the last batch that was read.
@@ -229,6 +236,10 @@ impl Recovery<'_> {
                 let reason = format!("the segment begins before offset {}, where the one before it ends", self.end);
                 return self.cut(index - 1, self.segments[index - 1].size(), reason);
             }
+            if index > first && self.has_lost_before(&segment) {
+                let reason = format!("the records from offset {} to the next segment are missing", self.end);
+                return self.cut(index - 1, self.segments[index - 1].size(), reason);
+            }
             if index > first {
                 // The one that is there may be torn. Once the segments before are deleted, nothing else knows their producers.
                 producers.set_end(segment.base_offset);
@@ -240,6 +251,13 @@ impl Recovery<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Did the power go before the end of the last segment was on the disk, while this one was? The metadata log has no other gaps.
+    fn has_lost_before(&self, segment: &Segment) -> bool {
+        let is_whole = self.seams.contains(&segment.base_offset) || *self.home.partition.topic == *CLUSTER_METADATA;
+        // Of what is deleted nobody misses anything.
+        is_whole && segment.base_offset > self.end.max(self.hints.log_start)
     }
 
     fn write_snapshot(&self, producers: &mut Producers) -> Result<(), StorageError> {

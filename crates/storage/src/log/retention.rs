@@ -150,7 +150,7 @@ impl Log {
     }
 
     /// The log is not used any more: its directory, the path of which is given back, is kept under another name.
-    pub(crate) fn set_aside(&self) -> Result<PathBuf, StorageError> {
+    pub fn set_aside(&self) -> Result<PathBuf, StorageError> {
         let mut writer = self.writer.lock();
         if writer.delete() {
             self.home.health().remove_log();
@@ -194,7 +194,7 @@ fn deletable(state: &LogState, options: &LogOptions, now: TimestampMs) -> Result
         }
         let before_start = next.is_some_and(|next| next <= state.log_start);
         let too_much = options.delete && excess >= size && excess > 0;
-        if !before_start && !too_much && !is_too_old(segment, options, now)? {
+        if !before_start && !too_much && !is_too_old(segment, size, options, now)? {
             break;
         }
         excess = excess.saturating_sub(size);
@@ -203,11 +203,18 @@ fn deletable(state: &LogState, options: &LogOptions, now: TimestampMs) -> Result
     Ok(keep_from)
 }
 
-/// Without timestamps there is no age, and nothing is too old.
-fn is_too_old(segment: &Segment, options: &LogOptions, now: TimestampMs) -> Result<bool, StorageError> {
+/// Records without timestamps are as old as their file.
+fn is_too_old(segment: &Segment, size: u64, options: &LogOptions, now: TimestampMs) -> Result<bool, StorageError> {
     if !options.delete || options.retention_ms < 0 {
         return Ok(false);
     }
-    let largest = segment.largest_timestamp()?;
-    Ok(largest.is_some_and(|(timestamp, _)| now.saturating_sub(timestamp) > options.retention_ms))
+    // Compaction has left nothing of it, and it must not keep those behind it.
+    if size == 0 {
+        return Ok(true);
+    }
+    let newest = match segment.largest_timestamp()? {
+        Some((timestamp, _)) => Some(timestamp),
+        None => segment.modified_ms()?,
+    };
+    Ok(newest.is_some_and(|newest| now.saturating_sub(newest) > options.retention_ms))
 }

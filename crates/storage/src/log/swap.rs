@@ -3,6 +3,7 @@
 use runtime::{Entry, Open};
 use types::Offset;
 
+use super::seams;
 use crate::error::StorageError;
 use crate::names;
 use crate::segment::{Headers, Home, Step};
@@ -28,7 +29,8 @@ fn remove_leftovers(home: &Home) -> Result<(), StorageError> {
     let first_cleaned = cleaned.filter_map(|entry| offset_of(&entry.name)).min();
     for entry in &entries {
         let name = entry.name.as_str();
-        let deleted = name.ends_with(names::DELETED) && !name.ends_with(names::DELETED_CHECKPOINT);
+        let others = [names::DELETED_CHECKPOINT, names::UNSYNCED];
+        let deleted = name.ends_with(names::DELETED) && !others.iter().any(|other| name.ends_with(other));
         // A swap beside files that are not finished belongs to the same interrupted step.
         let unfinished_swap = name.ends_with(names::SWAP)
             && first_cleaned.is_some_and(|first| offset_of(name).is_some_and(|offset| offset >= first));
@@ -52,13 +54,18 @@ fn complete_swaps(home: &Home) -> Result<(), StorageError> {
         }
     }
     if let Some((low, high)) = covered {
+        let mut behind: Option<Offset> = None;
         for entry in entries.iter().filter(|entry| !entry.name.ends_with(names::SWAP)) {
-            let replaced = names::parse_file_name(&entry.name)
-                .is_some_and(|(offset, kind)| offset >= low && offset < high && kind != names::SNAPSHOT);
-            if replaced {
+            let Some((offset, kind)) = names::parse_file_name(&entry.name) else { continue };
+            // What lies before the first of them is as it was, and so is its mark.
+            let stays = kind == names::SNAPSHOT || (kind == names::UNSYNCED && offset == low);
+            if (low..high).contains(&offset) && !stays {
                 home.remove(&entry.name)?;
+            } else if offset >= high && kind == names::LOG {
+                behind = Some(behind.map_or(offset, |nearest| nearest.min(offset)));
             }
         }
+        behind.map_or(Ok(()), |offset| seams::unmark(home, offset))?;
     }
     // The batches first: as long as they wait, indexes that have their names are taken for those of the replaced segments.
     let (logs, indexes): (Vec<_>, Vec<_>) = swaps.into_iter().partition(|swap| swap.name.ends_with("log.swap"));

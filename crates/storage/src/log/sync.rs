@@ -50,7 +50,8 @@ impl Log {
         let began = self.clock.monotonic();
         let synced = if canary::planted("sync-skips-old-segments") { segments.len().saturating_sub(1) } else { 0 };
         let written = segments[synced..].iter().try_for_each(|segment| segment.sync());
-        if let Err(error) = written.and_then(|()| self.home.sync_names()) {
+        let marked = written.and_then(|()| self.unmark_seams_if_possible(end));
+        if let Err(error) = marked.and_then(|()| self.home.sync_names()) {
             // After a failed sync nobody can tell what is on disk, a full disk included: the pages may be marked clean. But the
             // files of a deleted log may be gone, and the disk is well.
             if !matches!(error, StorageError::Deleted { .. }) {
@@ -195,6 +196,7 @@ impl Log {
             state.segments[first..].iter().try_for_each(|segment| segment.sync_beside(true))?;
             self.promise(self.log_end_offset());
         }
+        self.close_seams()?;
         writer.close();
         Ok(self.summary())
     }

@@ -179,14 +179,16 @@ impl Log {
     pub(super) fn roll_at(&self, open: &mut OpenLog, base_offset: Offset) -> Result<(), StorageError> {
         let old = open.active.segment.clone();
         // A recovery that begins at a snapshot trusts what lies before it, if it was promised that much earlier: also that the file
-        // ends there, and not in a write that failed and was cut off.
-        if base_offset <= self.promised.load(Ordering::Acquire) {
+        // ends there, and not in a write that failed and was cut off. A gap must be the leader's, and never that of a lost end.
+        let has_gap = base_offset > self.log_end_offset();
+        if has_gap || base_offset <= self.promised.load(Ordering::Acquire) {
             old.sync()?;
         }
         open.active.give_back()?;
         self.write_epochs(false)?;
         open.producers.set_end(base_offset);
         self.write_snapshot(open)?;
+        self.mark_seam(base_offset, has_gap)?;
         open.active = self.begin_segment(base_offset, |segments, segment| segments.push(segment))?;
         old.close_index()?;
         tracing::debug!(partition = %self.home.partition, base_offset, "new segment");

@@ -109,7 +109,7 @@ impl Health {
     }
 
     /// Takes the directory offline.
-    pub(crate) fn fail(&self, error: &StorageError) {
+    pub(crate) fn fail(&self, error: &impl fmt::Display) {
         let mut reason = self.reason.lock();
         if reason.is_none() {
             tracing::error!(%error, "log directory is offline");

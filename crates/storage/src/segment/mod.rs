@@ -365,6 +365,11 @@ impl Segment {
         Ok(last.map(absolute))
     }
 
+    /// When it was last written, as far as the disk remembers that: the age of batches without a time of their own.
+    pub(crate) fn modified_ms(&self) -> Result<Option<TimestampMs>, StorageError> {
+        self.file()?.modified_ms().map_err(|error| self.failed("read", error))
+    }
+
     /// Cuts the segment: batches with offsets from this one on, which begin at this position, are gone.
     pub(crate) fn truncate(&self, offset: Offset, position: u64) -> Result<(), StorageError> {
         let file = self.file()?;

@@ -11,6 +11,7 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA1_OUTPUT_LEN};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 
+use super::der::{OCTET_STRING, SEQUENCE, content};
 use super::{Entries, Identity, MAX_CERTIFICATES, StoreError};
 
 const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
@@ -91,10 +92,9 @@ fn unprotect(protected: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
 
 /// `SEQUENCE { algorithm, OCTET STRING }`: the shape of a protected key. There is one algorithm in such stores, Sun's own.
 fn masked(protected: &[u8]) -> Result<&[u8], StoreError> {
-    let mut outer = Reader(protected);
-    let mut inner = Reader(outer.der(0x30)?);
-    inner.der(0x30)?;
-    inner.der(0x04)
+    let (parts, _) = content(protected, SEQUENCE).ok_or(MALFORMED)?;
+    let (_, masked) = content(parts, SEQUENCE).ok_or(MALFORMED)?;
+    content(masked, OCTET_STRING).map(|(masked, _)| masked).ok_or(MALFORMED)
 }
 
 struct Reader<'a>(&'a [u8]);
@@ -128,23 +128,6 @@ impl<'a> Reader<'a> {
             return Err(MALFORMED);
         }
         Ok(CertificateDer::from(self.block()?.to_vec()))
-    }
-
-    /// The content of a DER element with this tag.
-    fn der(&mut self, tag: u8) -> Result<&'a [u8], StoreError> {
-        if self.take(1)? != [tag] {
-            return Err(MALFORMED);
-        }
-        let first = self.take(1)?[0];
-        let length = match first {
-            0..=0x7f => usize::from(first),
-            0x81..=0x84 => {
-                let bytes = self.take(usize::from(first & 0x7f))?;
-                bytes.iter().fold(0usize, |length, byte| (length << 8) | usize::from(*byte))
-            }
-            _ => return Err(MALFORMED),
-        };
-        self.take(length)
     }
 }
 

@@ -1,5 +1,7 @@
 //! Key stores and trust stores: what Java keeps certificates and private keys in, and PEM.
 
+mod der;
+mod effort;
 mod jks;
 mod pem;
 mod pkcs12;
@@ -64,6 +66,9 @@ pub enum StoreError {
     /// The password does not open it.
     #[error("the password does not open it, or it is damaged")]
     Password,
+    /// Its password is hashed so often, or with so much memory, that opening it would stop everything else.
+    #[error("opening it takes too much time or memory: protect it with fewer rounds")]
+    Effort,
     /// It is protected, and there is no password.
     #[error("it needs a password")]
     NoPassword,

@@ -4,7 +4,7 @@ use pkcs8::EncryptedPrivateKeyInfoRef;
 use rustls::pki_types::pem::{PemObject, SectionKind, from_buf};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
-use super::{Identity, MAX_CERTIFICATES, Roots, StoreError};
+use super::{Identity, MAX_CERTIFICATES, Roots, StoreError, effort};
 
 const MALFORMED: StoreError = StoreError::Malformed("PEM");
 /// The label of a private key that a password protects.
@@ -33,16 +33,23 @@ pub fn roots_of_pem(text: &[u8]) -> Result<Roots, StoreError> {
 
 fn private_key(text: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<'static>, StoreError> {
     if let Some(encrypted) = encrypted_key(text) {
-        let password = password.ok_or(StoreError::NoPassword)?;
-        let key = EncryptedPrivateKeyInfoRef::try_from(encrypted.as_slice()).map_err(|_| MALFORMED)?;
-        let key = key.decrypt(password).map_err(|_| StoreError::Password)?;
-        return Ok(PrivatePkcs8KeyDer::from(key.as_bytes().to_vec()).into());
+        return unprotected(&encrypted, password.ok_or(StoreError::NoPassword)?);
     }
     match PrivateKeyDer::from_pem_slice(text) {
         Ok(key) => Ok(key),
         Err(rustls::pki_types::pem::Error::NoItemsFound) => Err(StoreError::NoKey),
         Err(_) => Err(MALFORMED),
     }
+}
+
+/// The key in its protection (PKCS#8).
+pub(super) fn unprotected(protected: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, StoreError> {
+    let key = EncryptedPrivateKeyInfoRef::try_from(protected).map_err(|_| MALFORMED)?;
+    if !effort::is_small(&key.encryption_algorithm) {
+        return Err(StoreError::Effort);
+    }
+    let key = key.decrypt(password).map_err(|_| StoreError::Password)?;
+    Ok(PrivatePkcs8KeyDer::from(key.as_bytes().to_vec()).into())
 }
 
 /// The bytes of the first key that a password protects.

@@ -1,8 +1,9 @@
 //! Transactions that others end: another producer takes over, or the time is over.
 
-use transactions::Command;
+use transactions::{AddPartitions, Command, InitProducerId, TransactionOptions, TransactionState};
+use types::Str;
 
-use super::commands::{abort, add, commit, init, producer, recover};
+use super::commands::{abort, add, commit, init, partitions, producer, recover};
 use super::play::{Play, expect};
 
 fn open(level: i16) -> Play {
@@ -36,6 +37,23 @@ fn a_second_producer_aborts_what_the_first_left_open_and_waits_for_that() {
             "2 a recovers: PRODUCER_FENCED",
         ],
     );
+}
+
+#[test]
+fn who_was_overtaken_does_not_abort_what_his_successor_has_open() {
+    for level in [1, 2] {
+        let mut play = open(level);
+        play.ask("b", Command::InitProducerId(init(None)));
+        play.mark();
+        play.ask("b adds", add(producer(7, 2), &[3], level));
+        play.said();
+        play.ask("a recovers", Command::InitProducerId(recover(producer(7, 0), None)));
+        expect(&mut play, &["0 a recovers: PRODUCER_FENCED"]);
+        assert_eq!(play.x().state, TransactionState::Ongoing);
+        // Its own producer may.
+        play.ask("b recovers", Command::InitProducerId(recover(producer(7, 2), None)));
+        assert_eq!(play.x().state, TransactionState::PrepareAbort);
+    }
 }
 
 #[test]
@@ -79,6 +97,23 @@ fn a_transaction_that_takes_too_long_is_aborted_at_its_deadline() {
             "60000 a adds: NONE",
         ],
     );
+}
+
+#[test]
+fn many_transactions_that_time_out_at_once_are_aborted_in_turns_that_the_log_takes() {
+    let mut play = Play::new(TransactionOptions { max_record_bytes: 1_000, ..TransactionOptions::default() });
+    for number in 0..20 {
+        let transactional_id = Str::from(format!("id-{number}"));
+        let begins = InitProducerId { transactional_id: transactional_id.clone(), ..init(Some(number)) };
+        play.ask("begins", Command::InitProducerId(begins));
+        let producer = producer(number, 0);
+        let partitions = partitions(&[0]);
+        let adds = AddPartitions { transactional_id, producer, client_version: 2, partitions };
+        play.ask("adds", Command::AddPartitions(adds));
+    }
+    play.until(60_000);
+    assert_eq!(play.orders.len(), 20);
+    assert!((1..=5).contains(&play.largest_turn()), "{}", play.largest_turn());
 }
 
 #[test]

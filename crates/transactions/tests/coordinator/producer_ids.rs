@@ -69,6 +69,23 @@ fn more_ids_than_allowed_are_refused_and_known_ones_go_on() {
 }
 
 #[test]
+fn ids_and_partitions_take_memory_that_has_a_limit() {
+    let mut play = Play::new(TransactionOptions { max_bytes: 4_000, ..TransactionOptions::default() });
+    play.ask("x", inits(init(Some(1))));
+    let long = Str::from("y".repeat(3_000));
+    play.ask("long name", inits(InitProducerId { transactional_id: long, ..init(Some(2)) }));
+    play.ask("few", add(producer(1, 0), &[0], 2));
+    let many: Vec<i32> = (0..1_000).collect();
+    play.ask("many", add(producer(1, 0), &many, 2));
+    play.ask("one more", add(producer(1, 0), &[1], 2));
+    let told: Vec<String> = play.said().into_iter().filter(|line| !line.contains(" log: ")).collect();
+    assert_eq!(
+        told,
+        ["0 x: 1/0", "0 long name: POLICY_VIOLATION", "0 few: NONE", "0 many: POLICY_VIOLATION", "0 one more: NONE"]
+    );
+}
+
+#[test]
 fn a_producer_that_recovers_gets_the_next_epoch_and_the_same_answer_when_it_asks_again() {
     let mut play = Play::at_level(2);
     play.ask("a", inits(init(Some(7))));

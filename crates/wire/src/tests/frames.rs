@@ -37,6 +37,16 @@ fn a_null_client_id_is_fine() {
 }
 
 #[test]
+fn a_header_is_not_made_of_tags() {
+    // ApiVersions 3 without a client id, and 1,001 tagged fields.
+    let mut bytes = vec![0, 18, 0, 3, 0, 0, 0, 1, 0xff, 0xff, 0xe9, 0x07];
+    for tag in 0..1_001 {
+        bytes.extend([tag as u8 | 0x80, (tag >> 7) as u8, 0]);
+    }
+    assert_eq!(frame::decode_request_header(bytes.into()).err(), Some(DecodeError::TooManyElements(1)));
+}
+
+#[test]
 fn the_header_of_an_api_versions_response_has_no_tags_in_any_version() {
     let range = api_versions_response::ApiKey { api_key: 18, max_version: 4, ..Default::default() };
     let response = ApiVersionsResponse { api_keys: vec![range], ..Default::default() };

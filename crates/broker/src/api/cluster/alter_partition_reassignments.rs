@@ -5,7 +5,8 @@
 use metadata::controller::{AlterPartitionReassignments, PartitionReassignment, TopicReassignment};
 use metadata::{Answer, Command};
 use security::{Operation, Resource};
-use types::ErrorCode;
+use types::{ErrorCode, Str};
+use wire::alter_partition_reassignments_request::Topic;
 use wire::alter_partition_reassignments_response::{Partition, Response};
 use wire::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
 
@@ -16,8 +17,9 @@ pub(crate) async fn handle(
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
     if !context.allows(Operation::Alter, Resource::CLUSTER) {
-        return refused(ErrorCode::ClusterAuthorizationFailed);
+        return refused(&request.topics, ErrorCode::ClusterAuthorizationFailed);
     }
+    let asked = request.topics.clone();
     let allow_replication_factor_change = request.allow_replication_factor_change;
     let topics = request.topics.into_iter().map(|topic| TopicReassignment {
         name: topic.name,
@@ -53,15 +55,32 @@ pub(crate) async fn handle(
                 ..AlterPartitionReassignmentsResponse::default()
             }
         }
-        Ok(_) => refused(ErrorCode::UnknownServerError),
-        Err(code) => refused(code),
+        Ok(_) => refused(&asked, ErrorCode::UnknownServerError),
+        Err(code) => refused(&asked, code),
     }
 }
 
-fn refused(code: ErrorCode) -> AlterPartitionReassignmentsResponse {
+/// The same for each partition: there are clients that look only there.
+fn refused(topics: &[Topic], code: ErrorCode) -> AlterPartitionReassignmentsResponse {
+    let (error_code, error_message) = (code.code(), Some(Str::from_static(code.name())));
+    let responses = topics.iter().map(|topic| Response {
+        name: topic.name.clone(),
+        partitions: topic
+            .partitions
+            .iter()
+            .map(|partition| Partition {
+                partition_index: partition.partition_index,
+                error_code,
+                error_message: error_message.clone(),
+                ..Partition::default()
+            })
+            .collect(),
+        ..Response::default()
+    });
     AlterPartitionReassignmentsResponse {
-        error_code: code.code(),
-        error_message: Some(code.name().into()),
+        responses: responses.collect(),
+        error_code,
+        error_message: error_message.clone(),
         ..AlterPartitionReassignmentsResponse::default()
     }
 }

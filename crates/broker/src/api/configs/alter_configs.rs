@@ -18,7 +18,7 @@ pub(crate) async fn handle(context: Context, request: AlterConfigsRequest) -> Al
     for resource in request.resources {
         let kind = ResourceType(resource.resource_type);
         let name = resource.resource_name;
-        let allowed = check_alterable(kind).and_then(|()| authorize(&context, Operation::AlterConfigs, kind, &name));
+        let allowed = authorize(&context, Operation::AlterConfigs, kind, &name).and_then(|()| check_alterable(kind));
         let allowed = allowed.and_then(|()| check_node(&context, kind, &name));
         let waits = allowed.is_ok();
         responses.push((told(kind, &name, allowed.err()), waits));

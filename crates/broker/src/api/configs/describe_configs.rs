@@ -1,7 +1,8 @@
 //! DescribeConfigs (32), versions 1–4: what topics, brokers and groups are configured to do, and where each value comes from.
 //!
-//! Behaviour: no keys, or an empty list of them, means all; passwords are never shown. A broker is named by its id; the empty
-//! name means what was set for all brokers, and shows only that. Log levels are configuration too (`loggers.rs`). Version notes: 1+ synonyms; 3+ types and documentation.
+//! Behaviour: no keys, or an empty list of them, means all; passwords are never shown. A resource that is named twice is told once. A broker
+//! is named by its id; the empty name means what was set for all brokers, and shows only that. Log levels are configuration too (`loggers.rs`).
+//! Version notes: 1+ synonyms; 3+ types and documentation.
 //! Authorization: DescribeConfigs on the topic, the group or the cluster.
 
 use config::{Resolved, Scope};
@@ -15,12 +16,18 @@ use wire::{DescribeConfigsRequest, DescribeConfigsResponse};
 
 use super::loggers;
 use super::refusal::{Refused, authorize};
+use crate::api::once::once;
 use crate::live_config::{LiveConfig, set_for};
 use crate::router::Context;
 
+/// About so many groups without settings of their own can be asked at once: any name is that of a group, and the answer is much longer than it.
+const UNSET_GROUPS: usize = 10_000;
+
 pub(crate) async fn handle(context: Context, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
-    let results = request.resources.iter().map(|asked| {
-        let (code, message, configs) = match describe(&context, asked, &request) {
+    let mut unset_groups = 0;
+    let resources = once(&request.resources, |it| (it.resource_type, it.resource_name.as_str()));
+    let results = resources.into_iter().map(|asked| {
+        let (code, message, configs) = match describe(&context, asked, &request, &mut unset_groups) {
             Ok(configs) => (ErrorCode::None, None, configs),
             Err((code, message)) => (code, Some(message), Vec::new()),
         };
@@ -36,7 +43,12 @@ pub(crate) async fn handle(context: Context, request: DescribeConfigsRequest) ->
     DescribeConfigsResponse { results: results.collect(), ..DescribeConfigsResponse::default() }
 }
 
-fn describe(context: &Context, asked: &Asked, request: &DescribeConfigsRequest) -> Result<Vec<Config>, Refused> {
+fn describe(
+    context: &Context,
+    asked: &Asked,
+    request: &DescribeConfigsRequest,
+    unset_groups: &mut usize,
+) -> Result<Vec<Config>, Refused> {
     let kind = ResourceType(asked.resource_type);
     authorize(context, Operation::DescribeConfigs, kind, &asked.resource_name)?;
     if kind == ResourceType::BROKER_LOGGER {
@@ -72,8 +84,8 @@ fn describe(context: &Context, asked: &Asked, request: &DescribeConfigsRequest) 
             set.filter_map(|name| config::resolve_broker(name, &layers)).map(as_set_for_all).collect()
         }
         ResourceType::BROKER => {
-            let ours = asked.resource_name.parse() == Ok(node.id);
-            if !ours {
+            // Not `+1` nor `01`: there would be many names for one long answer.
+            if asked.resource_name.as_str() != node.id.to_string() {
                 let message = format!("this is broker {}; ask broker {} itself", node.id, asked.resource_name);
                 return Err((ErrorCode::InvalidRequest, message.into()));
             }
@@ -81,6 +93,10 @@ fn describe(context: &Context, asked: &Asked, request: &DescribeConfigsRequest) 
         }
         ResourceType::GROUP => {
             let set = set_for(&image, &resource);
+            *unset_groups += usize::from(set.is_empty());
+            if *unset_groups > UNSET_GROUPS {
+                return Err((ErrorCode::PolicyViolation, "these are too many groups for one request".into()));
+            }
             names(Scope::Group).filter_map(|name| config::resolve_group(name, &set, &layers)).collect()
         }
         ResourceType::CLIENT_METRICS => Vec::new(),

@@ -74,8 +74,8 @@ pub(crate) async fn handle(
 
 fn changes(context: &Context, asked: Asked) -> Result<ResourceChanges, Refused> {
     let kind = ResourceType(asked.resource_type);
-    check_alterable(kind)?;
     authorize(context, Operation::AlterConfigs, kind, &asked.resource_name)?;
+    check_alterable(kind)?;
     check_node(context, kind, &asked.resource_name)?;
     let changes = asked.configs.into_iter().map(|config| {
         let operation = ConfigOperation::from_code(config.config_operation)

@@ -26,11 +26,12 @@ pub(crate) async fn handle(context: Context, request: ListConfigResourcesRequest
     let types: Vec<ResourceType> = match (context.version(), request.resource_types.as_slice()) {
         (0, _) => vec![ResourceType::CLIENT_METRICS],
         (_, []) => TYPES.to_vec(),
-        (_, asked) => asked.iter().map(|&code| ResourceType(code)).collect(),
+        (_, asked) if asked.iter().any(|&code| !TYPES.contains(&ResourceType(code))) => {
+            return refused(ErrorCode::UnsupportedVersion);
+        }
+        // Each once, however often it is named.
+        (_, asked) => TYPES.into_iter().filter(|kind| asked.contains(&kind.0)).collect(),
     };
-    if types.iter().any(|kind| !TYPES.contains(kind)) {
-        return refused(ErrorCode::UnsupportedVersion);
-    }
     let image = context.node.cluster.image();
     let mut resources = Vec::new();
     for kind in types {

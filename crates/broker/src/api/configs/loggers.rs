@@ -69,7 +69,8 @@ pub(super) fn alter(context: &Context, asked: &Altered, validate_only: bool) -> 
 }
 
 fn check_is_this_node(context: &Context, name: &str) -> Result<(), Refused> {
-    if name.parse() == Ok(context.node.id) {
+    // Not `+1` nor `01`: there would be many names for one long answer.
+    if name == context.node.id.to_string() {
         return Ok(());
     }
     let message =

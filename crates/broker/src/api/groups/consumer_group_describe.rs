@@ -14,6 +14,8 @@ use wire::consumer_group_describe_response::{
 use wire::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
 
 use super::ask;
+use crate::api::once::once;
+use crate::api::together::{AT_ONCE, together};
 use crate::router::Context;
 
 /// How answers name the protocol of a member.
@@ -21,13 +23,16 @@ const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;
 
 pub(crate) async fn handle(context: Context, request: ConsumerGroupDescribeRequest) -> ConsumerGroupDescribeResponse {
-    let mut groups = Vec::with_capacity(request.group_ids.len());
-    for group_id in request.group_ids {
-        let mut group = describe(&context, group_id).await;
-        if request.include_authorized_operations && group.error_code == 0 {
+    let named = once(&request.group_ids, |group_id| group_id.as_str());
+    let mut groups = Vec::with_capacity(named.len());
+    for some in named.chunks(AT_ONCE) {
+        let descriptions: Vec<_> = some.iter().map(|&group_id| describe(&context, group_id.clone())).collect();
+        groups.extend(together(descriptions).await);
+    }
+    if request.include_authorized_operations {
+        for group in groups.iter_mut().filter(|group| group.error_code == 0) {
             group.authorized_operations = context.allowed_bits(Resource::group(&group.group_id));
         }
-        groups.push(group);
     }
     ConsumerGroupDescribeResponse { groups, ..ConsumerGroupDescribeResponse::default() }
 }

@@ -27,28 +27,11 @@ pub(crate) async fn handle(context: Context, request: ConsumerGroupHeartbeatRequ
     }
     // While the answer is held, nothing here holds the buffer that the request came in.
     let (group_id, member_id) = (request.group_id.detached(), request.member_id.detached());
-    let seen = context.session.arrivals();
     let command = Command::ConsumerHeartbeat(command(&context, request));
-    let mut asked = match ask::start(&context, &group_id, command) {
-        Ok(asked) => asked,
-        Err(code) => return refused(code),
-    };
-    let answer = tokio::select! {
-        biased;
-        answer = asked.answered() => answer,
-        () = context.session.another_after(seen) => {
-            let held = asked.ticket;
-            let release = Command::ReleaseHeartbeat { group_id: group_id.clone(), member_id, held };
-            match ask::start(&context, &group_id, release) {
-                Ok(_) => asked.answer().await,
-                Err(code) => return refused(code),
-            }
-        }
-    };
-    match answer {
-        Answer::ConsumerHeartbeat(answer) => told(answer),
-        Answer::Done(code) => refused(code),
-        _ => refused(ask::UNEXPECTED),
+    match heartbeat::answered(&context, group_id, member_id, command).await {
+        Ok(Answer::ConsumerHeartbeat(answer)) => told(answer),
+        Ok(Answer::Done(code)) | Err(code) => refused(code),
+        Ok(_) => refused(ask::UNEXPECTED),
     }
 }
 

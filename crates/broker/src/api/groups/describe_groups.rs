@@ -10,34 +10,42 @@ use wire::describe_groups_response::{Group, Member};
 use wire::{DescribeGroupsRequest, DescribeGroupsResponse};
 
 use super::ask;
+use crate::api::once::once;
+use crate::api::together::{AT_ONCE, together};
 use crate::router::Context;
 
 pub(crate) async fn handle(context: Context, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
-    let mut groups = Vec::with_capacity(request.groups.len());
-    for group_id in request.groups {
-        if !context.allows(Operation::Describe, Resource::group(&group_id)) {
-            groups.push(refused(group_id, ErrorCode::GroupAuthorizationFailed));
-            continue;
+    let named = once(&request.groups, |group_id| group_id.as_str());
+    let mut groups = Vec::with_capacity(named.len());
+    for some in named.chunks(AT_ONCE) {
+        let descriptions: Vec<_> = some.iter().map(|&group_id| describe(&context, group_id.clone())).collect();
+        groups.extend(together(descriptions).await);
+    }
+    if request.include_authorized_operations {
+        let denied = ErrorCode::GroupAuthorizationFailed.code();
+        for group in groups.iter_mut().filter(|group| group.error_code != denied) {
+            group.authorized_operations = context.allowed_bits(Resource::group(&group.group_id));
         }
-        let command = Command::Describe(DescribeGroups {
-            group_ids: vec![group_id.clone()],
-            reports_missing_group: context.version() >= 6,
-        });
-        let answer = match ask::ask(&context, &group_id, command).await {
-            Ok(Answer::Describe(mut described)) => described.pop().ok_or(ask::UNEXPECTED),
-            Ok(_) => Err(ask::UNEXPECTED),
-            Err(code) => Err(code),
-        };
-        let mut group = match answer {
-            Ok(described) => told(described),
-            Err(code) => refused(group_id.clone(), code),
-        };
-        if request.include_authorized_operations {
-            group.authorized_operations = context.allowed_bits(Resource::group(&group_id));
-        }
-        groups.push(group);
     }
     DescribeGroupsResponse { groups, ..DescribeGroupsResponse::default() }
+}
+
+async fn describe(context: &Context, group_id: Str) -> Group {
+    if !context.allows(Operation::Describe, Resource::group(&group_id)) {
+        return refused(group_id, ErrorCode::GroupAuthorizationFailed);
+    }
+    let command = Command::Describe(DescribeGroups {
+        group_ids: vec![group_id.clone()],
+        reports_missing_group: context.version() >= 6,
+    });
+    match ask::ask(context, &group_id, command).await {
+        Ok(Answer::Describe(mut described)) => match described.pop() {
+            Some(described) => told(described),
+            None => refused(group_id, ask::UNEXPECTED),
+        },
+        Ok(_) => refused(group_id, ask::UNEXPECTED),
+        Err(code) => refused(group_id, code),
+    }
 }
 
 fn told(group: DescribedGroup) -> Group {

@@ -9,7 +9,7 @@
 
 use groups::{Answer, Command, Heartbeat};
 use security::{Operation, Resource};
-use types::ErrorCode;
+use types::{ErrorCode, Str};
 use wire::{HeartbeatRequest, HeartbeatResponse};
 
 use super::ask;
@@ -42,30 +42,32 @@ async fn beat(context: &Context, request: HeartbeatRequest) -> ErrorCode {
     }
     // While the answer is held, nothing here holds the buffer that the request came in.
     let (group_id, member_id) = (request.group_id.detached(), request.member_id.detached());
-    let seen = context.session.arrivals();
-    let command = command(request, context.session.software());
-    let mut asked = match ask::start(context, &group_id, command) {
-        Ok(asked) => asked,
+    match answered(context, group_id, member_id, command(request, context.session.software())).await {
+        Ok(Answer::Heartbeat(code) | Answer::Done(code)) => code,
+        Ok(_) => ask::UNEXPECTED,
         // A member of a group that is being loaded has nothing to fear: its session begins after the load.
-        Err(ErrorCode::CoordinatorLoadInProgress) => return ErrorCode::None,
-        Err(code) => return code,
-    };
-    let answer = tokio::select! {
-        biased;
-        answer = asked.answered() => answer,
-        () = context.session.another_after(seen) => {
-            let held = asked.ticket;
-            let release = Command::ReleaseHeartbeat { group_id: group_id.clone(), member_id, held };
-            match ask::start(context, &group_id, release) {
-                Ok(_) => asked.answer().await,
-                Err(code) => return code,
-            }
-        }
-    };
-    match answer {
-        Answer::Heartbeat(code) | Answer::Done(code) => code,
-        _ => ask::UNEXPECTED,
+        Err(ErrorCode::CoordinatorLoadInProgress) => ErrorCode::None,
+        Err(code) => code,
     }
+}
+
+/// The answer to a heartbeat of either protocol. The coordinator may hold it until the next request of the connection arrives.
+pub(super) async fn answered(
+    context: &Context,
+    group_id: Str,
+    member_id: Str,
+    heartbeat: Command,
+) -> Result<Answer, ErrorCode> {
+    let seen = context.session.arrivals();
+    let mut asked = ask::start(context, &group_id, heartbeat)?;
+    tokio::select! {
+        biased;
+        answer = asked.answered() => return Ok(answer),
+        () = context.session.another_after(seen) => {}
+    }
+    let release = Command::ReleaseHeartbeat { group_id: group_id.clone(), member_id, held: asked.ticket };
+    ask::start(context, &group_id, release)?;
+    Ok(asked.answer().await)
 }
 
 fn command(request: HeartbeatRequest, software: Option<&str>) -> Command {

@@ -1,37 +1,33 @@
 //! OffsetFetch (9), versions 1–10: the committed offsets of groups.
 //!
-//! Behaviour: `null` topics mean all (from version 2); a partition without a commit has offset −1. Version notes: 2+ an error
-//! for the whole; 5+ leader epochs; 7+ `require_stable`; 8+ several groups; 10 topics by id.
+//! Behaviour: `null` topics mean all (from version 2); a partition without a commit has offset −1. What is named twice is told once.
+//! Version notes: 2+ an error for the whole; 5+ leader epochs; 7+ `require_stable`; 8+ several groups; 10 topics by id.
 //! Authorization: Describe on each group, Describe on each topic; topics that may not be seen are left out of "all".
+
+use std::collections::HashSet;
 
 use groups::{Answer, Command, FetchGroup, FetchOffsets, FetchTopic, FetchedGroup, FetchedPartition, FetchedTopic};
 use security::{Operation, Resource};
 use types::{ErrorCode, NO_EPOCH, NO_OFFSET, Str, Uuid};
+use wire::offset_fetch_request::{Group as AskedGroup, GroupTopic as AskedTopic};
 use wire::offset_fetch_response::{
     Group, GroupTopic, GroupTopicPartition, OffsetFetchResponseTopic, OffsetFetchResponseTopicPartition,
 };
 use wire::{OffsetFetchRequest, OffsetFetchResponse};
 
 use super::ask;
+use crate::api::once::once;
+use crate::api::together::{AT_ONCE, together};
 use crate::router::Context;
 
 pub(crate) async fn handle(context: Context, request: OffsetFetchRequest) -> OffsetFetchResponse {
     if context.version() >= 8 {
-        let mut groups = Vec::with_capacity(request.groups.len());
-        for asked in request.groups {
-            let topics = asked.topics.map(|topics| {
-                let topics = topics.into_iter();
-                topics
-                    .map(|t| FetchTopic { name: t.name, topic_id: t.topic_id, partitions: t.partition_indexes })
-                    .collect()
-            });
-            let group = FetchGroup {
-                group_id: asked.group_id,
-                member_id: asked.member_id,
-                member_epoch: asked.member_epoch,
-                topics,
-            };
-            groups.push(told(fetch(&context, group, request.require_stable).await));
+        let named = once(&request.groups, |group| group.group_id.as_str());
+        let mut groups = Vec::with_capacity(named.len());
+        for some in named.chunks(AT_ONCE) {
+            let fetches = some.iter().map(|&asked| fetch(&context, wanted(asked), request.require_stable));
+            let fetches: Vec<_> = fetches.collect();
+            groups.extend(together(fetches).await.into_iter().map(told));
         }
         return OffsetFetchResponse { groups, ..OffsetFetchResponse::default() };
     }
@@ -43,6 +39,21 @@ pub(crate) async fn handle(context: Context, request: OffsetFetchRequest) -> Off
     let group = FetchGroup { group_id: request.group_id, member_id: None, member_epoch: -1, topics };
     let fetched = fetch(&context, group, request.require_stable).await;
     single(&context, fetched, asked)
+}
+
+/// What a request of several groups wants of one.
+fn wanted(asked: &AskedGroup) -> FetchGroup {
+    let topic = |it: &AskedTopic| FetchTopic {
+        name: it.name.clone(),
+        topic_id: it.topic_id,
+        partitions: it.partition_indexes.clone(),
+    };
+    FetchGroup {
+        group_id: asked.group_id.clone(),
+        member_id: asked.member_id.clone(),
+        member_epoch: asked.member_epoch,
+        topics: asked.topics.as_ref().map(|topics| topics.iter().map(topic).collect()),
+    }
 }
 
 /// The answer before version 8. Version 1 has no error for the whole: each partition carries it.
@@ -103,7 +114,11 @@ async fn fetch(context: &Context, mut group: FetchGroup, require_stable: bool) -
     }
     let all = group.topics.is_none();
     let mut order = Vec::new();
-    if let Some(topics) = group.topics.take() {
+    if let Some(mut topics) = group.topics.take() {
+        let mut seen = HashSet::new();
+        for topic in &mut topics {
+            topic.partitions.retain(|number| seen.insert((topic.name.clone(), topic.topic_id, *number)));
+        }
         let (visible, hidden) = visible(context, topics, &mut order);
         group.topics = Some(visible);
         return merged(context, group, require_stable, hidden, order).await;

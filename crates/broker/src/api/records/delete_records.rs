@@ -1,7 +1,7 @@
 //! DeleteRecords (21), versions 0–2: moves a partition's log start ahead.
 //!
 //! Behaviour: −1 means the high watermark; an offset beyond it or negative is OFFSET_OUT_OF_RANGE; one at or before the log
-//! start changes nothing. A topic whose cleanup policy lacks `delete` refuses with POLICY_VIOLATION. The answer carries
+//! start changes nothing. A topic whose cleanup policy is `compact` alone refuses with POLICY_VIOLATION. The answer carries
 //! the new low watermark, and is sent when the log starts are on the disk: what was deleted does not come back after a crash.
 //! Segments that hold nothing else go at once. Authorization: Delete on each topic.
 
@@ -27,7 +27,7 @@ pub(crate) async fn handle(context: Context, request: DeleteRecordsRequest) -> D
             let result = match partition {
                 _ if !allowed => Err(ErrorCode::TopicAuthorizationFailed),
                 _ if types::is_internal(&topic.name) => Err(ErrorCode::InvalidTopicException),
-                None => Err(ErrorCode::UnknownTopicOrPartition),
+                None => Err(context.node.why_missing(&topic.name, asked.partition_index)),
                 Some(partition) => {
                     let result = partition.delete_records(asked.offset);
                     if result.is_ok() {

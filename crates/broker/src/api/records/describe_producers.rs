@@ -1,6 +1,8 @@
 //! DescribeProducers (61), version 0: the producers that a partition remembers (KIP-664).
 //!
-//! Authorization: Read on each topic.
+//! Behaviour: a partition that is named twice is told once. Authorization: Read on each topic.
+
+use std::collections::HashSet;
 
 use security::{Operation, Resource};
 use types::ErrorCode;
@@ -10,14 +12,17 @@ use wire::{DescribeProducersRequest, DescribeProducersResponse};
 use crate::router::Context;
 
 pub(crate) async fn handle(context: Context, request: DescribeProducersRequest) -> DescribeProducersResponse {
+    let mut seen = HashSet::new();
     let topics = request.topics.into_iter().map(|topic| {
         let allowed = context.allows(Operation::Read, Resource::topic(&topic.name));
         let found = context.node.partitions.topic(&topic.name);
-        let partitions = topic.partition_indexes.into_iter().map(|number| {
+        let (name, seen) = (&topic.name, &mut seen);
+        let numbers = topic.partition_indexes.into_iter().filter(|number| seen.insert((name.clone(), *number)));
+        let partitions = numbers.map(|number| {
             let partition = found.as_ref().and_then(|topic| topic.partition(number));
             let result = match partition {
                 _ if !allowed => Err(ErrorCode::TopicAuthorizationFailed),
-                None => Err(ErrorCode::UnknownTopicOrPartition),
+                None => Err(context.node.why_missing(&topic.name, number)),
                 Some(partition) => partition.check_leader(types::NO_EPOCH).map(|()| partition.producers()),
             };
             let (code, producers) = match result {

@@ -170,7 +170,10 @@ fn target(context: &Context, (topic, number): &PartitionRef, wanted: &Wanted, fr
     let name = match (&found, topic) {
         (Some(topic), _) => topic.name(),
         (None, TopicRef::Name(name)) => name,
-        (None, TopicRef::Id(_)) => return Target { found: Err(unknown), wanted: wanted.clone(), topic: None },
+        (None, TopicRef::Id(_)) => {
+            let code = if from == Who::Stranger { ErrorCode::TopicAuthorizationFailed } else { unknown };
+            return Target { found: Err(code), wanted: wanted.clone(), topic: None };
+        }
     };
     let is_denied = match from {
         Who::Consumer => !context.allows(Operation::Read, Resource::topic(name)),
@@ -181,7 +184,7 @@ fn target(context: &Context, (topic, number): &PartitionRef, wanted: &Wanted, fr
         Err(ErrorCode::TopicAuthorizationFailed)
     } else {
         found.as_ref().ok_or(unknown).and_then(|topic| {
-            let missing = || context.node.directories.why_unreadable(topic.name(), *number);
+            let missing = || context.node.why_unreadable(topic.name(), *number);
             let partition = topic.partition(*number).ok_or_else(missing)?;
             // A node that holds no replica of the partition is told to look for its place again.
             match from {
@@ -224,7 +227,7 @@ impl Reader {
             return Some(results);
         }
         let count = self.targets.len();
-        let memory = if count > ALWAYS_WAITS { node.memory.requests.try_acquire(count * WAITING_BYTES) } else { None };
+        let memory = if count > ALWAYS_WAITS { node.memory.to_wait(count * WAITING_BYTES) } else { None };
         if count > ALWAYS_WAITS && memory.is_none() {
             return None;
         }

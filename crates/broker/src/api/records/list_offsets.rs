@@ -38,13 +38,13 @@ pub(crate) async fn handle(context: Context, request: ListOffsetsRequest) -> Lis
         for asked in topic.partitions {
             let number = asked.partition_index;
             let partition = found.as_ref().and_then(|topic| topic.partition(number));
-            let result = if !seen.insert((topic.name.clone(), number)) {
-                Err(ErrorCode::InvalidRequest)
-            } else if !allowed {
+            let result = if !allowed {
                 Err(ErrorCode::TopicAuthorizationFailed)
+            } else if !seen.insert((topic.name.clone(), number)) {
+                Err(ErrorCode::InvalidRequest)
             } else {
                 partition
-                    .ok_or_else(|| context.node.directories.why_unreadable(&topic.name, number))
+                    .ok_or_else(|| context.node.why_unreadable(&topic.name, number))
                     .and_then(|partition| look_up(&context, &partition, &asked, request.replica_id, isolation))
             };
             partitions.push(answer(context.version(), number, result));

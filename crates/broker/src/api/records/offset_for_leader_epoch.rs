@@ -12,14 +12,15 @@ use wire::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 use crate::router::Context;
 
 pub(crate) async fn handle(context: Context, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
-    let node = context.allows(Operation::ClusterAction, Resource::CLUSTER);
+    let node = context.would_allow(Operation::ClusterAction, Resource::CLUSTER);
     let topics = request.topics.into_iter().map(|topic| {
         let allowed = node || context.allows(Operation::Describe, Resource::topic(&topic.topic));
         let found = context.node.partitions.topic(&topic.topic);
         let partitions = topic.partitions.into_iter().map(|asked| {
             let partition = found.as_ref().and_then(|topic| topic.partition(asked.partition));
             let result = if allowed {
-                partition.ok_or(ErrorCode::UnknownTopicOrPartition).and_then(|partition| {
+                let missing = || context.node.why_missing(&topic.topic, asked.partition);
+                partition.ok_or_else(missing).and_then(|partition| {
                     partition.check_leader(asked.current_leader_epoch)?;
                     Ok(partition.epoch_end(asked.leader_epoch))
                 })
@@ -28,7 +29,8 @@ pub(crate) async fn handle(context: Context, request: OffsetForLeaderEpochReques
             };
             answer(asked.partition, result)
         });
-        Topic { topic: topic.topic, partitions: partitions.collect(), ..Topic::default() }
+        let partitions = partitions.collect();
+        Topic { topic: topic.topic, partitions, ..Topic::default() }
     });
     OffsetForLeaderEpochResponse { topics: topics.collect(), ..OffsetForLeaderEpochResponse::default() }
 }

@@ -11,7 +11,7 @@
 
 use std::sync::Arc;
 
-use security::{Operation, Resource};
+use security::Operation;
 use storage::{StorageError, VerificationGuard};
 use types::{ErrorCode, NO_OFFSET, NO_TIMESTAMP, Offset};
 use wire::produce_request::{PartitionData, TopicData};
@@ -140,10 +140,7 @@ impl Queue {
         guard: Option<VerificationGuard>,
     ) -> Option<PartitionResponse> {
         let Some(on) = topic.partition(data.index) else {
-            // A damaged log may be repaired: its producers try again.
-            let damaged = context.node.directories.is_damaged(topic.name(), data.index);
-            let code = if damaged { ErrorCode::KafkaStorageError } else { ErrorCode::UnknownTopicOrPartition };
-            return Some(refused(data.index, code));
+            return Some(refused(data.index, context.node.why_missing(topic.name(), data.index)));
         };
         let records = match data.records {
             Some(Records::Bytes(records)) => records,
@@ -151,6 +148,9 @@ impl Queue {
         };
         match on.queue(&records, from, guard) {
             Ok(batch) => {
+                if let Some(conversion) = batch.conversion() {
+                    context.node.metrics.conversions.record(conversion);
+                }
                 let topic = self.responses.len();
                 self.placed.push(Placed { topic, partition, on, batch, bytes: records.len() });
                 None
@@ -185,8 +185,7 @@ impl Queue {
                         ..PartitionResponse::default()
                     };
                     let replicas = from.acks == -1;
-                    let disk = replicas && context.node.durability.needs_sync(on.in_sync_count())
-                        || on.log().needs_sync(from.now_ms);
+                    let disk = on.awaits_disk(context.node.durability, replicas, from.now_ms);
                     if from.acks != 0 && (replicas || disk) {
                         waiting.push(Waiting { topic, partition, on, end: appended.end_offset, replicas, disk });
                     }
@@ -217,14 +216,11 @@ pub(super) type Door = Result<Arc<Topic>, ErrorCode>;
 
 /// What holds for every partition of a topic.
 fn door(context: &Context, topic: &TopicData, acks: i16) -> Door {
-    if !matches!(acks, -1..=1) {
-        return Err(ErrorCode::InvalidRequiredAcks);
-    }
     let by_id = context.version() >= 13;
     let partitions = &context.node.partitions;
     let found = if by_id { partitions.topic_by_id(topic.topic_id) } else { partitions.topic(&topic.name) };
     let name = found.as_ref().map_or(topic.name.as_str(), |found| found.name());
-    if !context.allows(Operation::Write, Resource::topic(name)) {
+    if !context.allows_partitions(Operation::Write, name, topic.partition_data.len()) {
         return Err(if by_id && found.is_none() {
             ErrorCode::UnknownTopicId
         } else {
@@ -234,7 +230,8 @@ fn door(context: &Context, topic: &TopicData, acks: i16) -> Door {
     if types::is_internal(name) && context.client_id() != ADMIN_CLIENT_ID {
         return Err(ErrorCode::InvalidTopicException);
     }
-    found.ok_or(if by_id { ErrorCode::UnknownTopicId } else { ErrorCode::UnknownTopicOrPartition })
+    let topic = found.ok_or(if by_id { ErrorCode::UnknownTopicId } else { ErrorCode::UnknownTopicOrPartition })?;
+    if matches!(acks, -1..=1) { Ok(topic) } else { Err(ErrorCode::InvalidRequiredAcks) }
 }
 
 fn refused(number: i32, code: ErrorCode) -> PartitionResponse {

@@ -20,11 +20,14 @@ use crate::authentication::{Heard, TokenOwner};
 use crate::node::Node;
 use crate::router::{Context, Outcome, Session};
 
+/// Among so many credentials one is looked for whose form that of a user who does not exist can have: anybody can ask for this.
+const LOOKED_AT: usize = 1_000;
+
 pub(crate) async fn handle(context: Context, request: SaslAuthenticateRequest) -> Outcome<SaslAuthenticateResponse> {
     let session = &context.session;
     session.door().prepare_for(&request.auth_bytes).await;
     let now = context.node.clock.monotonic();
-    match hear(&context.node, session, &request.auth_bytes, now) {
+    match hear(&context.node, session, &request.auth_bytes, now, context.version() > 0) {
         Heard::Challenge(token) | Heard::RefusedByMechanism { token, .. } => Outcome::Respond(answer(token, None)),
         Heard::Done { token, lifetime } => Outcome::Respond(answer(token, lifetime)),
         Heard::NotNow => Outcome::Respond(refusal(
@@ -39,8 +42,8 @@ pub(crate) async fn handle(context: Context, request: SaslAuthenticateRequest) -
     }
 }
 
-/// Gives a token to the connection's exchange, and counts how it ends.
-pub(crate) fn hear(node: &Node, session: &Session, bytes: &[u8], now: Duration) -> Heard {
+/// Gives a token to the connection's exchange, and counts how it ends. `can_renew`: the client knows how to go on when its session ends.
+pub(crate) fn hear(node: &Node, session: &Session, bytes: &[u8], now: Duration, can_renew: bool) -> Heard {
     let image = node.cluster.image();
     let token = |id: &str| {
         let record = &image.delegation_tokens().get(id)?.0;
@@ -56,10 +59,10 @@ pub(crate) fn hear(node: &Node, session: &Session, bytes: &[u8], now: Duration) 
             ScramName::User(user) => user,
             ScramName::Token(id) => return token(id).and_then(|_| node.tokens.credential(hash, id)),
         };
+        // Made for everybody: it must not show in the time that the answer takes who exists.
+        let nobody = of_nobody(node, &image, hash, user);
         let key = ScramKey { user: user.into(), mechanism: hash.code() };
-        let Some(record) = image.scram_credentials().get(&key).map(|known| &known.0) else {
-            return Some(of_nobody(node, &image, hash, user));
-        };
+        let Some(record) = image.scram_credentials().get(&key).map(|known| &known.0) else { return Some(nobody) };
         Some(ScramCredential {
             salt: record.salt.to_vec(),
             stored_key: record.stored_key.to_vec(),
@@ -68,10 +71,11 @@ pub(crate) fn hear(node: &Node, session: &Session, bytes: &[u8], now: Duration) 
         })
     };
     let judge = |token: &str| session.door().judge(token, node.clock.now_ms());
+    let is_renewal = session.authentication().principal().is_some();
     let heard = session.authentication().hear(session.door(), bytes, now, credential, owner, judge);
     match &heard {
         Heard::Done { .. } => {
-            node.metrics.authentications.add(1);
+            node.metrics.logins.succeeded(is_renewal, can_renew);
             if let Some(principal) = session.authentication().principal() {
                 tracing::debug!(connection = session.id(), %principal, "authenticated");
             }
@@ -86,14 +90,14 @@ pub(crate) fn hear(node: &Node, session: &Session, bytes: &[u8], now: Duration) 
 
 /// What a user seems to have that does not exist. It is like what the first user has, and the same after a restart.
 fn of_nobody(node: &Node, image: &ClusterImage, hash: ScramHash, user: &str) -> ScramCredential {
-    let known = image.scram_credentials().iter().find(|(key, _)| key.mechanism == hash.code());
+    let known = image.scram_credentials().iter().take(LOOKED_AT).find(|(key, _)| key.mechanism == hash.code());
     let like = known.map(|(_, known)| (&known.0.salt[..], u32::try_from(known.0.iterations).unwrap_or(0)));
     ScramCredential::of_nobody(hash, user, &node.directory_id.to_bytes(), like)
 }
 
 /// An authentication has failed.
 pub(crate) fn note_failure(node: &Node, session: &Session, reason: &str) {
-    node.metrics.failed_authentications.add(1);
+    node.metrics.logins.failed(session.authentication().principal().is_some());
     static LINE: Seldom = Seldom::new();
     LINE.say(node.clock.monotonic(), |left_out| {
         let (connection, listener) = (session.id(), session.listener());

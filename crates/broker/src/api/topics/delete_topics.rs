@@ -3,7 +3,7 @@
 //! Behaviour: every topic of the request is answered; when it says success the topic is gone from this node, its files
 //! follow after `file.delete.delay.ms`. Version notes: 5+ error messages and THROTTLING_QUOTA_EXCEEDED (KIP-599), before that the
 //! client only pauses; 6 topics by id.
-//! Authorization: Delete on each topic. A topic that may not be seen gives the same answer whether it exists or not.
+//! Authorization: Delete on each topic, or on the cluster. The name of a topic that may not be deleted is not told to who knows its id.
 
 use metadata::controller::{DeleteTopics, TopicSelector};
 use metadata::{Answer, Command};
@@ -29,8 +29,9 @@ pub(crate) async fn handle(context: Context, request: DeleteTopicsRequest) -> Ou
     let mut responses = Vec::with_capacity(selectors.len());
     let mut asked = Vec::new();
     let mut mutations = Mutations::of(&context, STRICT_SINCE);
+    let may_delete_all = context.would_allow(Operation::Delete, Resource::CLUSTER);
     for selector in selectors {
-        let refused = refusal(&context, &selector).map(|code| (code, None));
+        let refused = refusal(&context, &selector, may_delete_all).map(|code| (code, None));
         let refused = refused.or_else(|| {
             let exceeded = mutations.take(partitions(&context, &selector)).err();
             exceeded.map(|(code, message)| (code, Some(message.into())))
@@ -86,20 +87,14 @@ fn partitions(context: &Context, selector: &TopicSelector) -> usize {
     topic.map_or(0, |topic| topic.partitions.len())
 }
 
-fn refusal(context: &Context, selector: &TopicSelector) -> Option<ErrorCode> {
+fn refusal(context: &Context, selector: &TopicSelector, may_delete_all: bool) -> Option<ErrorCode> {
     let image = context.node.cluster.image();
-    match &selector.name {
-        Some(name) => {
-            (!context.allows(Operation::Delete, Resource::topic(name))).then_some(ErrorCode::TopicAuthorizationFailed)
-        }
-        None => {
-            let name = image.topic_by_id(selector.topic_id).map(|topic| &topic.name)?;
-            if !context.allows(Operation::Describe, Resource::topic(name)) {
-                return Some(ErrorCode::UnknownTopicId);
-            }
-            (!context.allows(Operation::Delete, Resource::topic(name))).then_some(ErrorCode::TopicAuthorizationFailed)
-        }
-    }
+    let name = match &selector.name {
+        Some(name) => name,
+        None => &image.topic_by_id(selector.topic_id)?.name,
+    };
+    let is_allowed = may_delete_all || context.allows(Operation::Delete, Resource::topic(name));
+    (!is_allowed).then_some(ErrorCode::TopicAuthorizationFailed)
 }
 
 fn told(name: Option<Str>, topic_id: Uuid, code: ErrorCode, message: Option<Str>) -> Response {

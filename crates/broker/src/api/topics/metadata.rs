@@ -1,7 +1,8 @@
 //! Metadata (3), versions 0–13: brokers, topics, partitions, leaders.
 //!
 //! Behaviour: `null` topics mean all (in version 0 an empty list does), unknown topics may be created when the request and
-//! `auto.create.topics.enable` allow it; a created topic is told with its leaders at once, because it is usable at once.
+//! `auto.create.topics.enable` allow it; a created topic is told with its leaders at once, because it is usable at once. A topic that is named
+//! twice is told once, as by Kafka.
 //! Version notes: from 4 the request says whether topics may be created; 8–10 cluster operations; 8+ topic operations; 10+
 //! topic ids; 12+ requests by id; 13 an error at the top.
 //! Authorization: Describe on each topic; Create on the topic or the cluster to create it. A topic that may not be seen
@@ -16,6 +17,7 @@ use wire::metadata_response as response;
 use wire::{MetadataRequest, MetadataResponse};
 
 use super::placement;
+use crate::api::once::once;
 use crate::cluster::AutoCreate;
 use crate::quotas::Mutations;
 use crate::router::Context;
@@ -37,7 +39,8 @@ pub(crate) async fn handle(context: Context, request: MetadataRequest) -> Metada
             image.topics().filter(|topic| context.would_allow(Operation::Describe, Resource::topic(&topic.name)));
         topics.extend(visible.map(|topic| describe(&context, &image, topic, &request)));
     } else {
-        for asked in request.topics.iter().flatten() {
+        let asked = request.topics.as_deref().unwrap_or_default();
+        for asked in once(asked, |topic| (topic.topic_id, topic.name.as_deref())) {
             topics.push(one(&context, asked, &request, may_create).await);
         }
     }
@@ -71,11 +74,15 @@ async fn one(context: &Context, asked: &Asked, request: &MetadataRequest, may_cr
             // These versions carry an id but must not be asked by it, and their answers know no null name.
             return refused(Some(asked.name.clone().unwrap_or_default()), ErrorCode::InvalidRequest);
         }
-        let found = image.topic_by_id(asked.topic_id);
-        return match found.filter(|topic| context.allows(Operation::Describe, Resource::topic(&topic.name))) {
-            Some(topic) => describe(context, &image, topic, request),
-            None => response::Topic { topic_id: asked.topic_id, ..refused(None, ErrorCode::UnknownTopicId) },
+        // Ids are no secret; the names that belong to them are.
+        let code = match image.topic_by_id(asked.topic_id) {
+            None => ErrorCode::UnknownTopicId,
+            Some(topic) if context.allows(Operation::Describe, Resource::topic(&topic.name)) => {
+                return describe(context, &image, topic, request);
+            }
+            Some(_) => ErrorCode::TopicAuthorizationFailed,
         };
+        return response::Topic { topic_id: asked.topic_id, ..refused(None, code) };
     };
     if !context.allows(Operation::Describe, Resource::topic(name)) {
         return refused(Some(name.clone()), ErrorCode::TopicAuthorizationFailed);
@@ -170,9 +177,5 @@ fn cluster_operations(context: &Context, request: &MetadataRequest) -> i32 {
     if !request.include_cluster_authorized_operations {
         return i32::MIN;
     }
-    if context.would_allow(Operation::Describe, Resource::CLUSTER) {
-        context.allowed_bits(Resource::CLUSTER)
-    } else {
-        0
-    }
+    if context.allows(Operation::Describe, Resource::CLUSTER) { context.allowed_bits(Resource::CLUSTER) } else { 0 }
 }

@@ -5,6 +5,8 @@
 //! transactions, and may only ask (`VerifyOnly`).
 //! Authorization: Write on the transactional id and on each topic; from version 4 ClusterAction on the cluster.
 
+use std::collections::HashSet;
+
 use security::{Operation, Resource};
 use transactions::{AddPartitions, Answer, Command, Partitions, Producer, VerifyPartitions};
 use types::{ErrorCode, Str, is_internal};
@@ -68,7 +70,12 @@ async fn transaction(context: &Context, asked: Asked) -> Results {
     if from_client && !context.allows(Operation::Write, Resource::transactional_id(id)) {
         return results(&asked.topics, |_, _| ErrorCode::TransactionalIdAuthorizationFailed);
     }
-    let check = |topic: &str, number: i32| check(context, from_client, topic, number);
+    let topics = asked.topics.iter().filter(|(name, numbers)| from_client && !may_write(context, name, numbers.len()));
+    let denied: HashSet<&str> = topics.map(|(name, _)| name.as_str()).collect();
+    let check = |topic: &str, number: i32| match denied.contains(topic) {
+        true => ErrorCode::TopicAuthorizationFailed,
+        false => exists(context, topic, number),
+    };
     if asked.topics.iter().any(|(name, numbers)| numbers.iter().any(|&number| !check(name, number).is_none())) {
         return results(&asked.topics, |topic, number| match check(topic, number) {
             ErrorCode::None => ErrorCode::OperationNotAttempted,
@@ -97,12 +104,12 @@ async fn transaction(context: &Context, asked: Asked) -> Results {
     }
 }
 
-/// May this partition be part of a transaction?
-fn check(context: &Context, from_client: bool, topic: &str, number: i32) -> ErrorCode {
-    let allowed = || !is_internal(topic) && context.allows(Operation::Write, Resource::topic(topic));
-    if from_client && !allowed() {
-        return ErrorCode::TopicAuthorizationFailed;
-    }
+/// May a client write to so many partitions of a topic in a transaction?
+fn may_write(context: &Context, topic: &str, partitions: usize) -> bool {
+    !is_internal(topic) && context.allows_partitions(Operation::Write, topic, partitions)
+}
+
+fn exists(context: &Context, topic: &str, number: i32) -> ErrorCode {
     let image = context.node.cluster.image();
     match image.topic(topic).is_some_and(|topic| topic.partitions.contains_key(&number)) {
         true => ErrorCode::None,

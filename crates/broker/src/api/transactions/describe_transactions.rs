@@ -10,17 +10,25 @@ use wire::describe_transactions_response::{Topic, TransactionState};
 use wire::{DescribeTransactionsRequest, DescribeTransactionsResponse};
 
 use super::ask;
+use crate::api::once::once;
+use crate::api::together::{AT_ONCE, together};
 use crate::router::Context;
 
 pub(crate) async fn handle(context: Context, request: DescribeTransactionsRequest) -> DescribeTransactionsResponse {
-    let mut transaction_states = Vec::with_capacity(request.transactional_ids.len());
-    for transactional_id in request.transactional_ids {
-        transaction_states.push(match find(&context, &transactional_id).await {
-            Ok(transaction) => described(&context, transactional_id, &transaction),
-            Err(code) => TransactionState { transactional_id, error_code: code.code(), ..TransactionState::default() },
-        });
+    let named = once(&request.transactional_ids, |id| id.as_str());
+    let mut transaction_states = Vec::with_capacity(named.len());
+    for some in named.chunks(AT_ONCE) {
+        let descriptions: Vec<_> = some.iter().map(|&id| describe(&context, id.clone())).collect();
+        transaction_states.extend(together(descriptions).await);
     }
     DescribeTransactionsResponse { transaction_states, ..DescribeTransactionsResponse::default() }
+}
+
+async fn describe(context: &Context, transactional_id: Str) -> TransactionState {
+    match find(context, &transactional_id).await {
+        Ok(transaction) => described(context, transactional_id, &transaction),
+        Err(code) => TransactionState { transactional_id, error_code: code.code(), ..TransactionState::default() },
+    }
 }
 
 async fn find(context: &Context, transactional_id: &Str) -> Result<Box<Transaction>, ErrorCode> {

@@ -4,7 +4,7 @@
 //! arrives after its transaction has ended must not open another one that nobody would end. Clients of version 2 leave the
 //! adding to the first write.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use transactions::{AddPartitions, Answer, Command, Partitions, Producer, VerifyPartitions};
 use types::{ErrorCode, Str};
@@ -64,6 +64,15 @@ impl Included {
             Included::Each(codes) => codes.get(&(Str::from(topic), partition)).copied().unwrap_or(ask::UNEXPECTED),
         }
     }
+
+    /// For how many of so many partitions it was an error.
+    fn failures(&self, partitions: usize) -> usize {
+        match self {
+            Included::All(ErrorCode::None) => 0,
+            Included::All(_) => partitions,
+            Included::Each(codes) => codes.values().filter(|code| !code.is_none()).count(),
+        }
+    }
 }
 
 /// Asks the coordinator. What it decides is decided before the first wait.
@@ -74,6 +83,8 @@ pub(crate) async fn include(
     partitions: Partitions,
     inclusion: Inclusion,
 ) -> Included {
+    let began = node.clock.monotonic();
+    let count: usize = partitions.values().map(BTreeSet::len).sum();
     let id = transactional_id.clone();
     let command = match inclusion {
         Inclusion::Added => {
@@ -87,7 +98,7 @@ pub(crate) async fn include(
         ErrorCode::TransactionAbortable if inclusion == Inclusion::VerifiedOld => ErrorCode::InvalidTxnState,
         code => code,
     };
-    match ask::ask(node, transactional_id, command).await {
+    let included = match ask::ask(node, transactional_id, command).await {
         Ok(Answer::Verified(verified)) => {
             let each = verified.into_iter().map(|it| ((it.topic, it.partition), told(it.error)));
             Included::Each(each.collect())
@@ -95,5 +106,8 @@ pub(crate) async fn include(
         Ok(Answer::Done(_)) => Included::All(ErrorCode::None),
         Ok(_) => Included::All(ask::UNEXPECTED),
         Err(code) => Included::All(told(code)),
-    }
+    };
+    let took = node.clock.monotonic().saturating_sub(began);
+    node.metrics.verifications.record(took, included.failures(count));
+    included
 }

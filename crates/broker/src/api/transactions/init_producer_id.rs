@@ -37,7 +37,7 @@ fn allowed(context: &Context, request: &InitProducerIdRequest) -> Result<(), Err
         Some(id) if !context.allows(Operation::Write, Resource::transactional_id(id)) => {
             Err(ErrorCode::TransactionalIdAuthorizationFailed)
         }
-        None if !context.allows(Operation::IdempotentWrite, Resource::CLUSTER)
+        None if !context.would_allow(Operation::IdempotentWrite, Resource::CLUSTER)
             && !context.allows_any(Operation::Write, ResourceType::Topic) =>
         {
             Err(ErrorCode::ClusterAuthorizationFailed)

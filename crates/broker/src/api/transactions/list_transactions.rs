@@ -61,7 +61,9 @@ pub(crate) async fn handle(context: Context, request: ListTransactionsRequest) -
 /// The expression, which must match the whole id; none where it is empty.
 fn pattern(text: Option<&str>) -> Result<Option<Regex>, ErrorCode> {
     let Some(text) = text.filter(|text| !text.is_empty()) else { return Ok(None) };
-    let built = RegexBuilder::new(&format!("^(?:{text})$")).size_limit(PATTERN_BYTES).build();
+    let build = |pattern: &str| RegexBuilder::new(pattern).size_limit(PATTERN_BYTES).build();
+    // Checked alone first: what is put around it must not close a group that it has left open.
+    let built = build(text).and_then(|_| build(&format!("^(?:{text})$")));
     built.map(Some).map_err(|_| ErrorCode::InvalidRegularExpression)
 }
 
@@ -75,6 +77,7 @@ mod tests {
         assert!(matches("pay.*", "payments") && !matches("pay", "payments") && !matches("a|b", "ab"));
         assert!(pattern(None).unwrap().is_none() && pattern(Some("")).unwrap().is_none());
         assert_eq!(pattern(Some("(")).unwrap_err(), ErrorCode::InvalidRegularExpression);
+        assert_eq!(pattern(Some("a)|(b")).unwrap_err(), ErrorCode::InvalidRegularExpression);
         assert_eq!(pattern(Some("(?:a{1000}){1000}")).unwrap_err(), ErrorCode::InvalidRegularExpression);
     }
 }

@@ -19,7 +19,7 @@ use crate::router::Context;
 const TIMEOUT_MS: i32 = 30_000;
 
 pub(crate) async fn handle(context: Context, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
-    let allowed = context.allows(Operation::Alter, Resource::CLUSTER)
+    let allowed = context.would_allow(Operation::Alter, Resource::CLUSTER)
         || context.allows(Operation::ClusterAction, Resource::CLUSTER);
     let deadline = context.node.deadline_in(TIMEOUT_MS);
     let begun: Vec<(Asked, Begun)> = request.markers.into_iter().map(|asked| begin(&context, asked, allowed)).collect();

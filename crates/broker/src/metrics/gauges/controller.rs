@@ -50,6 +50,12 @@ pub(super) fn cluster(node: &Node, page: &mut Page) {
     for (name, level) in image.features().iter() {
         page.gauge("kafka_server_metadataloader_finalizedlevel", &[("featureName", name)], f64::from(*level));
     }
+    for range in node.cluster.supported_features() {
+        let labels = [("feature_name", range.name.as_str())];
+        for (end, level) in [("minimum", range.minimum), ("maximum", range.maximum)] {
+            page.gauge(&format!("kafka_server_node_metrics_{end}_supported_level"), &labels, f64::from(level));
+        }
+    }
     let state = if image.is_active(node.id) { RUNNING } else { RECOVERY };
     page.gauge("kafka_server_kafkaserver_brokerstate", &[], state);
 }
@@ -72,8 +78,11 @@ impl Pace {
             page.gauge(&format!("kafka_{bean}_avgidleratio"), &[], idle);
         }
         page.times("kafka_controller_controllereventmanager_eventqueueprocessingtimems", &[], &status.turns);
+        page.times("kafka_controller_controllereventmanager_eventqueuetimems", &[], &status.waits);
         self.quorum(node, idle, now, page);
         controller(node, page);
+        heartbeats(node, now, page);
+        loader(node, page);
         let snapshot = status.report();
         let age = now.saturating_sub(snapshot.snapshot_at);
         page.gauge("kafka_server_snapshotemitter_latestsnapshotgeneratedbytes", &[], snapshot.snapshot_bytes as f64);
@@ -96,13 +105,44 @@ impl Pace {
         for name in ["number_of_observers", "number_unknown_voter_connections", "uncommitted_voter_change"] {
             gauge(name, 0.0);
         }
+        // It has elected itself before it serves, and needs to do so only once.
+        for name in ["election_latency_avg", "election_latency_max"] {
+            gauge(name, 0.0);
+        }
         gauge("fetch_records_rate", 0.0);
         gauge("append_records_rate", self.records.ratio(now, status.records.value() as f64, now.as_secs_f64()));
         let commits = (status.commits.sum() as f64 / 1_000.0, status.commits.count() as f64);
         gauge("commit_latency_avg", self.commits.ratio(now, commits.0, commits.1));
         gauge("commit_latency_max", status.commits.largest() as f64 / 1_000.0);
         gauge("poll_idle_ratio_avg", idle);
+        for name in ["incoming_byte", "outgoing_byte", "request", "response"] {
+            page.counter(&format!("kafka_server_raftchannelmetrics_{name}_total"), &[], 0);
+        }
     }
+}
+
+/// The broker of this node speaks to its controller as any other would.
+fn heartbeats(node: &Node, now: Duration, page: &mut Page) {
+    let (status, id) = (node.cluster.status(), node.id.to_string());
+    let silence_ms = now.saturating_sub(status.report().heartbeat_at).as_millis() as f64;
+    let labels = [("broker", id.as_str())];
+    page.gauge("kafka_controller_kafkacontroller_timesincelastheartbeatreceivedms", &labels, silence_ms);
+    let lost = status.lost_heartbeats.value() as f64;
+    page.gauge("kafka_controller_kafkacontroller_timedoutbrokerheartbeatcount", &[], lost);
+}
+
+/// How the node takes in what is committed.
+fn loader(node: &Node, page: &mut Page) {
+    let status = node.cluster.status();
+    let snapshots = status.report().snapshots_read as f64;
+    page.gauge("kafka_server_metadataloader_handleloadsnapshotcount", &[], snapshots);
+    page.sizes("kafka_server_brokermetadatalistener_metadatabatchsizes", &[], &status.batches);
+    // The only times that Kafka tells in microseconds.
+    page.sizes("kafka_server_brokermetadatalistener_metadatabatchprocessingtimeus", &[], &status.applications);
+    let ignores_voters = node.cluster.kraft_version() > 0 && !node.settings.quorum_voters().is_empty();
+    let ignores_voters = f64::from(u8::from(ignores_voters));
+    page.gauge("kafka_controller_kafkacontroller_ignoredstaticvoters", &[], ignores_voters);
+    page.gauge("kafka_server_brokermetadatametrics_ignored_static_voters", &[], ignores_voters);
 }
 
 fn controller(node: &Node, page: &mut Page) {

@@ -1,12 +1,27 @@
 //! Groups and transactions, as the coordinators of this node have them.
 
+use std::time::Duration;
+
 use groups::{ConsumerGroupState, GroupState};
 use observe::{Page, Summary};
 use transactions::TransactionState;
+use wire::ApiKey;
 
+use super::rates::Rates;
 use crate::node::Node;
 
-pub(super) fn groups(node: &Node, page: &mut Page) {
+/// What members of groups ask for, and what they commit.
+const OF_GROUPS: [ApiKey; 7] = [
+    ApiKey::JoinGroup,
+    ApiKey::SyncGroup,
+    ApiKey::Heartbeat,
+    ApiKey::LeaveGroup,
+    ApiKey::ConsumerGroupHeartbeat,
+    ApiKey::OffsetCommit,
+    ApiKey::TxnOffsetCommit,
+];
+
+pub(super) fn groups(node: &Node, rates: &Rates, now: Duration, page: &mut Page) {
     const GROUP: &str = "kafka_server_group_coordinator_metrics";
     let census = node.groups.census();
     // Kafka's older names speak of groups of the classic protocol only.
@@ -29,13 +44,32 @@ pub(super) fn groups(node: &Node, page: &mut Page) {
     for (protocol, count) in [("classic", census.classic()), ("consumer", census.consumer())] {
         page.gauge(&format!("{GROUP}_group_count"), &[("protocol", protocol)], count as f64);
     }
-    page.gauge("vltava_groups_member_bytes", &[], node.groups.member_bytes() as f64);
+    for (protocol, count) in [("classic", census.classic_members), ("consumer", census.consumer_members)] {
+        page.gauge("vltava_groups_members", &[("protocol", protocol)], count as f64);
+    }
+    page.gauge("vltava_groups_member_bytes", &[], node.groups.usage().member_bytes() as f64);
     for (phase, count) in node.groups.phases() {
         page.gauge(&format!("{GROUP}_num_partitions"), &[("state", phase)], count as f64);
     }
     let counted = node.groups.counted();
-    counted.decisions.print(page);
+    for (name, count) in counted.decisions.named() {
+        page.counter(&format!("{GROUP}_{name}_count"), &[], count);
+        rates.print(&format!("{GROUP}_{name}_rate"), &[], now, count, page);
+    }
     load_times(GROUP, &counted.loads, page);
+    // A coordinator decides on the thread that has read the request.
+    page.gauge(&format!("{GROUP}_event_queue_size"), &[], 0.0);
+    percentiles(&format!("{GROUP}_event_queue_time_ms"), &Summary::default(), page);
+    percentiles(&format!("{GROUP}_event_processing_time_ms"), &node.metrics.requests.work_on(&OF_GROUPS), page);
+}
+
+/// Prints times as Kafka's coordinators do: each measure is a name.
+fn percentiles(name: &str, times: &Summary, page: &mut Page) {
+    let quantiles = [("p50", 0.5), ("p95", 0.95), ("p99", 0.99), ("p999", 0.999)];
+    let measures = quantiles.map(|(measure, quantile)| (measure, times.quantile(quantile)));
+    for (measure, micros) in measures.into_iter().chain([("max", times.largest())]) {
+        page.gauge(&format!("{name}_{measure}"), &[], micros as f64 / 1_000.0);
+    }
 }
 
 pub(super) fn transactions(node: &Node, page: &mut Page) {
@@ -56,6 +90,7 @@ pub(super) fn transactions(node: &Node, page: &mut Page) {
     markers("unknowndestinationqueuesize", node.markers.unplaced());
     markers("logappendretryqueuesize", node.markers.unreported());
     load_times("kafka_server_transaction_coordinator_metrics", &node.transactions.counted().loads, page);
+    node.metrics.verifications.print(page);
 }
 
 /// How long coordinators took to read their logs since the node started.

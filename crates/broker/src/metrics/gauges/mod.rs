@@ -1,25 +1,31 @@
 //! Numbers that are looked up when metrics are printed.
 
+mod budgets;
 mod controller;
 mod coordinators;
 mod directories;
 mod partitions;
 mod process;
+mod rates;
+mod sockets;
 
 use std::sync::{Arc, Weak};
 
 use observe::{Page, Summary};
 use types::TimestampMs;
 
+use crate::metrics::Delayed;
 use crate::node::Node;
 use controller::Pace;
 use process::Threads;
+use rates::Rates;
 
 /// What the printer remembers between two pages.
 struct Printer {
     started_ms: TimestampMs,
     threads: Threads,
     pace: Pace,
+    rates: Rates,
     /// How long logs were synced, in microseconds.
     syncs: Arc<Summary>,
 }
@@ -32,7 +38,8 @@ pub(crate) fn register(node: &Arc<Node>) {
         directory.watch_syncs(move |time| syncs.record(time.as_micros() as u64));
     }
     let started_ms = node.clock.now_ms();
-    let printer = Printer { started_ms, threads: Threads::of_this_runtime(), pace: Pace::default(), syncs };
+    let (threads, pace, rates) = (Threads::of_this_runtime(), Pace::default(), Rates::default());
+    let printer = Printer { started_ms, threads, pace, rates, syncs };
     let weak: Weak<Node> = Arc::downgrade(node);
     node.metrics.registry.collect_with(move |page| {
         if let Some(node) = weak.upgrade() {
@@ -50,14 +57,15 @@ impl Printer {
         partitions::topics(node, page);
         controller::cluster(node, page);
         self.pace.print(node, page);
-        coordinators::groups(node, page);
+        coordinators::groups(node, &self.rates, now, page);
         coordinators::transactions(node, page);
-        directories::print(node, page);
+        directories::print(node, &all, page);
         page.times("kafka_log_logflushstats_logflushrateandtimems", &[], &self.syncs);
         node.compaction.stats.print(node, page);
         requests(node, page);
+        sockets::print(node, &self.rates, now, page);
+        budgets::print(node, page);
         node.quotas.print(now, page);
-        node.connections.print(now, page);
         self.threads.print(now, page);
         process::print(node, self.started_ms, page);
     }
@@ -67,19 +75,19 @@ impl Printer {
 fn requests(node: &Node, page: &mut Page) {
     let metrics = &node.metrics;
     metrics.requests.print(page);
+    metrics.conversions.print(page);
     metrics.fetches.print("Fetch", page);
     metrics.produces.print("Produce", page);
-    metrics.software.print(page);
+    // Nobody else has to follow before these are answered.
+    for operation in ["AlterAcls", "DeleteRecords"] {
+        Delayed::default().print(operation, page);
+    }
     node.fetch_sessions.print(page);
-    node.memory.print(page);
-    let consumer = [("fetcherType", "consumer")];
-    page.counter("kafka_server_delayedfetchmetrics_expires_total", &consumer, metrics.fetches.expired());
+    // No replica fetches.
+    for (kind, expired) in [("consumer", metrics.fetches.expired()), ("follower", 0)] {
+        page.counter("kafka_server_delayedfetchmetrics_expires_total", &[("fetcherType", kind)], expired);
+    }
     page.counter("kafka_server_delayedproducemetrics_expires_total", &[], metrics.produces.expired());
-    let mut sockets = |name: &str, value: f64| page.gauge(&format!("kafka_network_socketserver_{name}"), &[], value);
-    let (used, limit) = (node.memory.requests.used(), node.memory.requests.limit());
-    sockets("memorypoolused", used as f64);
-    sockets("memorypoolavailable", limit.saturating_sub(used) as f64);
-    sockets("expiredconnectionskilledcount", metrics.expired_sessions.value() as f64);
     // A request is worked on where it was read: no queue stands in between.
     page.gauge("kafka_network_requestchannel_requestqueuesize", &[], 0.0);
     page.gauge("kafka_network_requestchannel_responsequeuesize", &[], 0.0);

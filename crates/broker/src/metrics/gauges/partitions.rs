@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use metadata::image::Topic;
 use observe::Page;
 use types::TimestampMs;
 
@@ -28,20 +29,32 @@ pub(super) fn replica_manager(node: &Node, partitions: &[Arc<Partition>], page: 
     gauge("underreplicatedpartitions", &led(|replicas| replicas.in_sync < replicas.all));
     gauge("underminisrpartitioncount", &led(|replicas| replicas.in_sync < replicas.required));
     gauge("atminisrpartitioncount", &led(|replicas| replicas.in_sync == replicas.required));
-    gauge("offlinereplicacount", &is_offline);
     gauge("partitionswithlatetransactionscount", &|partition| partition.has_transaction_before(late));
     gauge("reassigningpartitions", &is_reassigning);
+    let offline = partitions.iter().filter(|partition| is_offline(partition)).count() + missing(node);
+    page.gauge("kafka_server_replicamanager_offlinereplicacount", &[], offline as f64);
     let producers: usize = partitions.iter().map(|partition| partition.log().producer_count()).sum();
     page.gauge("kafka_server_replicamanager_produceridcount", &[], producers as f64);
     // No replica follows another yet: nothing enters or leaves an in-sync set, and nothing lags behind.
     for name in ["isrshrinks", "isrexpands", "failedisrupdates"] {
         page.counter(&format!("kafka_server_replicamanager_{name}_total"), &[], 0);
     }
-    for name in ["maxlag", "failedpartitionscount", "deadthreadcount"] {
+    for name in ["maxlag", "minfetchrate", "failedpartitionscount", "deadthreadcount"] {
         page.gauge(&format!("kafka_server_replicafetchermanager_{name}"), &[("clientId", "Replica")], 0.0);
     }
     let damaged = partitions.iter().filter(|partition| partition.is_damaged()).count();
     page.gauge("vltava_log_damaged", &[], (damaged + node.directories.damaged_count()) as f64);
+}
+
+/// Replicas that this node should have and could not open, apart from damaged ones: their directory has failed or is missing.
+fn missing(node: &Node) -> usize {
+    let image = node.cluster.image();
+    let of_topic = |topic: &Arc<Topic>| {
+        let here = node.partitions.topic_by_id(topic.id);
+        let placed = topic.partitions.iter().filter(|(_, partition)| partition.replicas.contains(&node.id));
+        placed.filter(|(number, _)| here.as_ref().is_none_or(|here| here.partition(**number).is_none())).count()
+    };
+    image.topics().map(of_topic).sum::<usize>().saturating_sub(node.directories.damaged_count())
 }
 
 pub(super) fn one(partition: &Partition, page: &mut Page) {
@@ -76,8 +89,16 @@ pub(super) fn topics(node: &Node, page: &mut Page) {
             topic.counts().print(&[("topic", topic.name())], page);
         }
     }
-    // What is fetched is sent as it is stored.
-    page.counter("kafka_server_brokertopicmetrics_fetchmessageconversions_total", &[], 0);
+    // What is fetched is sent as it is stored, and only by clients.
+    for name in [
+        "fetchmessageconversions",
+        "replicationbytesin",
+        "replicationbytesout",
+        "reassignmentbytesin",
+        "reassignmentbytesout",
+    ] {
+        page.counter(&format!("kafka_server_brokertopicmetrics_{name}_total"), &[], 0);
+    }
 }
 
 /// A transaction that has written nothing since then is late: it should have been aborted long ago. Kafka allows five minutes.

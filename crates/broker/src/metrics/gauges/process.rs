@@ -22,7 +22,7 @@ impl Threads {
         Threads { runtime, busy }
     }
 
-    /// Prints how much of their time they had nothing to do. The same threads read requests and work on them.
+    /// Prints how much of their time they had nothing to do. The same threads read requests and work on them, those to coordinators included.
     pub(super) fn print(&self, now: Duration, page: &mut Page) {
         let mut all = 0.0;
         for (worker, recent) in self.busy.iter().enumerate() {
@@ -30,9 +30,11 @@ impl Threads {
             let idle = 1.0 - recent.ratio(now, busy, now.as_secs_f64()).clamp(0.0, 1.0);
             let number = worker.to_string();
             page.gauge("kafka_network_processor_idle_percent", &[("networkProcessor", number.as_str())], idle);
+            page.gauge("kafka_network_requestchannel_responsequeuesize", &[("processor", number.as_str())], 0.0);
             all += idle / self.busy.len() as f64;
         }
         page.gauge("kafka_network_socketserver_networkprocessoravgidle_percent", &[], all);
+        page.gauge("kafka_server_group_coordinator_metrics_thread_idle_ratio_avg", &[], all);
         for handlers in ["", "broker", "controller"] {
             let name = format!("kafka_server_kafkarequesthandlerpool_{handlers}requesthandleravgidle_percent");
             page.gauge(&name, &[], all);
@@ -60,12 +62,12 @@ pub(super) fn print(node: &Node, started_ms: TimestampMs, page: &mut Page) {
             page.gauge(name, &[], value);
         }
     }
-    for (name, value) in [
-        ("kafka_server_kafkaserver_linux_disk_read_bytes", usage.read_bytes),
-        ("kafka_server_kafkaserver_linux_disk_write_bytes", usage.written_bytes),
-    ] {
-        if let Some(value) = value {
-            page.gauge(name, &[], value as f64);
+    for (name, value) in [("read", usage.read_bytes), ("write", usage.written_bytes)] {
+        // Broker and controller are one process.
+        for server in ["kafkaserver", "controllerserver"] {
+            if let Some(value) = value {
+                page.gauge(&format!("kafka_server_{server}_linux_disk_{name}_bytes"), &[], value as f64);
+            }
         }
     }
     if let Some(time) = usage.processor_time {

@@ -97,7 +97,10 @@ pub(in crate::simulation) async fn fetch(
             } else if committed && batch.is_transactional() && aborting.contains(&producer.0) {
                 continue;
             } else {
-                What::Record { key: record.key.as_ref().map(text), value: record.value.as_ref().map(text) }
+                // A deletion has no value; what it is called stands in its header.
+                let name = || record.headers.first().and_then(|header| header.value.as_ref());
+                let value = record.value.as_ref().or_else(name).map(text);
+                What::Record { key: record.key.as_ref().map(text), value }
             };
             if record.offset >= offset {
                 found.push(Found { offset: record.offset, producer, what });

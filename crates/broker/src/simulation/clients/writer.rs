@@ -31,10 +31,20 @@ pub(in crate::simulation) struct Writer {
     keys: u64,
 }
 
-/// The key of a record, where there are so many.
+fn number_of(value: &str) -> Option<u64> {
+    value.split_once(':')?.1.parse().ok()
+}
+
+/// The key of a record, where there are so many. Each has half as many records as the one before: the last of a rare one lies where the log
+/// is compacted.
 pub(in crate::simulation) fn key_of(value: &str, keys: u64) -> Option<String> {
-    let number: u64 = value.split_once(':')?.1.parse().ok()?;
-    number.checked_rem(keys).map(|key| format!("key-{key}"))
+    let (number, rarest) = (number_of(value)?, keys.checked_sub(1)?);
+    Some(format!("key-{}", u64::from(number.trailing_zeros()).min(rarest)))
+}
+
+/// Where records have keys, some only say that what was there under their key is deleted.
+fn is_deletion(value: &str, keys: u64) -> bool {
+    keys > 0 && number_of(value).is_some_and(|number| number.is_multiple_of(3))
 }
 
 /// A request with one batch.
@@ -52,8 +62,11 @@ pub(in crate::simulation) fn produce(place: &Place, records: Bytes, transactiona
 
 impl Worker for Writer {
     async fn work(&mut self, seed: u64, deed: Deed) {
-        if let Deed::Write { batches, .. } = deed {
-            self.write(seed, batches).await;
+        self.client.reseed(seed);
+        match deed {
+            Deed::Write { batches, .. } => self.write(batches).await,
+            Deed::GiveUp { .. } => self.give_up_a_batch().await,
+            _ => {}
         }
     }
 }
@@ -64,16 +77,10 @@ impl Writer {
     }
 
     /// Writes so many batches, and returns when all of them are acknowledged, or after a long time.
-    async fn write(&mut self, seed: u64, batches: u8) {
-        self.client.reseed(seed);
+    async fn write(&mut self, batches: u8) {
         for _ in 0..batches {
             let count = 1 + self.client.below(3);
-            let values = (0..count).map(|_| {
-                self.written += 1;
-                format!("{}:{}", self.client.name, self.written)
-            });
-            let values: Vec<String> = values.collect();
-            self.client.history.lock().attempted(&values, &self.place, None);
+            let values = self.next_values(count);
             self.waiting.push_back(values);
         }
         let until = tasks::now() + DELIVERY;
@@ -92,36 +99,78 @@ impl Writer {
         }
     }
 
+    /// The first batch of an epoch is still on its way when its time is over: the producer goes on in the next epoch (KIP-360). When others are
+    /// written, it arrives.
+    async fn give_up_a_batch(&mut self) {
+        self.next_epoch();
+        let Some(producer) = self.identity().await else { return };
+        let values = self.next_values(1);
+        let late = self.request(producer, 0, &values);
+        self.next_epoch();
+        self.write(1).await;
+        if self.producer.is_some() {
+            self.client.note(|| format!("{values:?} arrives late"));
+            // Nobody waits for the answer.
+            let _ = self.client.ask(PRODUCE, &late).await;
+        }
+    }
+
+    fn next_values(&mut self, count: u64) -> Vec<String> {
+        let values = (0..count).map(|_| {
+            self.written += 1;
+            format!("{}:{}", self.client.name, self.written)
+        });
+        let values: Vec<String> = values.collect();
+        self.client.history.lock().attempted(&values, &self.place, None);
+        values
+    }
+
+    /// The numbers of the batches begin anew in the next epoch, or with another producer id where there is none.
+    fn next_epoch(&mut self) {
+        self.producer = self.producer.and_then(|(id, epoch)| Some((id, epoch.checked_add(1)?)));
+        self.sequence = 0;
+    }
+
+    /// Producer id and epoch, asked for where it has none.
+    async fn identity(&mut self) -> Option<(i64, i16)> {
+        if self.producer.is_some() {
+            return self.producer;
+        }
+        let request = InitProducerIdRequest {
+            transactional_id: None,
+            producer_id: -1,
+            producer_epoch: -1,
+            ..InitProducerIdRequest::default()
+        };
+        let answer = self.client.ask(4, &request).await.ok()?;
+        code(answer.error_code).is_none().then_some(())?;
+        let producer = (answer.producer_id, answer.producer_epoch);
+        self.client.history.lock().given(&self.client.name, producer);
+        (self.producer, self.sequence) = (Some(producer), 0);
+        self.producer
+    }
+
+    fn request(&self, (id, epoch): (i64, i16), sequence: i32, values: &[String]) -> ProduceRequest {
+        let mut builder = BatchBuilder::new(0).producer(id, epoch, sequence);
+        let now_ms = self.client.now_ms();
+        for value in values {
+            let (key, name) = (key_of(value, self.keys), value.as_bytes());
+            let key = key.as_deref().map(str::as_bytes);
+            match is_deletion(value, self.keys) {
+                true => builder.append(now_ms, key, None, &[(b"name", Some(name))]),
+                false => builder.append(now_ms, key, Some(name), &[]),
+            };
+        }
+        produce(&self.place, builder.build().expect("a small batch"), None)
+    }
+
     /// Sends what fits and hears what becomes of it; `None` where something has to be sent again.
     async fn round(&mut self) -> Option<()> {
-        let (id, epoch) = match self.producer {
-            Some(producer) => producer,
-            None => {
-                let request = InitProducerIdRequest {
-                    transactional_id: None,
-                    producer_id: -1,
-                    producer_epoch: -1,
-                    ..InitProducerIdRequest::default()
-                };
-                let answer = self.client.ask(4, &request).await.ok()?;
-                code(answer.error_code).is_none().then_some(())?;
-                let producer = (answer.producer_id, answer.producer_epoch);
-                self.client.history.lock().given(&self.client.name, producer);
-                self.sequence = 0;
-                *self.producer.insert(producer)
-            }
-        };
+        let producer = self.identity().await?;
         let mut sequence = self.sequence;
-        let now_ms = self.client.now_ms();
         let mut numbers = Vec::new();
         for values in self.waiting.iter().take(IN_FLIGHT) {
-            let mut builder = BatchBuilder::new(0).producer(id, epoch, sequence);
-            for value in values {
-                let key = key_of(value, self.keys);
-                builder.append(now_ms, key.as_deref().map(str::as_bytes), Some(value.as_bytes()), &[]);
-            }
-            let records = builder.build().expect("a small batch");
-            let request = produce(&self.place, records, None);
+            let request = self.request(producer, sequence, values);
             numbers.push(self.client.connected().await.ok()?.send(PRODUCE, &request));
             sequence += values.len() as i32;
         }
@@ -138,11 +187,10 @@ impl Writer {
                     self.client.history.lock().acknowledged(&self.client.name, &values, offset);
                 }
                 code if is_passing(code) => return None,
-                // Of the first one on the way: the node has lost its track, so the numbers begin anew with another epoch (KIP-360).
+                // Of the first one on the way: the node has lost its track (KIP-360).
                 code => {
                     self.client.note(|| format!("begins anew after {code}"));
-                    self.producer = epoch.checked_add(1).map(|epoch| (id, epoch));
-                    self.sequence = 0;
+                    self.next_epoch();
                     return None;
                 }
             }

@@ -5,7 +5,7 @@
 //! | P1 | a record that was acknowledged is there |
 //! | P3 | neither the high watermark nor the last stable offset goes back while a node runs |
 //! | P4 | nobody reads beyond the high watermark, nor beyond the last stable offset who wants what is committed |
-//! | P10 | compaction keeps the last value of every key |
+//! | P10 | compaction keeps the last record of every key, also where it says that the key is deleted and somebody may not have read that yet |
 //! | X1 | a record of an idempotent producer is there once |
 //! | X2 | the records of a producer are in the order in which it sent them |
 //! | X3 | of a transaction everything is visible or nothing, in all partitions and in the offsets of groups |

@@ -149,11 +149,14 @@ fn members(group: &GroupDescription, verbose: bool, goes_on: bool, printed: &mut
     let current = shown.iter().map(|member| partitions(&member.assignment).len()).max().unwrap_or(0).max(20);
     let wanted = |member: &GroupMember| partitions(member.target.as_deref().unwrap_or_default()).len();
     let target = shown.iter().map(wanted).max().unwrap_or(0).max(20);
-    let line = |cells: [&str; 6], more: [&str; 4]| {
+    let speaks = |new: bool| shown.iter().any(|member| member.upgraded == Some(new));
+    let is_migrating = speaks(true) && speaks(false);
+    let line = |cells: [&str; 6], more: [&str; 5]| {
         let [group, member, instance_id, host_name, client_id, count] = cells;
         let instance_id = if with_instances { format!(" {instance_id:<instance$}") } else { String::new() };
+        let upgraded = if is_migrating { format!(" {}", more[4]) } else { String::new() };
         let more = match verbose {
-            true => format!("{:<15} {:<current$} {:<15} {:<target$}", more[0], more[1], more[2], more[3]),
+            true => format!("{:<15} {:<current$} {:<15} {:<target$}{upgraded}", more[0], more[1], more[2], more[3]),
             false => String::new(),
         };
         format!(
@@ -163,7 +166,7 @@ fn members(group: &GroupDescription, verbose: bool, goes_on: bool, printed: &mut
     printed.text("\n");
     printed.line(line(
         ["GROUP", "CONSUMER-ID", "GROUP-INSTANCE-ID", "HOST", "CLIENT-ID", "#PARTITIONS"],
-        ["CURRENT-EPOCH", "CURRENT-ASSIGNMENT", "TARGET-EPOCH", "TARGET-ASSIGNMENT"],
+        ["CURRENT-EPOCH", "CURRENT-ASSIGNMENT", "TARGET-EPOCH", "TARGET-ASSIGNMENT", "UPGRADED"],
     ));
     for member in &group.members {
         let instance_id = member.instance_id.as_deref().unwrap_or_default();
@@ -175,6 +178,7 @@ fn members(group: &GroupDescription, verbose: bool, goes_on: bool, printed: &mut
                 &partitions(&member.assignment),
                 &dash(group.assignment_epoch),
                 &partitions(member.target.as_deref().unwrap_or_default()),
+                &dash(member.upgraded),
             ],
         ));
     }

@@ -8,7 +8,8 @@ use vltava_client::{Admin, OffsetTarget};
 
 use super::{ConsumerGroups, Trouble, complain};
 use crate::connect::read;
-use crate::groups::reset_offsets::{committed, offsets_of_csv};
+use crate::groups::csv;
+use crate::groups::reset_offsets::committed;
 use crate::kafka::exceptions::exception;
 use crate::kafka::java;
 use crate::kafka::printed::{Printed, message};
@@ -84,7 +85,7 @@ async fn targets(tool: &ConsumerGroups, admin: &Admin, group: &str, printed: &mu
     let target = tool.target.target();
     if let Some(file) = &target.from_file {
         let bytes = read(file).map_err(|failure| Trouble::Call(failure.to_string()))?;
-        let rows = offsets_of_csv(&bytes).map_err(Trouble::Call)?.into_iter();
+        let rows = csv::offsets(&bytes).map_err(Trouble::Call)?.into_iter();
         let rows = rows.filter(|(of, ..)| of.as_ref().is_none_or(|of| of == group));
         let targets: Targets = rows.map(|(_, key, offset)| (key, OffsetTarget::Offset(offset))).collect();
         if targets.is_empty() {
@@ -163,20 +164,10 @@ fn show(plans: &[(String, Vec<(TopicPartition, i64)>)], printed: &mut Printed) {
 fn export(plans: &[(String, Vec<(TopicPartition, i64)>)], one_group: bool, printed: &mut Printed) {
     for (group, plan) in plans {
         for (key, offset) in plan {
-            let row = format!("{},{},{offset}", quoted(&key.topic), key.partition);
-            printed.line(if one_group { row } else { format!("{},{row}", quoted(group)) });
+            printed.line(csv::line((!one_group).then_some(group.as_str()), key, *offset));
         }
     }
     printed.line("");
-}
-
-/// A field of CSV, in quotes where Kafka's tool writes some: when it is long or has a character before the comma.
-fn quoted(text: &str) -> String {
-    const LONG: usize = 24;
-    match text.len() > LONG || text.chars().any(|character| character <= ',') {
-        true => format!("\"{}\"", text.replace('"', "\"\"")),
-        false => text.to_owned(),
-    }
 }
 
 pub(super) async fn delete(tool: &ConsumerGroups, admin: &Admin, printed: &mut Printed) -> Result<(), Trouble> {

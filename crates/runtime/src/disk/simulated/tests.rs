@@ -119,3 +119,24 @@ fn same_seed_gives_the_same_bytes() {
     assert_eq!(run(3), run(3));
     assert!((0..10).any(|seed| run(seed).0 != run(3).0));
 }
+
+#[test]
+fn replaced_file_is_the_old_or_the_new_one_wherever_the_power_is_cut() {
+    let (old, new) = (vec![1; 2000], vec![2; 3000]);
+    let mut found = [0; 2];
+    for seed in 0..30 {
+        for cut in 0..8 {
+            let simulated = SimulatedDisk::new(seed);
+            let (disk, path) = (simulated.disk(), Path::new("/a"));
+            disk.write_durably(path, &old).unwrap();
+            simulated.fail_after(cut, Fault::PowerCut);
+            let written = disk.write_durably(path, &new);
+            simulated.restore_power();
+            let content = disk.read(path).unwrap();
+            let is_new = content == new;
+            assert!(is_new || (written.is_err() && content == old), "seed {seed}, power cut at operation {cut}");
+            found[usize::from(is_new)] += 1;
+        }
+    }
+    assert!(found.iter().all(|&count| count > 0), "{found:?}");
+}

@@ -102,14 +102,13 @@ impl ScramServer {
             return Err(Refused::quietly("the final message repeats another header"));
         }
         let credential = exchange.credential;
-        if credential.is_of_nobody() {
-            return Err(Refused::quietly("there is no such user"));
-        }
         let signed = format!("{},{},{}", exchange.client_first_bare, exchange.server_first, last.without_proof);
         let signature = self.hash.hmac(&credential.stored_key, signed.as_bytes());
         let client_key = xor(&last.proof, &signature);
+        // All of this is done for a user that does not exist, too: no proof fits him, and he takes as long as a wrong password.
         if last.proof.len() != signature.len() || !same_secret(&self.hash.digest(&client_key), &credential.stored_key) {
-            return Err(Refused::quietly("the proof is wrong"));
+            let is_of_nobody = credential.is_of_nobody();
+            return Err(Refused::quietly(if is_of_nobody { "there is no such user" } else { "the proof is wrong" }));
         }
         let signature = self.hash.hmac(&credential.server_key, signed.as_bytes());
         let token = format!("v={}", encode(&signature)).into_bytes();

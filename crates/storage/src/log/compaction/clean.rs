@@ -24,6 +24,8 @@ pub struct CleanerOptions {
     pub load_factor: f64,
     /// Bytes that are read or written at once: half of `log.cleaner.io.buffer.size`, divided by the threads.
     pub io_bytes: usize,
+    /// A record makes way only for one that is on the disk. Without it a loss of power can take both.
+    pub syncs_first: bool,
 }
 
 /// What a run read and wrote.
@@ -108,6 +110,9 @@ impl Run<'_> {
         let map = self.fill_map(&state)?;
         self.stats.map_utilization = map.utilization();
         let end = map.latest() + 1;
+        if self.options.syncs_first {
+            self.log.sync_up_to(end)?;
+        }
         let producers = self.log.with_writer(|open| Ok(open.producers.last_records()))?;
         let rules = Rules {
             map: &map,

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! As long as one of the files is still `.cleaned`, none counts. Kafka takes the same steps, and each of the two programs finishes what
-//! the other began.
+//! the other began. The marks of `seams` that no longer hold go together with the old segments.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -45,6 +45,7 @@ impl Log {
             return Err(error);
         }
         let mut paths = Vec::new();
+        let behind = state.segments[first + old.len()].base_offset;
         for (index, segment) in old.iter().enumerate() {
             // Producers at the group's first offset are what they were.
             let keeps_snapshot = index == 0;
@@ -52,6 +53,8 @@ impl Log {
             if !keeps_snapshot {
                 open.producers.snapshots.remove(&segment.base_offset);
             }
+            let next = old.get(index + 1).map_or(behind, |next| next.base_offset);
+            self.unmark_seam(next).inspect_err(|error| self.home.health().fail(error))?;
         }
         self.put_in_place(&finished, &mut paths)?;
         let segment = Arc::new(Segment::new(self.home.clone(), finished.base_offset, finished.size));

@@ -16,7 +16,8 @@ use super::super::{Append, Isolation, Origin, Removal};
 use super::{Cleaned, CleanerOptions};
 use crate::options::LogOptions;
 
-const OPTIONS: CleanerOptions = CleanerOptions { dedupe_bytes: 1 << 20, load_factor: 0.9, io_bytes: 2000 };
+const OPTIONS: CleanerOptions =
+    CleanerOptions { dedupe_bytes: 1 << 20, load_factor: 0.9, io_bytes: 2000, syncs_first: true };
 const DAY: i64 = 24 * 60 * 60 * 1000;
 
 fn options() -> LogOptions {
@@ -308,6 +309,52 @@ fn lag_and_ratio_decide_when() {
 }
 
 #[test]
+fn small_segments_are_put_together_as_far_as_they_fit() {
+    let bench = Bench::new(options());
+    for key in 0..20 {
+        append(&bench, trusted(keyed(&[(key, Some(300))], Codec::None)));
+        bench.log().roll().unwrap();
+    }
+    append(&bench, trusted(keyed(&[(0, Some(10))], Codec::None)));
+    let (before, count) = (values(&bench), bench.log().segment_count());
+    clean(&bench, None, 0, &OPTIONS).unwrap();
+    let sizes: Vec<u64> = bench.log().state.load().segments.iter().map(|segment| segment.size()).collect();
+    assert!(count == 21 && (4..8).contains(&sizes.len()), "{count} became {sizes:?}");
+    assert!(sizes.iter().all(|&size| size <= 2000), "{sizes:?}");
+    assert_eq!(values(&bench), before);
+}
+
+#[test]
+fn log_that_is_compacted_and_deleted_keeps_the_last_values_until_they_are_too_old() {
+    let bench = Bench::new(LogOptions { delete: true, retention_ms: 10_000, ..options() });
+    let put = |key: u8, bytes: usize, timestamp: i64| {
+        let mut builder = BatchBuilder::new(0);
+        builder.append(timestamp, Some(&[b'k', key]), Some(&vec![b'v'; bytes]), &[]);
+        append(&bench, trusted(builder));
+    };
+    put(9, 1800, 1000);
+    (0..20).for_each(|round| put(round % 2, 300, 20_000));
+    clean(&bench, None, 20_000, &OPTIONS).unwrap();
+    let keys = |bench: &Bench| values(bench).into_keys().map(|key| key[1]).collect::<Vec<_>>();
+    assert_eq!((keys(&bench), batches(&bench).len() < 21), (vec![0, 1, 9], true));
+    assert!(bench.log().retain(11_000).unwrap().is_none(), "exactly as old as allowed");
+    bench.log().retain(25_000).unwrap().unwrap().run().unwrap();
+    assert_eq!(keys(&bench), [0, 1]);
+}
+
+#[test]
+fn a_segment_of_which_nothing_is_left_does_not_keep_those_behind_it() {
+    let bench = Bench::new(LogOptions { delete: true, retention_ms: 10_000, ..options() });
+    // Two records fill a segment, and each makes the one before it superfluous.
+    (0..6).for_each(|_| append(&bench, trusted(keyed(&[(1, Some(900))], Codec::None))));
+    clean(&bench, None, 0, &OPTIONS).unwrap();
+    let sizes: Vec<u64> = bench.log().state.load().segments.iter().map(|segment| segment.size()).collect();
+    assert!(sizes.len() == 3 && sizes[0] == 0 && sizes[1] > 0, "{sizes:?}");
+    bench.log().retain(30_000).unwrap().unwrap().run().unwrap();
+    assert_eq!((bench.log().log_start_offset(), bench.log().size()), (6, 0));
+}
+
+#[test]
 fn nothing_above_the_last_stable_offset_is_cleaned() {
     let bench = Bench::new(options());
     for round in 0..10 {
@@ -386,7 +433,7 @@ proptest! {
                         batches(bench).into_iter().filter(above).collect()
                     };
                     let tail_before = tail(&bench);
-                    let options = CleanerOptions { dedupe_bytes: keys * 24, ..OPTIONS };
+                    let options = CleanerOptions { dedupe_bytes: keys * 24, syncs_first: keys % 2 == 0, ..OPTIONS };
                     if let Some(cleaned) = clean(&bench, cleaned_to, now, &options) {
                         cleaned_to = Some(cleaned.end);
                     }

@@ -27,8 +27,10 @@ pub(super) enum Step {
     Roll,
     /// Deletes a part of what may be deleted, in 256ths.
     DeleteRecords(u8),
+    /// Keeps so many bytes, when at least this part of the log is committed, in 256ths.
     Retain {
         bytes: i64,
+        committed: u8,
     },
     /// Keeps a part of the log, in 256ths; a new leader follows.
     Truncate(u8),
@@ -54,6 +56,20 @@ pub(super) fn with_moves(seed: u64, length: usize) -> Vec<Step> {
     script(seed, length).into_iter().flat_map(moves).collect()
 }
 
+/// The same with retention after every few steps, when more is too much than is committed.
+pub(super) fn with_retention(seed: u64, length: usize) -> Vec<Step> {
+    let random = Random::seeded(seed ^ 0x4e7a);
+    let below = |limit: u64| random.next_u64() % limit;
+    let retains = |step| {
+        if below(3) > 0 {
+            return vec![step];
+        }
+        let retain = Step::Retain { bytes: below(1000) as i64, committed: below(256) as u8 };
+        vec![step, Step::Append { count: 2, bytes: 300 }, Step::Roll, retain]
+    };
+    script(seed, length).into_iter().flat_map(retains).collect()
+}
+
 pub(super) fn script(seed: u64, length: usize) -> Vec<Step> {
     let random = Random::seeded(seed ^ 0x5c21);
     let below = |limit: u64| random.next_u64() % limit;
@@ -68,7 +84,7 @@ pub(super) fn script(seed: u64, length: usize) -> Vec<Step> {
             24..=26 => Step::Checkpoint,
             27..=28 => Step::Roll,
             29..=30 => Step::DeleteRecords(below(256) as u8),
-            31..=32 => Step::Retain { bytes: below(3000) as i64 },
+            31..=32 => Step::Retain { bytes: below(3000) as i64, committed: 255 },
             33..=35 => Step::Truncate(below(256) as u8),
             36 => Step::TruncateFully { ahead: below(20) as i64 },
             37..=38 => Step::Restart,

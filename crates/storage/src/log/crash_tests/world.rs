@@ -297,12 +297,15 @@ impl World {
                 self.directory().write_log_starts(&[log])?;
                 self.starts_are_durable();
             }
-            Step::Retain { bytes } => {
-                log.advance_high_watermark(end);
-                self.model.most_start = self.model.most_start.max(end);
+            Step::Retain { bytes, committed } => {
+                log.advance_high_watermark(part(committed));
+                let committed = log.high_watermark();
+                self.model.most_start = self.model.most_start.max(committed);
                 log.update_options(Arc::new(LogOptions { retention_bytes: bytes, ..LogOptions::clone(&self.options) }));
                 let retained = log.retain(0);
                 log.update_options(self.options.clone());
+                let start = log.log_start_offset();
+                assert!(start <= committed, "the log begins at {start}, and is committed up to {committed}");
                 if let Some(removal) = retained? {
                     // Whoever removes files tells of an error and goes on.
                     let _ = removal.run();
@@ -411,16 +414,16 @@ impl World {
         for batch in batches {
             assert!(known(batch), "a batch that nobody wrote: {:?}", view(batch).header());
             let batch = view(batch);
-            // Each segment's file has its own fate as long as it is not synced.
+            // Each segment's file has its own fate as long as it is not synced. What is deleted may have gaps, and nothing else.
             let next = end_of_last.unwrap_or(batch.base_offset().min(*start));
             let gap = batch.base_offset() > next && segments.contains(&batch.base_offset());
-            assert!(batch.base_offset() == next || gap, "a gap before {}", batch.base_offset());
+            let is_deleted = batch.base_offset() <= *start;
+            assert!(batch.base_offset() == next || (gap && is_deleted), "a gap before {}", batch.base_offset());
             assert!(batch.leader_epoch() >= epoch, "epoch {} after {epoch}", batch.leader_epoch());
             (end_of_last, epoch) = (Some(batch.next_offset()), batch.leader_epoch());
         }
-        // The last segment may be empty, and begin behind what is left of the one before it.
         let last = end_of_last.unwrap_or(*end).max(*start);
-        assert!(last == *end || segments.last() == Some(end), "{last} {end}");
+        assert_eq!(last, *end, "the log ends behind its last record");
         for batch in &model.batches {
             let (first, last) = (view(batch).base_offset(), view(batch).last_offset());
             assert!(

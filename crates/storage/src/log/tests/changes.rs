@@ -68,6 +68,7 @@ fn old_segments_are_deleted_and_the_rest_stays() {
         bench.log().append(Append::from_client(plain(1, 600, n * 1000), 0)).unwrap();
     }
     let log = bench.log();
+    log.sync().unwrap();
     assert!(log.retain(7_500).unwrap().is_none(), "nothing goes above the high watermark");
     log.advance_high_watermark(10);
     assert!(log.retain(5_000).unwrap().is_none(), "exactly as old as allowed");
@@ -96,6 +97,22 @@ fn old_segments_are_deleted_and_the_rest_stays() {
     assert_eq!((log.log_start_offset(), log.log_end_offset(), log.size()), (10, 10, 0), "even the active one");
     bench.restart();
     assert_eq!((bench.log().log_start_offset(), bench.append(1, 1).base_offset), (10, 10));
+}
+
+#[test]
+fn records_without_a_time_are_as_old_as_their_file() {
+    const HOUR: i64 = 3_600_000;
+    let root = tempfile::tempdir().unwrap();
+    let (disk, clock) = (Disk::os(), Clock::system());
+    LogDirectory::format(&disk, root.path(), CLUSTER, 1).unwrap();
+    let directory = LogDirectory::open(&disk, root.path(), CLUSTER, 1, clock.clone()).unwrap();
+    let options = LogOptions { retention_ms: HOUR, ..LogOptions::default() };
+    let log = directory.create_log(partition(), Uuid::from_bytes([7; 16]), Arc::new(options));
+    log.append(Append::from_client(plain(3, 10, types::NO_TIMESTAMP), 0)).unwrap();
+    log.advance_high_watermark(3);
+    assert!(log.retain(clock.now_ms()).unwrap().is_none());
+    assert!(log.retain(clock.now_ms() + 2 * HOUR).unwrap().is_some());
+    assert_eq!(log.log_start_offset(), 3);
 }
 
 #[test]

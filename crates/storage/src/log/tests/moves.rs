@@ -207,7 +207,7 @@ fn compaction_waits_while_a_log_moves() {
     bench.log().advance_high_watermark(30);
     let clean = || {
         let cleanable = bench.log().cleanable(None, 1 << 40).unwrap().unwrap();
-        let options = CleanerOptions { dedupe_bytes: 1 << 16, load_factor: 0.9, io_bytes: 1000 };
+        let options = CleanerOptions { dedupe_bytes: 1 << 16, load_factor: 0.9, io_bytes: 1000, syncs_first: true };
         assert!(bench.log().clean(&cleanable, &options, 0, &|_| true, &drop).unwrap().is_none());
         Pace::GoOn
     };

@@ -69,7 +69,9 @@ fn clean_start_reads_one_file() {
     let mut bench = used();
     let end = bench.log().log_end_offset();
     bench.stop();
-    bench.disk.rename(Path::new("/logs/orders-3"), Path::new("/away")).unwrap();
+    let (there, away) = (Path::new("/logs/orders-3"), Path::new("/away"));
+    bench.disk.rename(there, away).unwrap();
+    bench.disk.create_dir_all(there).unwrap();
     bench.open();
     assert_eq!(bench.log().log_end_offset(), end);
     assert_eq!(bench.log().latest_epoch(), Some(2));
@@ -77,7 +79,8 @@ fn clean_start_reads_one_file() {
         !bench.disk.exists(Path::new("/logs/.kafka_cleanshutdown")),
         "the mark is gone before anything else happens"
     );
-    bench.disk.rename(Path::new("/away"), Path::new("/logs/orders-3")).unwrap();
+    bench.disk.remove_dir_all(there).unwrap();
+    bench.disk.rename(away, there).unwrap();
     fill(&bench, 30..31);
 }
 
@@ -395,4 +398,51 @@ fn recovery_that_loses_its_power_takes_nothing_that_was_synced() {
         let read = bench.log().read(0, 10_000, true, Isolation::LastStable).unwrap();
         assert_eq!(read.aborted, [(1, 0)], "seed {seed}, cut {cut}");
     }
+}
+
+/// The end of a segment is gone and the next one is whole: each file has its own fate as long as it is not synced. Compaction leaves the same
+/// gap in a log that was synced.
+#[test]
+fn gap_that_a_loss_of_power_left_ends_the_log_and_one_of_a_compaction_does_not() {
+    let is_mark = |name: &String| name.ends_with(".unsynced.deleted");
+    for (how, left) in [("lost", vec![0]), ("synced", vec![0, 2, 3, 4, 5]), ("opened by Kafka", vec![0, 2, 3, 4, 5])] {
+        let mut bench = Bench::new(LogOptions { segment_bytes: 1000, ..LogOptions::default() });
+        for _ in 0..6 {
+            bench.append(1, 300);
+        }
+        assert_eq!(bench.names().iter().filter(|name| is_mark(name)).count(), 2, "one for each segment but the first");
+        match how {
+            "synced" => {
+                bench.log().sync().unwrap();
+            }
+            // Whatever ends like that goes when Kafka opens a log; its compaction comes later.
+            "opened by Kafka" => {
+                for name in bench.names().iter().filter(|name| is_mark(name)) {
+                    bench.disk.remove_file(&bench.path(name)).unwrap();
+                }
+            }
+            _ => {}
+        }
+        bench.tamper(ACTIVE, |content| content.truncate(content.len() / 2));
+        for _ in 0..2 {
+            assert!(bench.crash().is_empty());
+            assert_eq!(read_all(bench.log(), 0, Isolation::LogEnd), left, "{how}");
+            assert_eq!(bench.log().log_end_offset(), left.last().unwrap() + 1, "{how}");
+            assert!(!bench.names().iter().any(is_mark), "{how}: they have done their work");
+        }
+    }
+}
+
+#[test]
+fn gap_of_the_leaders_log_between_two_segments_is_no_loss() {
+    let mut bench = Bench::new(LogOptions { segment_bytes: 1000, ..LogOptions::default() });
+    let offsets = [0, 1, 7, 8, 20];
+    for offset in offsets {
+        let mut builder = BatchBuilder::new(offset).leader_epoch(0);
+        builder.append(1000, None, Some(&[b'x'; 300]), &[]);
+        bench.log().append_as_follower(&builder.build().unwrap(), 0).unwrap();
+    }
+    assert_eq!(bench.log().segment_count(), 3);
+    assert!(bench.crash().is_empty());
+    assert_eq!(read_all(bench.log(), 0, Isolation::LogEnd), offsets);
 }

@@ -109,3 +109,34 @@ fn full_disk_at_any_operation_of_a_run_costs_nothing_but_the_run() {
     }
     assert!(ended_early > 10, "{ended_early}");
 }
+
+/// Nothing is synced when the run begins: older records must not make way for what a loss of power can take.
+#[test]
+fn power_cut_at_any_operation_of_a_run_takes_the_end_of_the_log_and_no_key_before_it() {
+    let written: Vec<(u8, usize)> = (0..24).map(|round| (round % 5, 300 + usize::from(round))).collect();
+    for seed in 0..4 {
+        for cut in 0.. {
+            let simulated = SimulatedDisk::new(seed);
+            let mut bench = Bench::on(simulated.disk(), options());
+            for &(key, length) in &written {
+                append(&bench, trusted(keyed(&[(key, Some(length))], Codec::None)));
+            }
+            bench.log().advance_high_watermark(i64::MAX);
+            let cleanable = bench.log().cleanable(None, 0).unwrap().unwrap();
+            simulated.fail_after(cut, Fault::PowerCut);
+            let cleaned = bench.log().clean(&cleanable, &OPTIONS, 0, &|_| true, &drop);
+            let is_over = simulated.is_powered();
+            simulated.clear_faults();
+            simulated.restore_power();
+            assert!(bench.crash().is_empty(), "seed {seed}, cut {cut}");
+            let end = bench.log().log_end_offset();
+            let value = |&(key, length): &(u8, usize)| (vec![b'k', key], Some(Bytes::from(vec![b'v'; length])));
+            let expected: Values = written[..end as usize].iter().map(value).collect();
+            assert_eq!(values(&bench), expected, "seed {seed}, cut {cut}: the log ends at {end}");
+            if is_over {
+                assert!(cleaned.unwrap().is_some() && end >= cleanable.first_uncleanable);
+                break;
+            }
+        }
+    }
+}

@@ -1,8 +1,9 @@
 //! `SharedMap`: an ordered map whose copies share what they have in common.
 //!
 //! A clone costs one reference count; a change copies only the path from the root to the key, and not even that while nobody
-//! else holds the map. So an image can be published after every commit, however large the cluster. Two versions are compared
-//! in time proportional to what differs: a subtree that both share is never entered.
+//! else holds the map. So an image can be published after every commit, however large the cluster, and a decision can be tried out on a
+//! copy of a group, however many members it has. Two versions are compared in time proportional to what differs: a subtree that both share
+//! is never entered.
 //!
 //! The tree is an AVL tree. Iteration is in the order of the keys, which keeps everything built on it deterministic.
 
@@ -70,12 +71,20 @@ impl<K: Ord, V> SharedMap<K, V> {
     where
         K: Borrow<Q>,
     {
+        self.get_key_value(key).map(|(_, value)| value)
+    }
+
+    /// A key as the map has it, and its value.
+    pub fn get_key_value<Q: Ord + ?Sized>(&self, key: &Q) -> Option<(&K, &V)>
+    where
+        K: Borrow<Q>,
+    {
         let mut link = &self.root;
         while let Some(node) = link {
             match key.cmp(node.key.borrow()) {
                 Ordering::Less => link = &node.left,
                 Ordering::Greater => link = &node.right,
-                Ordering::Equal => return Some(&node.value),
+                Ordering::Equal => return Some((&node.key, &node.value)),
             }
         }
         None

@@ -1,0 +1,47 @@
+//! `Certificate`: what the servers under test show who speaks TLS, and a client that believes it.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use tls::rustls::ClientConfig;
+use tls::{Choice, ClientTls, client_config};
+
+use crate::failure::{Failure, Within};
+use crate::raw::stream::HOST;
+
+/// Like for like: every server encrypts in the same way. Left alone, both would agree on this with a client.
+const PROTOCOL: &str = "TLSv1.3";
+const CIPHER: &str = "TLS_AES_256_GCM_SHA384";
+
+/// A certificate that has signed itself, and its key.
+pub struct Certificate {
+    store: PathBuf,
+    client: Arc<ClientConfig>,
+}
+
+impl Certificate {
+    /// A new one, in a PEM store in this directory.
+    pub fn create(directory: &Path) -> Result<Certificate, Failure> {
+        let signed = rcgen::generate_simple_self_signed(vec![HOST.to_owned()])?;
+        let store = directory.join("server.pem");
+        fs::write(&store, signed.signing_key.serialize_pem() + &signed.cert.pem()).within(store.display())?;
+        let client = client_config(ClientTls {
+            identity: None,
+            roots: vec![signed.cert.der().clone()],
+            checks_name: true,
+            choice: Choice::read(&[PROTOCOL.to_owned()], &[CIPHER.to_owned()])?,
+        })?;
+        Ok(Certificate { store, client })
+    }
+
+    /// The settings by which a server shows it.
+    pub fn settings(&self) -> String {
+        format!("ssl.keystore.type=PEM\nssl.keystore.location={}\n", self.store.display())
+    }
+
+    /// Clients that believe it.
+    pub fn client(&self) -> Arc<ClientConfig> {
+        self.client.clone()
+    }
+}

@@ -1,0 +1,59 @@
+//! A request that names many things has a question for each. All are asked before any answer is waited for: what a log must make safe for
+//! the answers it makes safe once, not once for each.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::Poll;
+
+/// So many are asked at once: each takes a kilobyte or two while it waits, and a request may name hundreds of thousands.
+pub(crate) const AT_ONCE: usize = 1_000;
+
+enum Begun<F: Future> {
+    Waiting(Pin<Box<F>>),
+    Over(F::Output),
+}
+
+/// Begins each of these before it waits for one. The results are in their order.
+pub(crate) async fn together<F: Future>(each: Vec<F>) -> Vec<F::Output> {
+    let mut begun = Vec::with_capacity(each.len());
+    for future in each {
+        let mut future = Box::pin(future);
+        let first = poll_fn(|task| Poll::Ready(future.as_mut().poll(task))).await;
+        begun.push(match first {
+            Poll::Ready(output) => Begun::Over(output),
+            Poll::Pending => Begun::Waiting(future),
+        });
+    }
+    let mut outputs = Vec::with_capacity(begun.len());
+    for it in begun {
+        outputs.push(match it {
+            Begun::Over(output) => output,
+            Begun::Waiting(future) => future.await,
+        });
+    }
+    outputs
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::sync::Barrier;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    async fn meet(barrier: &Barrier, number: i32) -> i32 {
+        barrier.wait().await;
+        number
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn all_are_begun_before_one_is_waited_for() {
+        let barrier = Barrier::new(3);
+        let all = (1..=3).map(|number| meet(&barrier, number)).collect();
+        let met = timeout(Duration::from_secs(1), together(all)).await;
+        assert_eq!(met.expect("they wait for each other"), [1, 2, 3]);
+        assert_eq!(together(vec![std::future::ready('a')]).await, ['a']);
+    }
+}

@@ -1,0 +1,152 @@
+//! Opening the log directories of a node that starts: their locks, the logs in them, and what stays out of use.
+
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use config::Settings;
+use storage::{LoadedLogs, Log, LogDirectory, LogOptions, StorageError, load_all, settle_duplicates};
+use types::{CLUSTER_METADATA, TopicPartition, Uuid};
+
+use super::failures::Failures;
+use super::identity::Identity;
+use super::start::{ServerOptions, StartError};
+use crate::cluster;
+
+/// The directories of a node that is starting, and what was found in them.
+pub(super) struct Opened {
+    /// Those of `log.dirs`, in their order; some may be offline.
+    pub(super) for_topics: Vec<Arc<LogDirectory>>,
+    pub(super) metadata_directory: Arc<LogDirectory>,
+    pub(super) metadata_log: Arc<Log>,
+    /// The logs of topics, each with the index of its directory.
+    pub(super) logs: HashMap<TopicPartition, (Arc<Log>, usize)>,
+    /// Those that cannot be used, with the same.
+    pub(super) damaged: HashMap<TopicPartition, usize>,
+    /// The session of the broker that stopped here cleanly; -1 where the last stop was not clean, or nobody can tell.
+    pub(super) clean_broker_epoch: i64,
+}
+
+/// Opens the directories and loads what is in them.
+pub(super) fn open(options: &ServerOptions, settings: &Settings, identity: &Identity) -> Result<Opened, StartError> {
+    let mut failures = Failures::none(settings);
+    let mut all = Vec::with_capacity(identity.paths.len());
+    for path in &identity.paths {
+        let (disk, clock) = (&options.disk, options.clock.clone());
+        let opened = LogDirectory::open(disk, path, &identity.cluster_id, settings.node_id(), clock.clone());
+        all.push(Arc::new(match opened {
+            Ok(directory) => directory,
+            Err(error) => LogDirectory::offline(disk, path, clock, &failures.take(path, error)?),
+        }));
+    }
+    let metadata_name = TopicPartition::new(CLUSTER_METADATA, 0);
+    let metadata_options = Arc::new(metadata_log_options(settings));
+    let mut found = load(&all, settings, &metadata_options, &mut failures)?;
+    settle_duplicates(&mut found).map_err(|error| StartError::Metadata(error.to_string()))?;
+    let marks: Vec<Option<i64>> = found.iter().map(|(_, loaded)| loaded.clean_broker_epoch).collect();
+    let clean_broker_epoch = common_epoch(&marks, all.len());
+
+    let is_topic_path = |path: &Path| settings.log_dirs().iter().any(|dir| Path::new(dir) == path);
+    let for_topics: Vec<_> = all.iter().filter(|directory| is_topic_path(directory.path())).cloned().collect();
+    let metadata_path = PathBuf::from(settings.metadata_log_dir());
+    let (mut logs, mut damaged, mut metadata_log) = (HashMap::new(), HashMap::new(), None);
+    for (directory, loaded) in found {
+        let index = for_topics.iter().position(|other| Arc::ptr_eq(other, &directory));
+        for failed in loaded.failed {
+            // Nothing is wrong with such a log: it only could not be brought into order.
+            if let StorageError::DiskFull { path } = &failed.error {
+                return Err(StartError::NoSpace(path.clone()));
+            }
+            if failed.partition == metadata_name {
+                return Err(StartError::Metadata(cluster::damaged(failed.error)));
+            }
+            tracing::error!(partition = %failed.partition, error = %failed.error, "a damaged log stays out of use");
+            damaged.extend(index.map(|index| (failed.partition, index)));
+        }
+        for log in loaded.logs {
+            if *log.partition() == metadata_name {
+                if directory.path() == metadata_path {
+                    metadata_log = Some(log);
+                }
+            } else if let Some(index) = index {
+                logs.insert(log.partition().clone(), (log, index));
+            }
+        }
+    }
+    let metadata_directory = all
+        .iter()
+        .find(|directory| directory.path() == metadata_path)
+        .cloned()
+        .ok_or_else(|| StartError::Configuration("metadata.log.dir is not among the log directories".to_owned()))?;
+    let metadata_log = metadata_log.unwrap_or_else(|| {
+        metadata_directory.create_log(metadata_name, Uuid::METADATA_TOPIC, metadata_options.clone())
+    });
+    Ok(Opened { for_topics, metadata_directory, metadata_log, logs, damaged, clean_broker_epoch })
+}
+
+/// Loads what is in the directories that are well. One that fails now is offline from now on.
+fn load(
+    all: &[Arc<LogDirectory>],
+    settings: &Settings,
+    metadata_options: &Arc<LogOptions>,
+    failures: &mut Failures,
+) -> Result<Vec<(Arc<LogDirectory>, LoadedLogs)>, StartError> {
+    let topic_options = Arc::new(LogOptions::default());
+    let options_of = |name: &TopicPartition| {
+        if &*name.topic == CLUSTER_METADATA { metadata_options.clone() } else { topic_options.clone() }
+    };
+    let threads = settings.get_int("num.recovery.threads.per.data.dir").max(1) as usize;
+    let online: Vec<_> = all.iter().filter(|directory| directory.failure().is_none()).cloned().collect();
+    let mut found = Vec::with_capacity(online.len());
+    for (directory, loaded) in online.iter().zip(load_all(&online, &options_of, threads)) {
+        match loaded {
+            Ok(loaded) => found.push((directory.clone(), loaded)),
+            Err(error) => directory.fail(&failures.take(directory.path(), error)?),
+        }
+    }
+    Ok(found)
+}
+
+/// The session in which all directories were closed; none where one of them cannot be read, or was not there at the last stop: it may lack records.
+fn common_epoch(marks: &[Option<i64>], directories: usize) -> i64 {
+    let first = marks.first().copied().flatten().unwrap_or(-1);
+    let is_common = marks.len() == directories && marks.iter().all(|mark| *mark == Some(first));
+    if is_common { first } else { -1 }
+}
+
+/// The metadata log keeps everything until a snapshot makes it superfluous.
+fn metadata_log_options(settings: &Settings) -> LogOptions {
+    let of_tests = settings.get_optional_long("internal.metadata.log.segment.bytes");
+    let segment_bytes = of_tests.unwrap_or_else(|| settings.get_long("metadata.log.segment.bytes"));
+    LogOptions {
+        segment_bytes: segment_bytes.max(1024) as u32,
+        segment_ms: settings.get_long("metadata.log.segment.ms"),
+        delete: false,
+        transaction_verification: false,
+        ..LogOptions::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stop_was_clean_if_every_directory_says_so_of_the_same_session() {
+        assert_eq!(common_epoch(&[Some(7), Some(7)], 2), 7);
+        assert_eq!(common_epoch(&[Some(7)], 2), -1, "one has failed");
+        assert_eq!(common_epoch(&[Some(7), None], 2), -1, "one was not closed");
+        assert_eq!(common_epoch(&[Some(7), Some(5)], 2), -1, "one was away at the last stop");
+    }
+
+    #[test]
+    fn segments_of_the_metadata_log_may_be_small_in_tests() {
+        let segment_bytes = |set: &[(&str, &str)]| {
+            let mut pairs = Settings::zero_configuration_properties();
+            pairs.extend(set.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
+            metadata_log_options(&Settings::from_properties(&pairs).unwrap().0).segment_bytes
+        };
+        assert_eq!(segment_bytes(&[]), 1 << 30);
+        assert_eq!(segment_bytes(&[("internal.metadata.log.segment.bytes", "20000")]), 20_000);
+    }
+}

@@ -1,0 +1,20 @@
+//! Memory that clients make the node take, and how much of it there may be.
+
+use observe::Page;
+
+use crate::node::Node;
+
+pub(super) fn print(node: &Node, page: &mut Page) {
+    node.memory.print(page);
+    let groups = node.groups.usage();
+    let remembered = [
+        ("metadata", node.cluster.image().entry_bytes(), "vltava.metadata.memory.bytes"),
+        ("members", groups.member_bytes(), "vltava.group.memory.bytes"),
+        ("offsets", groups.offset_bytes(), "vltava.offset.memory.bytes"),
+        ("transactions", node.markers.remembered().get(), "vltava.transaction.memory.bytes"),
+    ];
+    for (kind, bytes, limit) in remembered {
+        page.gauge("vltava_memory_used_bytes", &[("for", kind)], bytes as f64);
+        page.gauge("vltava_memory_limit_bytes", &[("for", kind)], node.settings.get_long(limit) as f64);
+    }
+}

@@ -1,0 +1,34 @@
+//! Listeners and their connections: who is there, how much passes through, who has logged in.
+
+use std::time::Duration;
+
+use observe::Page;
+
+use super::rates::Rates;
+use crate::node::Node;
+
+const GROUP: &str = "kafka_server_socket_server_metrics";
+
+pub(super) fn print(node: &Node, rates: &Rates, now: Duration, page: &mut Page) {
+    let metrics = &node.metrics;
+    metrics.software.print(page);
+    metrics.logins.print(page);
+    for (name, count) in metrics.logins.named() {
+        rates.print(&format!("{GROUP}_{name}_rate"), &[], now, count, page);
+    }
+    node.connections.print(now, page);
+    for listener in &node.settings.listeners().all {
+        let (traffic, labels) = (metrics.traffic(&listener.name), [("listener", listener.name.as_str())]);
+        for (name, bytes) in [("incoming", traffic.incoming), ("outgoing", traffic.outgoing)] {
+            rates.print(&format!("{GROUP}_{name}_byte_rate"), &labels, now, bytes.value(), page);
+        }
+        // Who accepts connections hands them to nobody, and so waits for nobody.
+        page.gauge("kafka_network_acceptor_acceptorblocked_percent", &labels, 0.0);
+    }
+    let expired = metrics.expired_sessions.value() as f64;
+    page.gauge(&format!("{GROUP}_expired_connections_killed_count"), &[], expired);
+    page.gauge("kafka_network_socketserver_expiredconnectionskilledcount", &[], expired);
+    let (used, limit) = (node.memory.requests.used(), node.memory.requests.limit());
+    page.gauge("kafka_network_socketserver_memorypoolused", &[], used as f64);
+    page.gauge("kafka_network_socketserver_memorypoolavailable", &[], limit.saturating_sub(used) as f64);
+}

@@ -1,0 +1,153 @@
+//! A record as one line of JSON: what `vltava consume --json` prints, `vltava produce --json-lines` reads.
+//!
+//! ```text
+//! {"key":"k","value":{"base64":"/w=="},"headers":[{"key":"h","value":null}],"partition":0,"timestamp_ms":5,…}
+//! ```
+//!
+//! Bytes that are no text are an object with the only field `base64`. Headers may also be written as an object of names and values.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Map, Value, json};
+use vltava_client::{ConsumerRecord, TimestampType};
+
+use super::line_format::{Headers, Outgoing};
+
+/// A record that was read.
+pub(super) fn of_record(record: &ConsumerRecord) -> Value {
+    let headers: Vec<Value> = record
+        .headers
+        .iter()
+        .map(
+            |header| json!({ "key": String::from_utf8_lossy(&header.key), "value": of_bytes(header.value.as_deref()) }),
+        )
+        .collect();
+    let timestamp_type = match record.timestamp_type {
+        TimestampType::CreateTime => "CreateTime",
+        TimestampType::LogAppendTime => "LogAppendTime",
+    };
+    json!({
+        "topic": *record.partition.topic, "partition": record.partition.partition, "offset": record.offset,
+        "timestamp_ms": record.timestamp_ms, "timestamp_type": timestamp_type, "leader_epoch": record.leader_epoch,
+        "key": of_bytes(record.key.as_deref()), "value": of_bytes(record.value.as_deref()), "headers": headers,
+    })
+}
+
+fn of_bytes(bytes: Option<&[u8]>) -> Value {
+    let Some(bytes) = bytes else { return Value::Null };
+    match std::str::from_utf8(bytes) {
+        Ok(text) => Value::from(text),
+        Err(_) => json!({ "base64": STANDARD.encode(bytes) }),
+    }
+}
+
+/// A record to be sent. Texts are taken as they are, what is neither text nor `base64` as the JSON that it is.
+pub(super) fn to_record(line: &[u8]) -> Result<Outgoing, String> {
+    let document: Value = serde_json::from_slice(line).map_err(|error| format!("this is not JSON: {error}"))?;
+    let fields = document.as_object().ok_or("an object is expected: {\"key\": …, \"value\": …}")?;
+    let mut record = Outgoing::default();
+    for (name, value) in fields {
+        let number = || value.as_i64().ok_or_else(|| format!("{name} must be a number"));
+        match name.as_str() {
+            "key" => record.key = to_bytes(value)?,
+            "value" => record.value = to_bytes(value)?,
+            "partition" if value.is_null() => {}
+            "partition" => record.partition = Some(number()?.try_into().map_err(|_| "partition is too large")?),
+            "timestamp_ms" if value.is_null() => {}
+            "timestamp_ms" => record.timestamp_ms = Some(number()?),
+            "headers" => record.headers = to_headers(value)?,
+            // Where a record was says nothing of where it goes.
+            "topic" | "offset" | "timestamp_type" | "leader_epoch" => {}
+            other => {
+                let known = ["key", "value", "headers", "partition", "timestamp_ms"];
+                let nearest = config::nearest_of(known.into_iter(), other).unwrap_or("value");
+                return Err(format!("'{other}' is no field of a record: was '{nearest}' meant?"));
+            }
+        }
+    }
+    Ok(record)
+}
+
+fn to_bytes(value: &Value) -> Result<Option<Vec<u8>>, String> {
+    match value {
+        Value::Null => Ok(None),
+        Value::String(text) => Ok(Some(text.clone().into_bytes())),
+        Value::Object(fields) => match encoded(fields) {
+            Some(text) => STANDARD.decode(text).map(Some).map_err(|error| format!("'{text}' is not base64: {error}")),
+            None => Ok(Some(value.to_string().into_bytes())),
+        },
+        other => Ok(Some(other.to_string().into_bytes())),
+    }
+}
+
+/// The text of `{"base64": "…"}`.
+fn encoded(fields: &Map<String, Value>) -> Option<&str> {
+    fields.get("base64").filter(|_| fields.len() == 1).and_then(Value::as_str)
+}
+
+fn to_headers(value: &Value) -> Result<Headers, String> {
+    const EXPECTED: &str = "headers must be an object of names and values, or a list of {\"key\": …, \"value\": …}";
+    match value {
+        Value::Object(headers) => headers.iter().map(|(name, value)| Ok((name.clone(), to_bytes(value)?))).collect(),
+        Value::Array(headers) => headers
+            .iter()
+            .map(|header| {
+                let name = header.get("key").and_then(Value::as_str).ok_or(EXPECTED)?;
+                Ok((name.to_owned(), to_bytes(header.get("value").unwrap_or(&Value::Null))?))
+            })
+            .collect(),
+        _ => Err(EXPECTED.to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::TopicPartition;
+    use vltava_client::Header;
+
+    use super::*;
+
+    #[test]
+    fn records_are_read_from_json() {
+        let line = br#"{"key":"k","value":{"a":1},"headers":{"h":"1","n":null},"partition":2,"timestamp_ms":5}"#;
+        let record = to_record(line).expect("valid");
+        assert_eq!(record.key, Some(b"k".to_vec()));
+        assert_eq!(record.value, Some(br#"{"a":1}"#.to_vec()));
+        assert_eq!(record.headers, [("h".to_owned(), Some(b"1".to_vec())), ("n".to_owned(), None)]);
+        assert_eq!((record.partition, record.timestamp_ms), (Some(2), Some(5)));
+        assert_eq!(to_record(b"{}").expect("valid"), Outgoing::default());
+        assert!(to_record(br#"{"valu":1}"#).is_err_and(|why| why.contains("'value'")));
+        assert!(to_record(b"[1]").is_err() && to_record(b"nonsense").is_err());
+        assert!(to_record(br#"{"value":{"base64":"?"}}"#).is_err_and(|why| why.contains("base64")));
+        assert!(to_record(br#"{"headers":["h"]}"#).is_err() && to_record(br#"{"headers":1}"#).is_err());
+    }
+
+    #[test]
+    fn what_was_printed_can_be_sent_again() {
+        let header =
+            |key: &'static str, value: Option<&'static [u8]>| Header { key: key.into(), value: value.map(Into::into) };
+        let record = ConsumerRecord {
+            partition: TopicPartition::new("orders", 3),
+            offset: 7,
+            timestamp_ms: 1_700_000_000_000,
+            timestamp_type: TimestampType::CreateTime,
+            leader_epoch: Some(1),
+            key: Some((&b"\xff\x00k"[..]).into()),
+            value: Some((&b"{\"a\": 1}"[..]).into()),
+            headers: vec![header("h", Some(b"1")), header("h", None), header("b", Some(b"\xfe"))],
+        };
+        let sent = to_record(of_record(&record).to_string().as_bytes()).expect("valid");
+        let headers = record.headers.iter().map(|header| {
+            let key = String::from_utf8(header.key.to_vec()).expect("text");
+            (key, header.value.as_ref().map(|value| value.to_vec()))
+        });
+        let expected = Outgoing {
+            key: record.key.as_ref().map(|key| key.to_vec()),
+            value: record.value.as_ref().map(|value| value.to_vec()),
+            headers: headers.collect(),
+            partition: Some(3),
+            timestamp_ms: Some(record.timestamp_ms),
+        };
+        assert_eq!(sent, expected);
+    }
+}

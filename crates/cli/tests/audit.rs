@@ -1,0 +1,49 @@
+//! The audit log, in the words of Kafka's authorizer: a line for each thing that a request was denied, and how often the request has named it.
+#![allow(clippy::disallowed_methods, reason = "tests touch real files and processes")]
+
+use std::path::Path;
+
+use testkit::{BrokerProcess, Client, eventually, produce_request};
+use wire::produce_request::PartitionData;
+use wire::{ListOffsetsRequest, OffsetForLeaderEpochRequest, list_offsets_request, offset_for_leader_epoch_request};
+
+const USERS: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required user_alice=\"alice-secret\";";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_denial_is_told_once_with_how_often_its_thing_was_named() {
+    let set = [
+        ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+        ("super.users", "User:ANONYMOUS"),
+        ("sasl.enabled.mechanisms", "PLAIN"),
+        ("listener.name.sasl_plaintext.plain.sasl.jaas.config", USERS),
+    ];
+    let (program, listeners) = (Path::new(env!("CARGO_BIN_EXE_vltava")), ["PLAINTEXT", "SASL_PLAINTEXT", "CONTROLLER"]);
+    let mut process = BrokerProcess::prepare_with(program, &listeners, &set).keeping_log();
+    process.format();
+    process.start().await;
+    let mut alice = Client::login(process.address_of("SASL_PLAINTEXT"), "alice").await;
+
+    // Records for two partitions.
+    let mut records = produce_request("orders", 0, &["x"]);
+    let data = &mut records.topic_data[0].partition_data;
+    let other = PartitionData { index: 1, ..data[0].clone() };
+    data.push(other);
+    alice.ask(9, &records).await;
+    let asked = list_offsets_request::Topic { name: "orders".into(), ..Default::default() };
+    let offsets = ListOffsetsRequest { replica_id: -1, topics: vec![asked; 3], ..Default::default() };
+    alice.ask(5, &offsets).await;
+    let asked = offset_for_leader_epoch_request::Topic { topic: "orders".into(), ..Default::default() };
+    alice.ask(3, &OffsetForLeaderEpochRequest { replica_id: -1, topics: vec![asked], ..Default::default() }).await;
+
+    let line = |operation: &str, request: &str, times: usize| {
+        format!(
+            "Principal = User:alice is Denied operation = {operation} from host = 127.0.0.1 on resource = Topic:LITERAL:orders for request = {request} with resourceRefCount = {times} based on rule DefaultDeny"
+        )
+    };
+    let last = line("DESCRIBE", "OffsetForLeaderEpoch", 1);
+    eventually("the last denial is told", async || process.log().contains(&last)).await;
+    let log = process.log();
+    let told: Vec<&str> = log.lines().filter_map(|it| Some(&it[it.find("Principal = ")?..])).collect();
+    // That she is no other node, whose right would do as well, is nothing special.
+    assert_eq!(told, [line("WRITE", "Produce", 2), line("DESCRIBE", "ListOffsets", 3), last]);
+}

@@ -1,0 +1,162 @@
+//! The first command of the README, and Kafka's own file: what a node says when it is up, how it stops, and that its data is there afterwards.
+#![allow(clippy::disallowed_methods, reason = "tests touch real files and processes")]
+
+use std::fs::File;
+use std::io::{BufRead, BufReader, Write};
+use std::path::Path;
+use std::process::{Child, ChildStdout, Command, Stdio};
+
+use testkit::free_port;
+
+const VLTAVA: &str = env!("CARGO_BIN_EXE_vltava");
+/// With this the start page ends.
+const LAST_LINE: &str = "Stop with Ctrl-C.";
+
+/// What stands in the file for a combined node that comes with Apache Kafka 4.3.
+const KAFKAS_FILE: &str = "\
+process.roles=broker,controller
+node.id=1
+controller.quorum.bootstrap.servers=localhost:9093
+listeners=PLAINTEXT://:9092,CONTROLLER://:9093
+inter.broker.listener.name=PLAINTEXT
+advertised.listeners=PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093
+controller.listener.names=CONTROLLER
+listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL
+num.network.threads=3
+num.io.threads=8
+socket.send.buffer.bytes=102400
+socket.receive.buffer.bytes=102400
+socket.request.max.bytes=104857600
+log.dirs=/tmp/kraft-combined-logs
+num.partitions=1
+num.recovery.threads.per.data.dir=1
+offsets.topic.replication.factor=1
+share.coordinator.state.topic.replication.factor=1
+share.coordinator.state.topic.min.isr=1
+transaction.state.log.replication.factor=1
+transaction.state.log.min.isr=1
+log.retention.hours=168
+log.segment.bytes=1073741824
+log.retention.check.interval.ms=300000
+";
+
+/// A node that has said that it is up.
+struct Node {
+    child: Child,
+    page: String,
+    /// Open, as a terminal is.
+    _output: BufReader<ChildStdout>,
+}
+
+impl Node {
+    /// `vltava serve` with these arguments; what it warns of and logs goes into the file `log` of the directory.
+    fn start(directory: &Path, arguments: &[&str]) -> Node {
+        let log = File::create(directory.join("log")).expect("a file can be made");
+        let mut command = Command::new(VLTAVA);
+        command.arg("serve").args(arguments).args(["--set", "vltava.metrics.listener=localhost:0"]);
+        command.current_dir(directory).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log);
+        let mut child = command.spawn().expect("the program runs");
+        let mut output = BufReader::new(child.stdout.take().expect("it is a pipe"));
+        let mut page = String::new();
+        while !page.contains(LAST_LINE) {
+            if output.read_line(&mut page).expect("text") == 0 {
+                let _ = child.wait();
+                panic!("it has ended: {page}{}", log_of(directory));
+            }
+        }
+        Node { child, page, _output: output }
+    }
+
+    /// Ends it by a signal that asks for a clean stop.
+    fn stop(mut self, signal: &str) {
+        let sent = Command::new("kill").args([signal, &self.child.id().to_string()]).status();
+        assert!(sent.expect("signals can be sent").success());
+        assert!(self.child.wait().expect("it ends").success(), "{signal}");
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        // One that has ended needs no killing.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+fn log_of(directory: &Path) -> String {
+    std::fs::read_to_string(directory.join("log")).expect("a start writes it")
+}
+
+/// What a verb answers that talks to the node at this port; `input` goes in.
+fn ask(port: u16, verb: &[&str], input: &str) -> String {
+    let server = format!("localhost:{port}");
+    let mut command = Command::new(VLTAVA);
+    command.args(verb).args(["--bootstrap-server", &server]).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut child = command.spawn().expect("the program runs");
+    child.stdin.take().expect("it is a pipe").write_all(input.as_bytes()).expect("it is read");
+    let output = child.wait_with_output().expect("it ends");
+    assert!(output.status.success(), "{verb:?}");
+    String::from_utf8(output.stdout).expect("text")
+}
+
+#[test]
+fn a_node_without_a_file_says_where_it_is_and_keeps_what_it_was_given() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let port = free_port();
+    let listeners = format!("listeners=PLAINTEXT://localhost:{port},CONTROLLER://localhost:0");
+    let serve = || Node::start(directory.path(), &["--set", &listeners]);
+
+    let node = serve();
+    let data = directory.path().join("vltava-data");
+    let meta = std::fs::read_to_string(data.join("meta.properties")).expect("it has formatted its directory");
+    let cluster = meta.lines().find_map(|line| line.strip_prefix("cluster.id=")).expect("the cluster has an id");
+    for part in [
+        concat!("Vltava ", env!("CARGO_PKG_VERSION")),
+        &format!("127.0.0.1:{port}"),
+        "./vltava-data",
+        &cluster.replace('\\', ""),
+        &format!("kcat -P -b localhost:{port} -t first"),
+    ] {
+        assert!(node.page.contains(part), "'{part}' is not in:\n{}", node.page);
+    }
+    ask(port, &["produce", "first"], "hello\n");
+    // As by kill -9.
+    drop(node);
+    assert!(!data.join(".kafka_cleanshutdown").exists());
+
+    let node = serve();
+    assert!(node.page.contains(&cluster.replace('\\', "")), "another cluster:\n{}", node.page);
+    assert_eq!(ask(port, &["consume", "first"], ""), "hello\n");
+    node.stop("-INT");
+    assert!(data.join(".kafka_cleanshutdown").exists(), "Ctrl-C stops cleanly");
+
+    let node = serve();
+    assert_eq!(ask(port, &["consume", "first"], ""), "hello\n");
+    node.stop("-TERM");
+}
+
+#[test]
+fn kafkas_own_file_starts_a_node_which_names_what_it_does_not_serve_yet() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (port, controller) = (free_port(), free_port());
+    let file = KAFKAS_FILE.replace(":9092", &format!(":{port}")).replace(":9093", &format!(":{controller}"));
+    let file = file.replace("/tmp/kraft-combined-logs", "data");
+    std::fs::write(directory.path().join("server.properties"), file).expect("a file can be written");
+    let format = ["format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", "server.properties", "--standalone"];
+    let features = ["--feature", "share.version=1", "--feature", "group.version=1"];
+    let formatted = Command::new(VLTAVA).args(format).args(features).current_dir(directory.path()).status();
+    assert!(formatted.expect("the program runs").success());
+
+    let node = Node::start(directory.path(), &["server.properties"]);
+    assert!(node.page.contains("MkU3OEVBNTcwNTJENDM2Qg (node 1)"), "{}", node.page);
+    assert!(node.page.contains(&format!("kcat -P -b localhost:{port}")), "{}", node.page);
+    let told = log_of(directory.path());
+    let warnings: Vec<&str> = told.lines().filter_map(|line| line.strip_prefix("warning: ")).collect();
+    let named = |part: &str| warnings.iter().filter(|line| line.contains(part)).count();
+    assert_eq!(named("share.version=1, which this version does not serve yet"), 1, "{warnings:?}");
+    assert_eq!(named("num.network.threads is set but has no effect here"), 1, "{warnings:?}");
+    assert_eq!(named("group.version"), 0, "{warnings:?}");
+    ask(port, &["produce", "first"], "hello\n");
+    assert_eq!(ask(port, &["consume", "first"], ""), "hello\n");
+    node.stop("-TERM");
+}

@@ -1,0 +1,200 @@
+//! Ctrl-C, SIGTERM and pipes that are closed: the program ends well, a group has committed what was printed and no more, and what a writer was
+//! given before is written.
+#![allow(clippy::disallowed_methods, reason = "tests touch real processes")]
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{Receiver, TryRecvError, channel};
+use std::time::Duration;
+
+use testkit::{Client, TestBroker, eventually, produce_request};
+use tokio::net::TcpListener;
+
+const VLTAVA: &str = env!("CARGO_BIN_EXE_vltava");
+
+/// A broker with an empty topic `orders`, which keeps old records.
+async fn broker() -> (TestBroker, Client) {
+    let set = [("group.initial.rebalance.delay.ms", "0"), ("log.retention.ms", "-1")];
+    let broker = TestBroker::in_memory_with(&set).await;
+    let client = Client::connect(broker.address()).await;
+    run(&broker, &["topics", "create", "orders"]);
+    (broker, client)
+}
+
+/// Runs a verb to its end; what it prints.
+fn run(broker: &TestBroker, words: &[&str]) -> String {
+    let output = command(broker, words).output().expect("the program runs");
+    assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).expect("text")
+}
+
+fn command(broker: &TestBroker, words: &[&str]) -> Command {
+    let mut command = Command::new(VLTAVA);
+    command.args(words).args(["--bootstrap-server", &broker.address().to_string()]).stdin(Stdio::null());
+    command
+}
+
+async fn write(client: &mut Client, values: &[&str]) {
+    let answer = client.ask(9, &produce_request("orders", 0, values)).await;
+    assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
+}
+
+fn committed(broker: &TestBroker, group: &str) -> i64 {
+    let told = run(broker, &["groups", "describe", group, "--json"]);
+    let document: serde_json::Value = serde_json::from_str(&told).expect("one document");
+    document["groups"][0]["offsets"][0]["offset"].as_i64().expect("a committed offset")
+}
+
+/// A program that prints lines, and whoever reads them.
+struct Printing {
+    child: Child,
+    told: Receiver<String>,
+    lines: Vec<String>,
+}
+
+impl Printing {
+    /// Starts it; its reader goes away after so many lines.
+    fn start(mut command: Command, lines: usize) -> Printing {
+        let mut child = command.stdout(Stdio::piped()).spawn().expect("the program runs");
+        let output = BufReader::new(child.stdout.take().expect("a pipe"));
+        let (tell, told) = channel();
+        // The pipe is closed before `told` says that no more will come.
+        std::thread::spawn(move || {
+            output.lines().map_while(Result::ok).take(lines).for_each(|line| drop(tell.send(line)))
+        });
+        Printing { child, told, lines: Vec::new() }
+    }
+
+    async fn has_printed(&mut self, lines: &[&str]) {
+        eventually("the lines are printed", async || {
+            self.lines.extend(self.told.try_iter());
+            self.lines.len() >= lines.len()
+        })
+        .await;
+        assert_eq!(self.lines, lines);
+    }
+
+    /// Waits until nobody reads any more.
+    async fn is_unread(&mut self) {
+        eventually("the reader goes away", async || matches!(self.told.try_recv(), Err(TryRecvError::Disconnected)))
+            .await;
+    }
+
+    fn signal(&self, name: &str) {
+        let sent = Command::new("kill").args([name, &self.child.id().to_string()]).status();
+        assert!(sent.expect("signals can be sent").success());
+    }
+
+    /// The exit code, which a program that was ended by a signal has not.
+    async fn ended(&mut self) -> Option<i32> {
+        let mut status = None;
+        eventually("the program ends", async || {
+            status = self.child.try_wait().expect("it can be waited for");
+            status.is_some()
+        })
+        .await;
+        status.and_then(|status| status.code())
+    }
+}
+
+impl Drop for Printing {
+    fn drop(&mut self) {
+        // A process that has ended by itself needs no killing.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+const FOLLOW: [&str; 7] = ["consume", "orders", "--group", "billing", "--from", "earliest", "--follow"];
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_is_stopped_has_committed_what_he_printed() {
+    let (broker, mut client) = broker().await;
+    write(&mut client, &["a", "b", "c"]).await;
+    let mut first = Printing::start(command(&broker, &FOLLOW), usize::MAX);
+    first.has_printed(&["a", "b", "c"]).await;
+    first.signal("-INT");
+    assert_eq!(first.ended().await, Some(0));
+    assert_eq!(committed(&broker, "billing"), 3);
+
+    write(&mut client, &["d"]).await;
+    let mut second = Printing::start(command(&broker, &FOLLOW), usize::MAX);
+    second.has_printed(&["d"]).await;
+    write(&mut client, &["e"]).await;
+    second.has_printed(&["d", "e"]).await;
+    second.signal("-TERM");
+    assert_eq!(second.ended().await, Some(0));
+    assert_eq!(committed(&broker, "billing"), 5);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_a_closed_pipe_did_not_take_is_not_committed() {
+    let (broker, mut client) = broker().await;
+    let kafkas = ["kafka-console-consumer", "--topic", "orders", "--group", "audit", "--from-beginning"];
+    for (group, words) in [("billing", &FOLLOW[..]), ("audit", &kafkas[..])] {
+        let before = run(&broker, &["consume", "orders"]);
+        write(&mut client, &["a", "b", "c"]).await;
+        let all: Vec<&str> = before.lines().chain(["a", "b", "c"]).collect();
+        let mut reader = Printing::start(command(&broker, words), all.len());
+        reader.has_printed(&all).await;
+        reader.is_unread().await;
+        write(&mut client, &["nobody has seen this"]).await;
+        assert_eq!(reader.ended().await, Some(0), "{words:?}");
+        assert_eq!(committed(&broker, group), all.len() as i64);
+        assert_eq!(run(&broker, &["consume", "orders", "--group", group]), "nobody has seen this\n");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn output_that_nobody_wants_is_no_failure() {
+    let (broker, mut client) = broker().await;
+    write(&mut client, &["a"]).await;
+    let verbs: [&[&str]; 4] =
+        [&["topics", "list"], &["api-versions", "--json"], &["consume", "orders"], &["kafka-topics", "--describe"]];
+    for words in verbs {
+        let mut child = command(&broker, words).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs");
+        drop(child.stdout.take());
+        let output = child.wait_with_output().expect("it ends");
+        assert_eq!((output.status.code(), output.stderr), (Some(0), Vec::new()), "{words:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_writer_who_is_stopped_ends_well() {
+    let (broker, _client) = broker().await;
+    let tools: [(&[&str], &[&str]); 2] = [
+        (&["produce", "orders"], &["orders: 2 records written"]),
+        (&["kafka-console-producer", "--topic", "orders"], &[]),
+    ];
+    for (turn, (words, said)) in (1..).zip(tools) {
+        let mut command = command(&broker, words);
+        command.stdin(Stdio::piped());
+        let mut writer = Printing::start(command, usize::MAX);
+        // The pipe stays open: only the signal ends it.
+        let mut input = writer.child.stdin.take().expect("a pipe");
+        input.write_all(b"x\ny\n").expect("it reads");
+        eventually("both are written", async || run(&broker, &["consume", "orders"]).lines().count() == 2 * turn).await;
+        writer.signal("-INT");
+        assert_eq!(writer.ended().await, Some(0), "{words:?}");
+        writer.has_printed(said).await;
+    }
+}
+
+#[tokio::test]
+async fn a_writer_whose_cluster_is_silent_can_be_stopped() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
+    let server = listener.local_addr().expect("bound").to_string();
+    // Without idempotence the first connection is made for the first record.
+    let patient = ["--set", "enable.idempotence=false", "--timeout-ms", "3600000", "--bootstrap-server", &server];
+    let mut command = Command::new(VLTAVA);
+    command.args(["produce", "orders"]).args(patient).stdin(Stdio::piped()).stderr(Stdio::piped());
+    let mut writer = Printing::start(command, usize::MAX);
+    writer.child.stdin.take().expect("a pipe").write_all(b"x\n").expect("it reads");
+    let accepted = tokio::time::timeout(Duration::from_secs(60), listener.accept()).await;
+    let _silent = accepted.expect("the writer connects").expect("a connection");
+    writer.signal("-INT");
+    assert_eq!(writer.ended().await, Some(1));
+    let mut errors = String::new();
+    writer.child.stderr.take().expect("a pipe").read_to_string(&mut errors).expect("text");
+    assert!(errors.contains("interrupted"), "{errors}");
+}

@@ -1,0 +1,64 @@
+//! Where epochs of leaders ended, for consumers whose records may have been truncated (KIP-320).
+
+use std::collections::BTreeMap;
+
+use types::{LeaderEpoch, NO_EPOCH, NO_NODE, Offset, TopicPartition};
+use wire::OffsetForLeaderEpochRequest;
+use wire::offset_for_leader_epoch_request::{Partition, Topic};
+
+use super::rounds::{Call, Route, answer, by_topic, key, whatever_passes};
+use super::{Admin, Each};
+
+/// The end of an epoch in a leader's log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct EpochEnd {
+    /// The epoch that was asked for, or the last one before it that the log has.
+    pub(crate) epoch: LeaderEpoch,
+    /// The offset after its last record.
+    pub(crate) offset: Offset,
+}
+
+impl Admin {
+    /// Where these epochs ended, as the leaders of now know it; `None` where a log has neither the epoch nor one before it.
+    pub(crate) async fn epoch_ends(
+        &self,
+        epochs: impl IntoIterator<Item = (TopicPartition, LeaderEpoch)>,
+    ) -> Each<TopicPartition, Option<EpochEnd>> {
+        let epochs: BTreeMap<TopicPartition, LeaderEpoch> = epochs.into_iter().collect();
+        let build = |keys: &[TopicPartition], _| {
+            let metadata = self.cluster().metadata();
+            let leader_epoch = |topic: &str, partition| metadata.leader(topic, partition).map(|(_, epoch)| epoch);
+            let topics = by_topic(keys).into_iter().map(|(topic, partitions)| Topic {
+                partitions: partitions
+                    .into_iter()
+                    .map(|partition| Partition {
+                        partition,
+                        current_leader_epoch: leader_epoch(&topic, partition).unwrap_or(NO_EPOCH),
+                        leader_epoch: epochs[&key(&topic, partition)],
+                        ..Partition::default()
+                    })
+                    .collect(),
+                topic,
+                ..Topic::default()
+            });
+            Ok(OffsetForLeaderEpochRequest {
+                // Not a replica's question: those need the right to act for the cluster.
+                replica_id: NO_NODE,
+                topics: topics.collect(),
+                ..OffsetForLeaderEpochRequest::default()
+            })
+        };
+        let call = Call::new("epoch_ends", whatever_passes);
+        self.rounds(call, Route::Leader(TopicPartition::clone), epochs.keys().cloned(), build, |_, response| {
+            let ends = response.topics.into_iter().flat_map(|topic| {
+                topic.partitions.into_iter().map(move |it| {
+                    let is_known = it.leader_epoch >= 0 && it.end_offset >= 0;
+                    let end = is_known.then_some(EpochEnd { epoch: it.leader_epoch, offset: it.end_offset });
+                    (key(&topic.topic, it.partition), answer(it.error_code, None, end))
+                })
+            });
+            ends.collect()
+        })
+        .await
+    }
+}

@@ -1,0 +1,59 @@
+//! New leaders that lack what a consumer has read (KIP-320).
+
+use std::time::Duration;
+
+use vltava_client::{Consumer, ConsumerConfig, ConsumerError, OffsetReset, TopicPartition};
+
+use crate::consumer::{poll_records, value};
+use crate::scripted::ScriptedBroker;
+use crate::scripted_log::Log;
+
+/// How long a consumer may take to notice.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+fn partition() -> TopicPartition {
+    TopicPartition::new("t", 0)
+}
+
+/// A broker with three records of epoch 3, and a consumer that has read them.
+async fn reader(reset: OffsetReset) -> (ScriptedBroker, Consumer) {
+    let broker = ScriptedBroker::start(&[]).await;
+    broker.with_log(|log| *log = Log::new(3, &["a", "b", "c"]));
+    let config = ConsumerConfig::new(broker.address.as_str()).offset_reset(reset);
+    let mut consumer = Consumer::new(config).expect("a valid configuration");
+    consumer.assign([partition()]).expect("it reads nothing else");
+    consumer.seek(&partition(), 0).expect("it is assigned");
+    assert_eq!(read(&mut consumer, 3).await, ["0 a", "1 b", "2 c"]);
+    (broker, consumer)
+}
+
+/// The next records: offset and value.
+async fn read(consumer: &mut Consumer, count: usize) -> Vec<String> {
+    poll_records(consumer, count).await.iter().map(|record| format!("{} {}", record.offset, value(record))).collect()
+}
+
+#[tokio::test]
+async fn reading_goes_on_where_the_log_parts_from_what_was_read() {
+    let (broker, mut consumer) = reader(OffsetReset::Latest).await;
+    broker.with_log(|log| log.change_leader(3, &["d"]));
+    assert_eq!(read(&mut consumer, 1).await, ["3 d"], "a leader that has everything changes nothing");
+    broker.with_log(|log| log.change_leader(2, &["C", "D", "E"]));
+    assert_eq!(read(&mut consumer, 3).await, ["2 C", "3 D", "4 E"]);
+}
+
+#[tokio::test]
+async fn who_wants_no_rule_is_told_and_decides() {
+    let (broker, mut consumer) = reader(OffsetReset::None).await;
+    broker.with_log(|log| log.change_leader(1, &["B", "C", "D"]));
+    let told = tokio::time::timeout(PATIENCE, async {
+        loop {
+            if let Err(error) = consumer.poll(PATIENCE).await {
+                return error;
+            }
+        }
+    });
+    let truncated = ConsumerError::Truncated { partition: partition(), position: 3, end: Some(1) };
+    assert_eq!(told.await.expect("it is noticed"), truncated);
+    consumer.seek(&partition(), 1).expect("it is assigned");
+    assert_eq!(read(&mut consumer, 3).await, ["1 B", "2 C", "3 D"]);
+}

@@ -1,0 +1,94 @@
+//! What clients make a coordinator remember has limits in bytes, and what is forgotten is room again.
+
+use bytes::Bytes;
+use groups::{
+    Command, CommitOffsets, CommitPartition, CommitTopic, DeleteGroups, GroupOptions, JoinGroup, Producer, SyncGroup,
+    Usage,
+};
+use machine::Now;
+use types::{Str, Uuid};
+
+use super::commands::{commit, join, rejoin, sync};
+use super::play::Play;
+
+/// A coordinator that counts here.
+fn counted(options: GroupOptions) -> (Play, Usage) {
+    let (mut play, usage) = (Play::new(options.clone()), Usage::default());
+    play.soft = play.coordinator.resume(options, Now::at_ms(0)).with_usage(usage.clone());
+    (play, usage)
+}
+
+/// What is answered, without the records.
+fn told(play: &mut Play, command: Command) -> String {
+    play.said();
+    play.ask("asked", command);
+    let lines = play.said();
+    let answer = lines.iter().find_map(|line| line.split_once(" asked: "));
+    answer.unwrap_or_else(|| panic!("no answer: {lines:?}")).1.to_owned()
+}
+
+fn commit_of(group: &str, metadata: Option<&str>) -> CommitOffsets {
+    let metadata = metadata.map(Str::from);
+    let partitions = vec![CommitPartition { partition: 0, offset: 7, leader_epoch: -1, metadata }];
+    let topics = vec![CommitTopic { name: Str::from("t"), topic_id: Uuid::ZERO, partitions }];
+    CommitOffsets { group_id: Str::from(group), topics, ..commit("t", 7) }
+}
+
+#[test]
+fn offsets_and_the_names_of_groups_have_a_limit() {
+    const LIMIT: usize = 100_000;
+    let (mut play, usage) = counted(GroupOptions { max_offset_bytes: LIMIT, ..GroupOptions::default() });
+    let name = |number: usize| format!("{number}-{}", "n".repeat(5_000));
+    let commits = |number| Command::CommitOffsets(commit_of(&name(number), Some("here")));
+    let made = (0..100).take_while(|&number| told(&mut play, commits(number)) == "t-0 NONE").count();
+    assert!((2..20).contains(&made), "{made}");
+    assert_eq!(told(&mut play, commits(made)), "t-0 POLICY_VIOLATION");
+    assert!(usage.offset_bytes() > LIMIT / 2 && usage.offset_bytes() < LIMIT + LIMIT / 10);
+    assert_eq!(play.coordinator.group_count(), made);
+
+    assert_eq!(told(&mut play, commits(0)), "t-0 NONE", "an offset that is there moves on");
+    let longer = Command::CommitOffsets(commit_of(&name(0), Some(&"here".repeat(1_000))));
+    assert_eq!(told(&mut play, longer), "t-0 POLICY_VIOLATION");
+    let producer = Some(Producer { id: 1, epoch: 0 });
+    let pending = CommitOffsets { transaction: producer, ..commit_of(&name(0), None) };
+    assert_eq!(told(&mut play, Command::CommitOffsets(pending)), "t-0 POLICY_VIOLATION");
+
+    let group_ids = (0..made).map(|number| Str::from(name(number))).collect();
+    told(&mut play, Command::DeleteGroups(DeleteGroups { group_ids }));
+    assert_eq!(told(&mut play, commits(made)), "t-0 NONE", "there is room again");
+    assert!(usage.offset_bytes() < LIMIT / 10);
+}
+
+#[test]
+fn ids_that_nobody_uses_take_the_memory_of_members() {
+    let (mut play, usage) = counted(GroupOptions { max_member_bytes: 5_000, ..GroupOptions::default() });
+    let asks = |name: &str| {
+        let new_member_id = Str::from(format!("{name}-{}", "n".repeat(2_000)));
+        Command::Join(JoinGroup { new_member_id, requires_known_member_id: true, ..join(name) })
+    };
+    assert!(told(&mut play, asks("a")).starts_with("MEMBER_ID_REQUIRED"));
+    assert!(usage.member_bytes() > 2_000);
+    assert!(told(&mut play, asks("b")).starts_with("MEMBER_ID_REQUIRED"));
+    assert!(told(&mut play, asks("c")).starts_with("GROUP_MAX_SIZE_REACHED"));
+    play.until(60_000);
+    assert_eq!(usage.member_bytes(), 0, "nobody came");
+    assert!(told(&mut play, asks("c")).starts_with("MEMBER_ID_REQUIRED"));
+}
+
+#[test]
+fn what_the_leader_assigns_takes_the_memory_of_members() {
+    let (mut play, usage) = counted(GroupOptions { max_member_bytes: 5_000, ..GroupOptions::default() });
+    play.ask("a joins", Command::Join(join("a")));
+    play.until(10_000);
+    let assigns = |length, generation| {
+        let assignments = vec![(Str::from("a"), Bytes::from(vec![b'x'; length]))];
+        Command::Sync(SyncGroup { assignments, ..sync("a", generation) })
+    };
+    let generation = play.generation;
+    assert_eq!(told(&mut play, assigns(10_000, generation)), "GROUP_MAX_SIZE_REACHED");
+    assert!(usage.member_bytes() < 5_000);
+    play.ask("a rejoins", Command::Join(rejoin("a")));
+    let generation = play.generation;
+    assert!(told(&mut play, assigns(1_000, generation)).starts_with("assigned xxx"));
+    assert!(usage.member_bytes() > 1_000);
+}

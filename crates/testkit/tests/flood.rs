@@ -1,0 +1,111 @@
+//! A flood of strangers: some say nothing, some dawdle, some leave handshakes of TLS half done, some send frames that are too long or never end. Who
+//! has logged in is served in the middle of it, and the node keeps to the memory that strangers may take.
+
+use std::net::SocketAddr;
+
+use testkit::{Authority, Client, TestBroker, committed_values, eventually, produce_request};
+use tls::rustls::ClientConnection;
+use tls::rustls::pki_types::ServerName;
+use tokio::task::JoinSet;
+
+const LISTENERS: &str =
+    "PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0,CONTROLLER://127.0.0.1:0";
+
+/// How many send a frame that never ends, and how many there are of each other kind.
+const ENDLESS: usize = 100;
+const OTHERS: usize = 50;
+/// `sasl.server.max.receive.size`, far more than is usual.
+const LONGEST_FRAME: usize = 8 << 20;
+/// `vltava.unauthenticated.memory.bytes`.
+const STRANGER_MEMORY: usize = 4 << 20;
+/// The process may grow by so much, of which most is room for the rest of the node. If each who waits for memory kept what he has sent so far, it
+/// would be twice as much.
+const GROWTH: u64 = 128 << 20;
+
+const ROUNDS: usize = 50;
+
+static PIECE: [u8; 64 * 1024] = [0; 64 * 1024];
+
+/// Sends all of the longest frame but its end.
+async fn never_ends(address: SocketAddr) {
+    let mut stranger = Client::connect(address).await;
+    stranger.send_raw(&(LONGEST_FRAME as i32).to_be_bytes()).await;
+    for _ in 1..LONGEST_FRAME / PIECE.len() {
+        stranger.send_raw(&PIECE).await;
+    }
+    std::future::pending().await
+}
+
+/// The first message of a handshake.
+fn hello(authority: &Authority) -> Vec<u8> {
+    let name = ServerName::try_from("localhost").expect("a name");
+    let mut handshake = ClientConnection::new(authority.client(None), name).expect("settings that fit");
+    let mut hello = Vec::new();
+    handshake.write_tls(&mut hello).expect("a message");
+    hello
+}
+
+/// So many connections on which this was sent.
+async fn crowd(address: SocketAddr, first: &[u8]) -> Vec<Client> {
+    let mut crowd = Vec::new();
+    for _ in 0..OTHERS {
+        let mut stranger = Client::connect(address).await;
+        stranger.send_raw(first).await;
+        crowd.push(stranger);
+    }
+    crowd
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_has_logged_in_is_served_in_the_middle_of_a_flood_and_memory_keeps_its_limit() {
+    let authority = Authority::default();
+    let (key, chain) = authority.issue("localhost");
+    let broker = TestBroker::secured_with(&[
+        ("listeners", LISTENERS),
+        ("ssl.keystore.type", "PEM"),
+        ("ssl.keystore.key", &key),
+        ("ssl.keystore.certificate.chain", &chain),
+        ("sasl.server.max.receive.size", &LONGEST_FRAME.to_string()),
+        ("vltava.unauthenticated.memory.bytes", &STRANGER_MEMORY.to_string()),
+    ])
+    .await;
+    let door = broker.sasl_address();
+    let topic = wire::create_topics_request::Topic {
+        name: "t".into(),
+        num_partitions: 1,
+        replication_factor: 1,
+        ..Default::default()
+    };
+    let request = wire::CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+    assert_eq!(Client::login(door, "admin").await.ask(5, &request).await.topics[0].error_code, 0);
+    let before = runtime::resident_bytes().unwrap_or(0);
+
+    let _silent = crowd(door, &[]).await;
+    let _half_known = crowd(broker.address_of("SSL"), &hello(&authority)).await;
+    let mut dawdlers = crowd(door, &(2 * ROUNDS as i32).to_be_bytes()).await;
+    let mut endless = JoinSet::new();
+    for _ in 0..ENDLESS {
+        endless.spawn(never_ends(door));
+    }
+    let held = || broker.metric("vltava_memory_used_bytes{for=\"unauthenticated\"}").expect("it is printed");
+    eventually("strangers have taken what they may", async || held() > STRANGER_MEMORY as f64 / 4.0).await;
+
+    let mut client = Client::login(door, "admin").await;
+    let mut written = Vec::new();
+    for round in 0..ROUNDS {
+        for dawdler in &mut dawdlers {
+            dawdler.send_raw(&[0]).await;
+        }
+        let mut liar = Client::connect(door).await;
+        liar.send_raw(&i32::MAX.to_be_bytes()).await;
+        assert!(liar.receive_raw().await.is_none(), "nobody may announce 2 GiB");
+        written.push(round.to_string());
+        let answer = client.ask(9, &produce_request("t", 0, &[&written[round]])).await;
+        assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
+        // One frame at a time may go beyond the limit, or none could be finished.
+        assert!(held() <= (STRANGER_MEMORY + LONGEST_FRAME) as f64, "strangers hold {} bytes", held());
+        let grown = runtime::resident_bytes().unwrap_or(0).saturating_sub(before);
+        assert!(grown <= GROWTH, "round {round}: the process has grown by {} MiB", grown >> 20);
+    }
+    assert_eq!(committed_values(&mut client, "t", 0).await, written);
+}

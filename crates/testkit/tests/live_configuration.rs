@@ -1,0 +1,74 @@
+//! What is set while the node runs counts at once: for all brokers, for this one, for a topic; the nearest wins, also after a restart.
+
+use testkit::{Client, TestBroker, produce_request};
+use types::ErrorCode;
+use wire::create_topics_request::Topic;
+use wire::incremental_alter_configs_request::{Config, Resource};
+use wire::{CreateTopicsRequest, IncrementalAlterConfigsRequest};
+
+const TOPIC: i8 = 2;
+const BROKER: i8 = 4;
+const SET: i8 = 0;
+const DELETE: i8 = 1;
+
+/// Sets a key of this resource, or deletes it; the empty name of a broker stands for all.
+async fn alter(client: &mut Client, (resource_type, resource_name): (i8, &str), key: &str, value: Option<&str>) {
+    let config_operation = if value.is_some() { SET } else { DELETE };
+    let config = Config { name: key.into(), config_operation, value: value.map(Into::into), ..Config::default() };
+    let resource =
+        Resource { resource_type, resource_name: resource_name.into(), configs: vec![config], ..Resource::default() };
+    let request =
+        IncrementalAlterConfigsRequest { resources: vec![resource], ..IncrementalAlterConfigsRequest::default() };
+    let told = client.ask(1, &request).await.responses.remove(0);
+    assert_eq!(told.error_code, 0, "{told:?}");
+}
+
+/// What becomes of a record of 5,000 bytes.
+async fn write(client: &mut Client) -> ErrorCode {
+    let answer = client.ask(9, &produce_request("t", 0, &[&"x".repeat(5_000)])).await;
+    ErrorCode::from_code(answer.responses[0].partition_responses[0].error_code)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_nearest_setting_counts_from_its_answer_on() {
+    let broker = TestBroker::in_memory().await;
+    let mut client = Client::connect(broker.address()).await;
+    let topic = Topic { name: "t".into(), num_partitions: 1, replication_factor: 1, ..Topic::default() };
+    let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
+    assert_eq!(client.ask(5, &request).await.topics[0].error_code, 0);
+    assert_eq!(write(&mut client).await, ErrorCode::None);
+    let (of_brokers, of_topic) = ("message.max.bytes", "max.message.bytes");
+    for (resource, key, value, expected) in [
+        ((BROKER, ""), of_brokers, Some("2000"), ErrorCode::MessageTooLarge),
+        ((BROKER, "1"), of_brokers, Some("10000"), ErrorCode::None),
+        ((TOPIC, "t"), of_topic, Some("3000"), ErrorCode::MessageTooLarge),
+        ((TOPIC, "t"), of_topic, None, ErrorCode::None),
+        ((BROKER, "1"), of_brokers, None, ErrorCode::MessageTooLarge),
+    ] {
+        alter(&mut client, resource, key, value).await;
+        assert_eq!(write(&mut client).await, expected, "{resource:?} {key}={value:?}");
+    }
+    let broker = broker.restart().await;
+    let mut client = Client::connect(broker.address()).await;
+    assert_eq!(write(&mut client).await, ErrorCode::MessageTooLarge, "after a restart");
+    alter(&mut client, (BROKER, ""), of_brokers, None).await;
+    assert_eq!(write(&mut client).await, ErrorCode::None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_creates_a_topic_is_told_what_holds_for_it() {
+    let broker = TestBroker::in_memory().await;
+    let mut client = Client::connect(broker.address()).await;
+    let mut told = async |name: &str| {
+        let topic = Topic { name: name.into(), num_partitions: 1, replication_factor: 1, ..Topic::default() };
+        let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
+        let created = client.ask(5, &request).await.topics.remove(0);
+        let mut configs = created.configs.expect("nobody is kept from seeing them").into_iter();
+        let retention = configs.find(|config| config.name == "retention.ms").expect("every topic has it");
+        (retention.value.map(|value| value.to_string()), retention.config_source)
+    };
+    assert_eq!(told("before").await, (Some("604800000".to_owned()), 5));
+    let mut admin = Client::connect(broker.address()).await;
+    alter(&mut admin, (BROKER, ""), "log.retention.ms", Some("7200000")).await;
+    assert_eq!(told("after").await, (Some("7200000".to_owned()), 3), "set for all brokers");
+}

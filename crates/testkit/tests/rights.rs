@@ -1,0 +1,101 @@
+//! Who may ask for what: one table of rights, every row of it played against a node.
+//!
+//! `RIGHTS=HOST:PORT` plays the table against a broker that runs already, and prints what each request was answered. The address must be that of a
+//! listener for SASL where `admin`, a super user, and `bob`, for whom there is no rule, log in by PLAIN; `interop/security/codes.py` plays it on
+//! Apache Kafka in this way.
+#![allow(clippy::disallowed_methods, reason = "the environment names the broker")]
+
+mod rights {
+    pub mod checks;
+    pub mod question;
+    pub mod requests;
+    pub mod stage;
+    pub mod table;
+    pub mod things;
+}
+
+use std::collections::BTreeSet;
+
+use rights::checks::checks_of;
+use rights::stage::Stage;
+use rights::table::{ROWS, WITHOUT_RIGHTS};
+use security::{Operation, ResourceType};
+use testkit::{Client, TestBroker};
+use types::ErrorCode;
+use wire::metadata_request::Topic;
+use wire::{ApiKey, ApiVersionsRequest, DescribeClusterRequest, MetadataRequest};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_row_holds() {
+    let mut stage = Stage::open().await;
+    let mut wrong = Vec::new();
+    for row in ROWS {
+        for check in checks_of(row) {
+            let seen = stage.play(row, &check).await;
+            let told = format!("{} {}: {seen}", row.name, check.name);
+            let is_same = seen == check.expected;
+            if !stage.is_own() {
+                println!("{} {told}", if is_same { "same" } else { "DIFFERENT" });
+            }
+            if !is_same {
+                wrong.push(format!("{told} instead of {}", check.expected));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_served_api_has_a_row_or_a_reason_to_have_none() {
+    let broker = TestBroker::in_memory().await;
+    let request = ApiVersionsRequest {
+        client_software_name: "testkit".into(),
+        client_software_version: "1".into(),
+        ..ApiVersionsRequest::default()
+    };
+    let mut served = BTreeSet::new();
+    for address in [broker.address(), broker.controller_address()] {
+        let answer = Client::connect(address).await.ask(3, &request).await;
+        served.extend(answer.api_keys.iter().filter_map(|range| ApiKey::from_code(range.api_key)));
+    }
+    let rows: BTreeSet<ApiKey> = ROWS.iter().map(|row| row.api).collect();
+    let without: BTreeSet<ApiKey> = WITHOUT_RIGHTS.iter().map(|(api, _)| *api).collect();
+    assert!(rows.is_disjoint(&without), "a row and a reason to have none");
+    assert_eq!(served, &rows | &without);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_may_be_done_to_the_cluster_is_told_to_those_who_may_describe_it() {
+    let broker = TestBroker::secured_with(&[]).await;
+    let mut bob = Client::login(broker.sasl_address(), "bob").await;
+    let cluster = DescribeClusterRequest { include_cluster_authorized_operations: true, ..Default::default() };
+    let metadata = MetadataRequest { include_cluster_authorized_operations: true, ..MetadataRequest::default() };
+    assert_eq!(bob.ask(1, &cluster).await.cluster_authorized_operations, 0);
+    assert_eq!(bob.ask(9, &metadata).await.cluster_authorized_operations, 0);
+    broker.allow("bob", Operation::Alter, ResourceType::Cluster, security::CLUSTER_NAME).await;
+    let both = Operation::Alter.bit() | Operation::Describe.bit();
+    assert_eq!(bob.ask(1, &cluster).await.cluster_authorized_operations, both);
+    assert_eq!(bob.ask(9, &metadata).await.cluster_authorized_operations, both);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_topic_is_made_by_asking_for_it_only_where_it_could_be_created() {
+    for kind in [ResourceType::Topic, ResourceType::Cluster] {
+        let broker = TestBroker::secured_with(&[("auto.create.topics.enable", "true")]).await;
+        let mut bob = Client::login(broker.sasl_address(), "bob").await;
+        let topic = Topic { name: Some("new".into()), ..Topic::default() };
+        let request = MetadataRequest { topics: Some(vec![topic]), ..MetadataRequest::default() };
+        for (operation, on, expected) in [
+            (None, ResourceType::Topic, ErrorCode::TopicAuthorizationFailed),
+            (Some(Operation::Describe), ResourceType::Topic, ErrorCode::TopicAuthorizationFailed),
+            (Some(Operation::Create), kind, ErrorCode::None),
+        ] {
+            if let Some(operation) = operation {
+                let name = if on == ResourceType::Cluster { security::CLUSTER_NAME } else { "new" };
+                broker.allow("bob", operation, on, name).await;
+            }
+            let told = bob.ask(9, &request).await.topics.remove(0).error_code;
+            assert_eq!(ErrorCode::from_code(told), expected, "{operation:?} on {on:?}");
+        }
+    }
+}

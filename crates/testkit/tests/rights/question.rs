@@ -1,0 +1,41 @@
+//! `Question`: a request of any API, and what is heard in its answer.
+
+use std::pin::Pin;
+
+use testkit::{Client, ClientError};
+use types::ErrorCode;
+use wire::{Message, Request};
+
+/// What an answer says.
+pub struct Heard {
+    /// Every error code in it but `None`, whatever it speaks of.
+    pub codes: Vec<ErrorCode>,
+    /// All of it, as text.
+    pub text: String,
+}
+
+/// A request in one version.
+pub type Question = Box<dyn Ask>;
+
+/// Asks on a connection.
+pub trait Ask {
+    fn ask<'c>(&'c self, client: &'c mut Client) -> Pin<Box<dyn Future<Output = Result<Heard, ClientError>> + 'c>>;
+}
+
+struct InVersion<R>(i16, R);
+
+/// This request in this version.
+pub fn in_version<R: Request>(version: i16, request: R) -> Question {
+    Box::new(InVersion(version, request))
+}
+
+impl<R: Request> Ask for InVersion<R> {
+    fn ask<'c>(&'c self, client: &'c mut Client) -> Pin<Box<dyn Future<Output = Result<Heard, ClientError>> + 'c>> {
+        Box::pin(async move {
+            let answer = client.try_ask(self.0, &self.1).await?;
+            let mut codes = Vec::new();
+            answer.each_error(&mut |code| codes.push(ErrorCode::from_code(code)));
+            Ok(Heard { codes, text: format!("{answer:?}") })
+        })
+    }
+}

@@ -1,0 +1,49 @@
+//! DER (X.690), as far as a store is looked into here: elements one after the other, each with a tag, a length and its content.
+
+/// SEQUENCE.
+pub(super) const SEQUENCE: u8 = 0x30;
+/// OCTET STRING.
+pub(super) const OCTET_STRING: u8 = 0x04;
+
+/// The first element: its tag, its content, and what stands behind it.
+pub(super) fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
+    let (&tag, rest) = der.split_first()?;
+    let (&first, rest) = rest.split_first()?;
+    let (length, rest) = match first {
+        0..=0x7f => (usize::from(first), rest),
+        0x81..=0x84 => {
+            let (bytes, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
+            (bytes.iter().fold(0, |length, byte| (length << 8) | usize::from(*byte)), rest)
+        }
+        _ => return None,
+    };
+    let (content, rest) = rest.split_at_checked(length)?;
+    Some((tag, content, rest))
+}
+
+/// The content of the first element, if it has this tag, and what stands behind it.
+pub(super) fn content(der: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
+    element(der).filter(|(found, ..)| *found == tag).map(|(_, content, rest)| (content, rest))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lengths_have_one_byte_or_several() {
+        assert_eq!(element(&[0x04, 1, 7, 9]), Some((0x04, &[7][..], &[9][..])));
+        assert_eq!(element(&[0x30, 0x82, 0, 1, 7]), Some((0x30, &[7][..], &[][..])));
+        assert_eq!(content(&[0x04, 0], OCTET_STRING), Some((&[][..], &[][..])));
+        assert_eq!(content(&[0x04, 0], SEQUENCE), None);
+    }
+
+    #[test]
+    fn what_is_longer_than_the_text_is_none() {
+        for wrong in
+            [&b""[..], &[0x30], &[0x30, 1], &[0x30, 0x80], &[0x30, 0x84, 0xff, 0xff, 0xff, 0xff], &[0x30, 0x85]]
+        {
+            assert_eq!(element(wrong), None, "{wrong:?}");
+        }
+    }
+}
