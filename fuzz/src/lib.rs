@@ -2,5 +2,6 @@
 
 pub mod directory;
 mod input;
+pub mod login;
 
 pub use input::{Input, put_piece};

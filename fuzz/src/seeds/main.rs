@@ -2,6 +2,7 @@
 
 mod batches;
 mod directories;
+mod logins;
 mod messages;
 
 use std::path::Path;
@@ -17,6 +18,10 @@ fn main() -> std::io::Result<()> {
         ("transaction_record", messages::transaction_records()),
         ("subscription", messages::subscriptions()),
         ("properties", messages::properties()),
+        ("sasl", logins::sasl()),
+        ("jaas", logins::jaas()),
+        ("stores", logins::stores()),
+        ("pattern", logins::patterns()),
     ];
     for (target, seeds) in targets {
         let folder = corpus.join(target);

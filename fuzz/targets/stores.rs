@@ -1,0 +1,28 @@
+//! Key stores, trust stores and certificates: PEM, PKCS#12 and JKS, whole and damaged, with a password or without.
+#![no_main]
+
+use fuzz::Input;
+use libfuzzer_sys::fuzz_target;
+use tls::store::{StoreKind, identity, roots};
+
+fuzz_target!(|data: &[u8]| {
+    let mut input = Input(data);
+    let choice = input.byte();
+    let kind = if choice & 1 == 0 { StoreKind::Pem } else { StoreKind::Java };
+    // Without the store's own password its check sum is not looked at, and what is behind it has to bear anything.
+    let password = (choice & 2 != 0).then_some("store-secret");
+    let found = match choice & 4 {
+        0 => identity(input.0, kind, password, Some("key-secret")).map(|identity| identity.chain),
+        _ => roots(input.0, kind, password),
+    };
+    match found {
+        Ok(certificates) => certificates.iter().for_each(|certificate| look_at(certificate)),
+        Err(error) => drop(error.to_string()),
+    }
+    look_at(input.0);
+});
+
+/// Everything that is asked of a certificate.
+fn look_at(certificate: &[u8]) {
+    let _ = (tls::subject(certificate), tls::valid_until(certificate).map(tls::day));
+}
