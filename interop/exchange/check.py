@@ -3,15 +3,15 @@
 
     VLTAVA=target/release/vltava KAFKA_LIBS=interop/.cache/kafka-4.3.1/libs interop/.cache/python/bin/python interop/exchange/check.py
 
-Each turn finds everything that the turns before have left, goes on with it (appends, commits, transactions that were open), and stops,
-cleanly or by kill -9. After each turn of Vltava, Apache Kafka's kafka-dump-log reads every file and its kafka-metadata-shell a snapshot. One
-journey begins with Apache Kafka, one with Vltava; `same` and `DIFFERENT` lines say what each step found.
+Each turn finds everything that the turns before have left, goes on with it (appends, commits, transactions that were open or decided and not
+ended, members of groups), and stops, cleanly or by kill -9. After each turn of Vltava, Apache Kafka's kafka-dump-log reads every file and its
+kafka-metadata-shell a snapshot. One journey begins with Apache Kafka, one with Vltava; `same` and `DIFFERENT` lines say what each step found.
 """
 
-import contextlib
+import itertools
 import os
 import signal
-import socket
+import struct
 import subprocess
 import sys
 import tempfile
@@ -21,13 +21,21 @@ from pathlib import Path
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 
+from member import PROTOCOLS, Member, group_of, topic_of
+from node import JAVA, LIBS, TRANSACTION_PARTITIONS, WAIT, Node
+from prepared import STATES, key_of, prepare
+
 HERE = Path(__file__).resolve().parent
-LIBS = Path(os.environ["KAFKA_LIBS"]).resolve()
-VLTAVA = Path(os.environ["VLTAVA"]).resolve()
-CLUSTER = "MkU3OEVBNTcwNTJENDM2Qg"
-WAIT = 60
+sys.path.append(str(HERE.parent / "tools"))
+from compare import Java  # noqa: E402
+
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
-JAVA = ["java", "-Xmx512m", f"-Dlog4j2.configurationFile={HERE.parent / 'kafka/log4j2.xml'}", "-cp", f"{LIBS}/*"]
+# Topics of transactions whose end is decided: the first of them has been told.
+DECIDED = ["decided-and-told", "decided-and-not-told"]
+# Where coordinators write what they know of groups, and the first number of a key that stands for a group of the consumer protocol.
+OFFSETS, CONSUMER_GROUP = "__consumer_offsets", 3
+# Clients with the version of transactions that they speak.
+VERSIONS = {"librdkafka": 0, "java": 2}
 
 failures = 0
 
@@ -46,88 +54,12 @@ def shortened(value):
     return text if len(text) < 400 else f"{text[:200]} … {text[-200:]}"
 
 
-def properties(folder, port, controller):
-    return f"""\
-process.roles=broker,controller
-node.id=1
-controller.quorum.voters=1@127.0.0.1:{controller}
-controller.listener.names=CONTROLLER
-listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}
-listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT
-log.dirs={folder}/a,{folder}/b
-auto.create.topics.enable=false
-group.initial.rebalance.delay.ms=0
-offsets.topic.num.partitions=3
-offsets.topic.replication.factor=1
-transaction.state.log.num.partitions=3
-transaction.state.log.replication.factor=1
-transaction.state.log.min.isr=1
-log.cleaner.backoff.ms=500
-log.segment.delete.delay.ms=1000
-# Snapshots of the metadata are made and read, too.
-metadata.log.max.record.bytes.between.snapshots=4096
-broker.session.timeout.ms=9000
-vltava.metrics.listener=
-"""
-
-
-def commands(kind):
-    if kind == "kafka":
-        return [*JAVA, "kafka.tools.StorageTool", "format"], [*JAVA, "kafka.Kafka"]
-    return [str(VLTAVA), "format"], [str(VLTAVA), "serve"]
-
-
-class Node:
-    """The one node that both programs are in turn."""
-
-    def __init__(self, folder, first):
-        self.folder = folder
-        with contextlib.ExitStack() as stack:
-            sockets = [stack.enter_context(socket.socket()) for _ in range(2)]
-            for one in sockets:
-                one.bind(("127.0.0.1", 0))
-            self.port, controller = [one.getsockname()[1] for one in sockets]
-        self.file = Path(folder, "server.properties")
-        self.file.write_text(properties(folder, self.port, controller))
-        done = subprocess.run([*commands(first)[0], "-t", CLUSTER, "-c", str(self.file)], capture_output=True, text=True, timeout=90)
-        if done.returncode != 0:
-            sys.exit(f"{first} cannot format: {done.stdout}{done.stderr}")
-        self.settings = {"bootstrap.servers": f"127.0.0.1:{self.port}", "socket.timeout.ms": 20000, "log_level": 2}
-
-    @contextlib.contextmanager
-    def served_by(self, kind, ends_with):
-        log = Path(self.folder, f"{kind}.log")
-        with open(log, "ab") as output:
-            process = subprocess.Popen([*commands(kind)[1], str(self.file)], stdin=subprocess.DEVNULL, stdout=output, stderr=output)
-        try:
-            self.wait_for(process, log)
-            yield
-            if process.poll() is not None:
-                sys.exit(f"{kind} ended:\n{log.read_text(errors='replace')[-4000:]}")
-        finally:
-            process.send_signal(ends_with)
-            process.wait()
-
-    def wait_for(self, process, log):
-        deadline = time.monotonic() + WAIT
-        admin = None
-        while time.monotonic() < deadline:
-            if process.poll() is not None:
-                sys.exit(f"the start failed:\n{log.read_text(errors='replace')[-4000:]}")
-            with contextlib.suppress(OSError, KafkaException):
-                with socket.create_connection(("127.0.0.1", self.port), 1):
-                    admin = admin or AdminClient(self.settings)
-                    if admin.list_topics(timeout=5).brokers:
-                        return
-            time.sleep(0.1)
-        sys.exit(f"the node did not answer within {WAIT} s:\n{log.read_text(errors='replace')[-4000:]}")
-
-
 class Journey:
     """What the clients know must be there; it grows with each turn."""
 
-    def __init__(self, node):
+    def __init__(self, node, java):
         self.node = node
+        self.java = java
         self.turn = 0
         # Topic -> values in the order in which they were acknowledged, as a reader of committed records sees them.
         self.records = {}
@@ -135,6 +67,11 @@ class Journey:
         self.latest = {}
         self.committed = {}
         self.configs = {}
+        # Protocol -> who is in the group that speaks it.
+        self.members = {}
+        # Producers of transactions that nobody has ended: of the one that the next turn takes over, and of those whose end is decided.
+        self.left_open = None
+        self.left_decided = []
 
     # ---- what each turn adds
 
@@ -144,6 +81,7 @@ class Journey:
         topics += [NewTopic("compacted", 1, 1, config={"cleanup.policy": "compact", "segment.bytes": "1048576",
                                                       "min.cleanable.dirty.ratio": "0.01"}),
                    NewTopic("transactions", 1, 1), NewTopic("short-lived", 1, 1), NewTopic("trimmed", 1, 1)]
+        topics += [NewTopic(topic, 1, 1) for topic in [*DECIDED, *map(topic_of, PROTOCOLS)]]
         for future in admin.create_topics(topics).values():
             future.result(WAIT)
         self.configs = {"codec-none": {"segment.bytes": "1048576"},
@@ -152,8 +90,9 @@ class Journey:
         for future in admin.delete_topics(["short-lived"]).values():
             future.result(WAIT)
         del self.records["short-lived"]
+        self.records.update({topic: [] for topic in DECIDED})
 
-    def go_on(self):
+    def go_on(self, name):
         self.turn += 1
         admin = AdminClient(self.node.settings)
         for codec in CODECS:
@@ -164,8 +103,9 @@ class Journey:
             self.produce(producer, f"codec-{codec}", [f"{self.turn}-{number}-{filling}" for number in range(2000)])
         self.produce(Producer(self.node.settings), "trimmed", [f"{self.turn}-{number}" for number in range(10)])
         self.compacted()
-        self.transactions()
+        self.transactions(name)
         self.consume_as_group()
+        self.groups(name)
         self.trim(admin)
         for future in admin.create_topics([NewTopic(f"of-turn-{self.turn}", 3, 1)]).values():
             future.result(WAIT)
@@ -194,11 +134,11 @@ class Journey:
         if producer.flush(WAIT):
             sys.exit("records of the compacted topic were not acknowledged")
 
-    def transactions(self):
+    def transactions(self, name):
         # The open one of the turn before is ended by whoever takes over its id.
-        settings = {**self.node.settings, "transactional.id": "exchange", "transaction.timeout.ms": 300000}
-        producer = Producer(settings)
-        producer.init_transactions(WAIT)
+        producer = self.transactional("exchange")
+        if self.left_open is not None:
+            step(f"{name}: who left a transaction open is fenced by who takes over", "fenced", commit(self.left_open))
         for number, committed in enumerate([True, False, True]):
             value = f"{self.turn}-{number}"
             producer.begin_transaction()
@@ -214,6 +154,77 @@ class Journey:
         producer.flush(WAIT)
         # Left open: the next program finds it so.
         self.left_open = producer
+
+    def transactional(self, transactional_id):
+        producer = Producer({**self.node.settings, "transactional.id": transactional_id, "transaction.timeout.ms": 300000})
+        producer.init_transactions(WAIT)
+        return producer
+
+    def decide_transactions(self):
+        """Leaves transactions that have been decided and not ended: whoever comes next must end them as they were decided."""
+        self.left_decided = []
+        kinds = {f"{client}-{end}": (client, end == "commit") for client, end in itertools.product(VERSIONS, ["commit", "abort"])}
+        for transactional_id, (client, committed) in kinds.items():
+            value = f"{self.turn}-{transactional_id}"
+            self.write_openly(client, transactional_id, value)
+            if committed:
+                for topic in DECIDED:
+                    self.records[topic].append(value)
+        states = [self.read(STATES, partition, "read_uncommitted") for partition in range(TRANSACTION_PARTITIONS)]
+        last = {message.key(): message for message in itertools.chain(*states)}
+        for transactional_id, (client, committed) in kinds.items():
+            prepare(self.node, last[key_of(transactional_id)], committed, VERSIONS[client], DECIDED)
+        # Readers of committed records come to these only when all of the transactions have ended.
+        for topic in DECIDED:
+            self.produce(Producer(self.node.settings), topic, [f"{self.turn}-behind"])
+
+    def write_openly(self, client, transactional_id, value):
+        """Writes a record to each of the topics, in a transaction that stays open."""
+        if client == "java":
+            code, _, error = self.java.run("open", self.node.settings["bootstrap.servers"], transactional_id, value, *DECIDED)
+            if code != 0:
+                sys.exit(f"the Java client could not write in a transaction: {error}")
+            return
+        producer = self.transactional(transactional_id)
+        producer.begin_transaction()
+        for topic in DECIDED:
+            producer.produce(topic, value, partition=0)
+        if producer.flush(WAIT):
+            sys.exit(f"records of the transaction of {transactional_id} were not acknowledged")
+        self.left_decided.append(producer)
+
+    def groups(self, name):
+        """In each group the member of the turn before reads on, and then one that takes its place and stays for the next turn."""
+        for protocol in PROTOCOLS:
+            if protocol in self.members:
+                self.read_on(f"{name}: the {protocol} group reads on, with who was in it", protocol)
+                self.members[protocol].close()
+            self.members[protocol] = Member(self.node, protocol)
+            self.read_on(f"{name}: the {protocol} group reads on, with who comes now", protocol)
+            group = group_of(protocol)
+            described = AdminClient(self.node.settings).describe_consumer_groups([group])[group].result(WAIT)
+            step(f"{name}: protocol of the {protocol} group", protocol, described.type.name.lower())
+
+    def read_on(self, name, protocol):
+        read = len(self.records.get(topic_of(protocol), []))
+        values = [str(number) for number in range(read, read + 100)]
+        self.produce(Producer(self.node.settings), topic_of(protocol), values)
+        step(name, values, self.members[protocol].read_on(len(values)))
+
+    def hashes(self, admin):
+        """What the coordinators have written down of the topic that the consumer group reads. A coordinator that comes to another number
+        than the one before it takes the topic for changed, and the group rebalances."""
+        group = group_of("consumer").encode()
+        key = struct.pack(">hh", CONSUMER_GROUP, len(group)) + group
+        partitions = admin.list_topics(OFFSETS, timeout=WAIT).topics[OFFSETS].partitions
+        records = itertools.chain(*(self.read(OFFSETS, partition, "read_uncommitted") for partition in partitions))
+        values = [message.value() for message in records if message.key() == key and message.value()]
+        # Behind version and epoch stands one tagged field of eight bytes, unless the number is 0.
+        return sorted({struct.unpack_from(">q", value, 9)[0] for value in values if value[6:9] == b"\x01\x00\x08"})
+
+    def leave_groups(self):
+        for member in self.members.values():
+            member.close()
 
     def consume_as_group(self):
         consumer = Consumer({**self.node.settings, "group.id": "readers", "auto.offset.reset": "earliest",
@@ -285,6 +296,16 @@ class Journey:
         return messages
 
 
+def commit(producer):
+    """How it ends when a producer commits."""
+    try:
+        producer.commit_transaction(WAIT)
+        return "committed"
+    except KafkaException as refusal:
+        error = refusal.args[0]
+        return "fenced" if error.fatal() else str(error)
+
+
 def dumped(folder):
     """Files that Apache Kafka's kafka-dump-log finds something wrong with."""
     wrong = []
@@ -321,10 +342,10 @@ def shell_topics(folder):
     return names
 
 
-def journey(kinds, signals):
+def journey(kinds, signals, java):
     with tempfile.TemporaryDirectory(prefix="exchange-") as folder:
         node = Node(folder, kinds[0])
-        travel = Journey(node)
+        travel = Journey(node, java)
         for number, (kind, ends_with) in enumerate(zip(kinds, signals)):
             how = "stopped" if ends_with == signal.SIGTERM else "killed"
             name = f"from {kinds[0]}, turn {number + 1} ({kind}, then {how})"
@@ -334,8 +355,14 @@ def journey(kinds, signals):
                 else:
                     before = (kinds[number - 1], signals[number - 1])
                     travel.check(f"{name}, as found", forgetful=before == ("kafka", signal.SIGKILL))
-                travel.go_on()
+                travel.go_on(name)
                 travel.check(f"{name}, as left")
+                if number + 1 < len(kinds):
+                    travel.decide_transactions()
+                else:
+                    hashes = travel.hashes(AdminClient(node.settings))
+                    step(f"{name}: both programs see the same in the topic of the consumer group", hashes[:1], hashes)
+                    travel.leave_groups()
             if kind == "vltava":
                 step(f"{name}: kafka-dump-log finds nothing wrong", [], dumped(folder))
                 told = shell_topics(folder)
@@ -345,10 +372,12 @@ def journey(kinds, signals):
 
 TURNS = {
     "kafka": (["kafka", "vltava", "kafka", "vltava"], [signal.SIGTERM, signal.SIGKILL, signal.SIGKILL, signal.SIGTERM]),
-    "vltava": (["vltava", "kafka", "vltava"], [signal.SIGKILL, signal.SIGTERM, signal.SIGTERM]),
+    "vltava": (["vltava", "kafka", "vltava", "kafka"], [signal.SIGKILL, signal.SIGTERM, signal.SIGTERM, signal.SIGTERM]),
 }
 
 if __name__ == "__main__":
+    java = Java(LIBS, HERE)
     for first in sys.argv[1:] or TURNS:
-        journey(*TURNS[first])
+        journey(*TURNS[first], java)
+    java.end()
     sys.exit(1 if failures else 0)

@@ -8,10 +8,8 @@ keytool and OpenSSL made, SCRAM and PLAIN users, an identity provider (`provider
 step ended with must be the same. Apache Kafka is left out with --vltava-alone.
 """
 
-import contextlib
 import os
 import re
-import socket
 import subprocess
 import sys
 import tempfile
@@ -21,70 +19,34 @@ from pathlib import Path
 import confluent_kafka
 from confluent_kafka.admin import AdminClient, NewTopic
 from kafka import KafkaConsumer, KafkaProducer
-from kafka.net.sasl.oauth import AbstractTokenProvider
 
 import provider
+from authority import Authority, openssl
+from login_kafka_python import Given
+from node import ALLOWED, HERE, LIBS, OAUTH, OAUTH_LOGIN, SCRAM_LOGIN, call, passwords_at, serving, tokens_at
 
-HERE = Path(__file__).resolve().parent
-LIBS = Path(os.environ["KAFKA_LIBS"]).resolve()
-VLTAVA = Path(os.environ["VLTAVA"]).resolve()
-CLUSTER = "MkU3OEVBNTcwNTJENDM2Qg"
 WAIT = 15
-SCRAM_LOGIN = "org.apache.kafka.common.security.scram.ScramLoginModule"
-PLAIN_LOGIN = "org.apache.kafka.common.security.plain.PlainLoginModule"
-OAUTH = "org.apache.kafka.common.security.oauthbearer"
-OAUTH_LOGIN = f"{OAUTH}.OAuthBearerLoginModule"
+LISTENERS = {"SASL_PLAINTEXT": "SASL_PLAINTEXT", "SSL": "SSL", "SASL_SSL": "SASL_SSL", "SIGNED": "SASL_PLAINTEXT", "UNSIGNED": "SASL_PLAINTEXT"}
 UNSECURED = f"{OAUTH}.internals.unsecured.OAuthBearerUnsecured"
-# Where Kafka may look for keys and tokens; any prefix is refused.
-ALLOWED = "org.apache.kafka.sasl.oauthbearer.allowed.urls"
-
-
-def call(*command, **options):
-    done = subprocess.run([str(word) for word in command], capture_output=True, text=True, timeout=90, **options)
-    if done.returncode != 0:
-        sys.exit(f"{command}: {done.stdout}{done.stderr}")
-    return done.stdout
 
 
 def certificates(folder):
     """An authority; a key store for the broker, made by OpenSSL; a trust store, made by keytool; keys for two clients."""
-    call("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=authority",
-         "-days", "30", "-keyout", "ca.key", "-out", "ca.pem", cwd=folder)
+    authority = Authority(folder, "ca")
     for name in ["broker", "alice", "bob"]:
-        Path(folder, f"{name}.ext").write_text("subjectAltName=DNS:localhost,IP:127.0.0.1\n")
-        call("openssl", "req", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", f"/O=Example/CN={name}",
-             "-keyout", f"{name}.key", "-out", f"{name}.csr", cwd=folder)
-        call("openssl", "x509", "-req", "-in", f"{name}.csr", "-CA", "ca.pem", "-CAkey", "ca.key", "-CAcreateserial", "-days", "30",
-             "-extfile", f"{name}.ext", "-out", f"{name}.pem", cwd=folder)
-    call("openssl", "pkcs12", "-export", "-in", "broker.pem", "-inkey", "broker.key", "-certfile", "ca.pem", "-name", "broker",
-         "-passout", "pass:store-secret", "-out", "broker.p12", cwd=folder)
+        authority.sign(name, name)
+    openssl("pkcs12", "-export", "-in", "broker.pem", "-inkey", "broker.key", "-certfile", "ca.pem", "-name", "broker",
+            "-passout", "pass:store-secret", "-out", "broker.p12", cwd=folder)
     call("keytool", "-importcert", "-noprompt", "-alias", "ca", "-file", "ca.pem", "-keystore", "trust.jks", "-storetype", "JKS",
          "-storepass", "trust-secret", cwd=folder)
 
 
-def properties(folder, data, ports):
-    plain, sasl, ssl, both, controller, signed, unsigned = ports
+def settings(folder):
     return f"""\
-process.roles=broker,controller
-node.id=1
-controller.quorum.voters=1@127.0.0.1:{controller}
-controller.listener.names=CONTROLLER
-listeners=SASL_PLAINTEXT://127.0.0.1:{sasl},SSL://127.0.0.1:{ssl},SASL_SSL://127.0.0.1:{both},CONTROLLER://127.0.0.1:{controller},INSIDE://127.0.0.1:{plain},SIGNED://127.0.0.1:{signed},UNSIGNED://127.0.0.1:{unsigned}
-listener.security.protocol.map=SASL_PLAINTEXT:SASL_PLAINTEXT,SSL:SSL,SASL_SSL:SASL_SSL,CONTROLLER:PLAINTEXT,INSIDE:PLAINTEXT,SIGNED:SASL_PLAINTEXT,UNSIGNED:SASL_PLAINTEXT
-inter.broker.listener.name=INSIDE
 sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512
-listener.name.sasl_plaintext.plain.sasl.jaas.config={PLAIN_LOGIN} required user_admin="admin-secret" user_alice="alice-secret";
-listener.name.sasl_ssl.plain.sasl.jaas.config={PLAIN_LOGIN} required user_admin="admin-secret" user_alice="alice-secret";
-listener.name.sasl_plaintext.scram-sha-256.sasl.jaas.config={SCRAM_LOGIN} required;
-listener.name.sasl_plaintext.scram-sha-512.sasl.jaas.config={SCRAM_LOGIN} required;
-listener.name.sasl_ssl.scram-sha-256.sasl.jaas.config={SCRAM_LOGIN} required;
-listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config={SCRAM_LOGIN} required;
+{passwords_at("sasl_plaintext")}{passwords_at("sasl_ssl")}\
 listener.name.signed.sasl.enabled.mechanisms=OAUTHBEARER
-listener.name.signed.oauthbearer.sasl.jaas.config={OAUTH_LOGIN} required;
-listener.name.signed.oauthbearer.sasl.server.callback.handler.class={OAUTH}.OAuthBearerValidatorCallbackHandler
-listener.name.signed.oauthbearer.sasl.oauthbearer.jwks.endpoint.url=file://{folder}/keys.json
-listener.name.signed.oauthbearer.sasl.oauthbearer.expected.issuer={provider.ISSUER}
-listener.name.signed.oauthbearer.sasl.oauthbearer.expected.audience={provider.AUDIENCE}
+{tokens_at("signed", folder)}\
 listener.name.unsigned.sasl.enabled.mechanisms=OAUTHBEARER
 listener.name.unsigned.oauthbearer.sasl.jaas.config={OAUTH_LOGIN} required;
 listener.name.unsigned.oauthbearer.sasl.server.callback.handler.class={UNSECURED}ValidatorCallbackHandler
@@ -100,65 +62,11 @@ ssl.principal.mapping.rules=RULE:^CN=(alice),O=Example$/$1/,DEFAULT
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:admin;User:ANONYMOUS
 delegation.token.secret.key=key-of-the-nodes
-log.dirs={data}
-auto.create.topics.enable=false
-group.initial.rebalance.delay.ms=0
-offsets.topic.num.partitions=1
-offsets.topic.replication.factor=1
-transaction.state.log.num.partitions=1
-transaction.state.log.replication.factor=1
-transaction.state.log.min.isr=1
-broker.session.timeout.ms=90000
-vltava.metrics.listener=
 """
-
-
-@contextlib.contextmanager
-def broker(kind, folder):
-    with contextlib.ExitStack() as stack:
-        sockets = [stack.enter_context(socket.socket()) for _ in range(7)]
-        for one in sockets:
-            one.bind(("127.0.0.1", 0))
-        ports = [one.getsockname()[1] for one in sockets]
-    file = Path(folder, f"{kind}.properties")
-    file.write_text(properties(folder, Path(folder, kind), ports))
-    first = "SCRAM-SHA-512=[name=admin,password=admin-secret]"
-    java = ["java", "-Xmx512m", f"-Dlog4j2.configurationFile={HERE.parent / 'kafka/log4j2.xml'}", f"-D{ALLOWED}=file://{folder}/keys.json",
-            "-cp", f"{LIBS}/*"]
-    if kind == "kafka":
-        format, serve = [*java, "kafka.tools.StorageTool", "format"], [*java, "kafka.Kafka", file]
-    else:
-        format, serve = [VLTAVA, "format"], [VLTAVA, "serve", file]
-    call(*format, "-t", CLUSTER, "-c", file, "-S", first, cwd=folder)
-    with open(Path(folder, f"{kind}.log"), "wb") as log:
-        process = subprocess.Popen([str(word) for word in serve], cwd=folder, stdout=log, stderr=log, stdin=subprocess.DEVNULL)
-    try:
-        deadline = time.monotonic() + 60
-        while time.monotonic() < deadline and process.poll() is None:
-            with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", ports[1]), 1):
-                break
-            time.sleep(0.1)
-        yield {"SASL_PLAINTEXT": ports[1], "SSL": ports[2], "SASL_SSL": ports[3], "SIGNED": ports[5], "UNSIGNED": ports[6]}
-        if process.poll() is not None:
-            sys.exit(f"{kind} ended:\n{Path(folder, f'{kind}.log').read_text()[-3000:]}")
-    finally:
-        process.terminate()
-        process.wait()
 
 
 def ordered(listed):
     return ", ".join(sorted(listed.split(", ")))
-
-
-class Given(AbstractTokenProvider):
-    """A token for kafka-python."""
-
-    def __init__(self, token):
-        super().__init__()
-        self.given = token
-
-    def token(self):
-        return self.given
 
 
 class Script:
@@ -401,7 +309,7 @@ def main():
         certificates(folder)
         identities = provider.Provider(folder)
         for kind in ["vltava"] if alone else ["kafka", "vltava"]:
-            with broker(kind, folder) as ports:
+            with serving(kind, folder, LISTENERS, settings(folder)) as ports:
                 script = Script(folder, ports, identities)
                 play(script)
                 play_tokens(script)

@@ -5,11 +5,12 @@ import hashlib
 import hmac
 import json
 import re
-import subprocess
 import threading
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+
+from authority import openssl
 
 ISSUER = "https://identity.test"
 AUDIENCE = "kafka"
@@ -21,10 +22,6 @@ def encode(data):
 
 def dump(value):
     return encode(json.dumps(value).encode())
-
-
-def openssl(*words, **options):
-    return subprocess.run(["openssl", *(str(word) for word in words)], check=True, capture_output=True, **options).stdout
 
 
 class Provider:
@@ -70,6 +67,10 @@ class Provider:
         second = der[6 + der[3]:]
         return b"".join(number.lstrip(b"\0").rjust(32, b"\0") for number in [first, second])
 
+    def given_to(self, user):
+        """The token of whom the provider knows; `elsewhere` gets one for others."""
+        return self.token(user, aud="elsewhere" if user == "elsewhere" else AUDIENCE)
+
     def confused(self, user):
         """Signed with an HMAC whose secret is what everybody knows."""
         signed = f"{dump({'alg': 'HS256', 'kid': 'rsa'})}.{dump(self.claims(user))}"
@@ -86,13 +87,12 @@ class Provider:
     def handler(provider):
         class Handler(BaseHTTPRequestHandler):
             def do_POST(self):
-                """To whom knows `NAME-secret` a token for NAME; to `elsewhere` one for others."""
+                """Who knows `NAME-secret` gets the token of NAME."""
                 given = base64.b64decode(self.headers["Authorization"].removeprefix("Basic ")).decode()
                 user, _, secret = given.partition(":")
-                audience = "elsewhere" if user == "elsewhere" else AUDIENCE
                 form = self.rfile.read(int(self.headers["Content-Length"])).decode()
                 right = secret == f"{user}-secret" and re.search(r"\bgrant_type=client_credentials\b", form)
-                answer = {"access_token": provider.token(user, aud=audience)} if right else {"error": "invalid_client"}
+                answer = {"access_token": provider.given_to(user)} if right else {"error": "invalid_client"}
                 body = json.dumps(answer).encode()
                 self.send_response(200 if right else 401)
                 self.send_header("Content-Type", "application/json")

@@ -77,6 +77,7 @@ public class Tools {
             case "commit" -> commit(rest[0], rest[1], rest[2], Integer.parseInt(rest[3]), Long.parseLong(rest[4]));
             case "join" -> join(rest[0], rest[1], rest[2]);
             case "leave" -> member.close();
+            case "open" -> open(rest[0], rest[1], rest[2], Arrays.copyOfRange(rest, 3, rest.length));
             default -> tool(words[0], rest);
         }
     }
@@ -123,6 +124,22 @@ public class Tools {
         member.subscribe(List.of(topic));
         while (member.assignment().isEmpty()) {
             member.poll(Duration.ofMillis(100));
+        }
+    }
+
+    /** Writes a record to each of the topics, in a transaction that stays open. */
+    static void open(String servers, String id, String value, String[] topics) throws Exception {
+        Map<String, Object> settings = Map.of("bootstrap.servers", servers, "transactional.id", id, "transaction.timeout.ms", 300_000);
+        var producer = new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer());
+        try {
+            producer.initTransactions();
+            producer.beginTransaction();
+            for (String topic : topics) {
+                producer.send(new ProducerRecord<>(topic, 0, null, value)).get();
+            }
+        } finally {
+            // With time to do it, a producer that is closed aborts its transaction.
+            producer.close(Duration.ZERO);
         }
     }
 }

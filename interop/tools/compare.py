@@ -11,7 +11,9 @@ import contextlib
 import os
 import re
 import secrets
+import shutil
 import socket
+import struct
 import subprocess
 import sys
 import tempfile
@@ -331,7 +333,8 @@ def groups(it):
     it.same("kafka-consumer-groups", "--describe", "--all-groups")
     reset = ["--reset-offsets", "--group", group, "--topic", topic]
     for how in (["--to-earliest"], ["--to-latest"], ["--to-current"], ["--to-offset", "5"], ["--to-offset", "99"],
-                ["--to-datetime", "2023-11-14T22:13:20.005"], ["--to-earliest", "--export"]):
+                ["--to-datetime", "2023-11-14T22:13:20.005"], ["--by-duration", "P7D"], ["--to-earliest", "--dry-run"],
+                ["--to-earliest", "--export"]):
         it.same("kafka-consumer-groups", *reset, *how)
     it.same("kafka-consumer-groups", "--reset-offsets", "--group", group, "--topic", f"{topic}:0", "--shift-by", "-2")
     it.same("kafka-consumer-groups", "--reset-offsets", "--group", "group-{own}", "--all-topics", "--to-latest", "--execute")
@@ -396,6 +399,56 @@ def cluster(it):
     it.same("kafka-transactions", "abort", "--topic", f"read-{RUN}", "--partition", "0", "--start-offset", "1")
     it.same("kafka-storage", "random-uuid", servers=False, hide=[r"\S{22}"])
     it.same("kafka-storage", "version-mapping", servers=False)
+
+
+def crc32c(data):
+    code = 0xFFFFFFFF
+    for byte in data:
+        code ^= byte
+        for _ in range(8):
+            code = code >> 1 ^ (0x82F63B78 if code & 1 else 0)
+    return code ^ 0xFFFFFFFF
+
+
+def write_stray(servers, topic, written_ms):
+    """Writes a record to partition 0 in a transaction that no coordinator knows, as no client library would; did it work?"""
+    transactional, producer = 0x10, 4711
+    # No key, an empty value, no headers.
+    record = b"\x0c\x00\x00\x00\x01\x00\x00"
+    checked = struct.pack(">hiqqqhii", transactional, 0, written_ms, written_ms, producer, 0, 0, 1) + record
+    batch = struct.pack(">iBI", 0, 2, crc32c(checked)) + checked
+    batch = struct.pack(">qi", 0, len(batch)) + batch
+    name = topic.encode()
+    # Produce, version 8: a client and a transactional id, acks=all, one topic, one partition.
+    request = struct.pack(">hhih5sh5shii", 0, 8, 1, 5, b"stray", 5, b"stray", -1, 10_000, 1)
+    request += struct.pack(f">h{len(name)}siii", len(name), name, 1, 0, len(batch)) + batch
+    host, port = servers.rsplit(":", 1)
+    with socket.create_connection((host, int(port)), timeout=LIMIT) as connection, connection.makefile("rb") as answers:
+        connection.sendall(struct.pack(">i", len(request)) + request)
+        answer = answers.read(*struct.unpack(">i", answers.read(4)))
+    # In front of the error stand the request's number, the topic, and the partition's number.
+    return struct.unpack_from(">h", answer, 4 + 4 + 2 + len(name) + 4 + 4) == (0,)
+
+
+def hanging(it):
+    """Transactions that nobody will end."""
+    verifies = "transaction.partition.verification.enable"
+    defaults = ["--bootstrap-server", it.servers, "--alter", "--broker-defaults"]
+    it.ours("kafka-configs", [*defaults, "--add-config", f"{verifies}=false"])
+    an_hour_ago_ms = int(time.time() * 1000) - 3_600_000
+    for side in "ab":
+        topic = f"hanging-{side}-{RUN}"
+        it.ours("kafka-topics", ["--bootstrap-server", it.servers, "--create", "--topic", topic, "--partitions", "2"])
+        it.holds("a transaction hangs", until(lambda name=topic: write_stray(it.servers, name, an_hour_ago_ms)))
+    it.ours("kafka-configs", [*defaults, "--delete-config", verifies])
+    partition = ["--topic", "hanging-{own}", "--partition", "0"]
+    # The minutes that have passed, and when it was aborted.
+    times = [r"\b6\d\b", r"\b\d{13}\b"]
+    it.same("kafka-transactions", "describe-producers", *partition)
+    it.same("kafka-transactions", "find-hanging", "--topic", "hanging-{own}", hide=times)
+    it.same("kafka-transactions", "abort", *partition, "--start-offset", "0")
+    it.same("kafka-transactions", "find-hanging", "--topic", "hanging-{own}")
+    it.same("kafka-transactions", "describe-producers", *partition, hide=times)
 
 
 def moves(it):
@@ -499,9 +552,11 @@ vltava.metrics.listener=
     it.ours("kafka-storage", ["format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", "started.properties"])
     file = str(Path(it.folder.name, "started.properties"))
     listeners = f"listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}"
-    begun = it.ours("kafka-server-start", ["-daemon", file, "--override", listeners])
+    # As it may be installed: under the tool's own name.
+    named = shutil.copy(it.binary, Path(it.folder.name, "kafka-server-start.sh"))
+    begun = subprocess.run([named, "-daemon", file, "--override", listeners], cwd=it.folder.name, timeout=LIMIT)
     asked = ["describe", "--bootstrap-server", f"127.0.0.1:{port}", "--timeout-ms", "1000"]
-    it.holds("kafka-server-start -daemon starts a node", begun[0] == 0 and until(lambda: it.ours("cluster", asked)[0] == 0))
+    it.holds("kafka-server-start -daemon starts a node", begun.returncode == 0 and until(lambda: it.ours("cluster", asked)[0] == 0))
     stopped = it.ours("kafka-server-stop", ["--node-id", str(number)])
     clean = Path(it.folder.name, "started", ".kafka_cleanshutdown")
     it.holds("kafka-server-stop stops it", stopped[0] == 0 and until(clean.exists))
@@ -535,8 +590,8 @@ def files(it):
 def main():
     it = Comparison()
     chosen = sys.argv[1:]
-    scenes = (topics, configs, quotas, rights, groups, records, cluster, moves, console, coordinators, performance, storage, server,
-              files)
+    scenes = (topics, configs, quotas, rights, groups, records, cluster, hanging, moves, console, coordinators, performance, storage,
+              server, files)
     for scene in scenes:
         if not chosen or scene.__name__ in chosen or scene in (topics, groups):
             scene(it)

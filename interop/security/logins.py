@@ -1,0 +1,277 @@
+#!/usr/bin/env python3
+"""Everybody's clients log in to one secured node: who is right gets in, who is wrong hears it, and who is at work is not disturbed.
+
+    VLTAVA=target/release/vltava KAFKA_LIBS=interop/.cache/kafka-4.3.1/libs interop/.cache/python/bin/python interop/security/logins.py [CLIENT…]
+
+`CASES` is what each client's program plays from first to last, all programs at the same time. A login is `ok` where a record was written and read;
+`authentication` and `tls` mean that the client's own error says so. With AGAINST=kafka the node is Apache Kafka's.
+"""
+
+import json
+import os
+import ssl
+import subprocess
+import sys
+import tempfile
+import time
+from dataclasses import dataclass
+from pathlib import Path
+
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
+
+from authority import Authority
+from node import ALLOWED, HERE, LIBS, OAUTH, OAUTH_LOGIN, PLAIN_LOGIN, SCRAM_LOGIN, VLTAVA, call, passwords_at, serving, tokens_at
+from provider import Provider
+
+WAIT = 30
+# How many seconds all programs together may take.
+LIMIT = 140
+# How many seconds a session lasts at the listener RENEWED.
+SESSION = 4
+# The file that ends the work of clients who go on.
+ENOUGH = "enough"
+
+
+# ---- what is played ---------------------------------------------------------------------------------------------------------
+
+
+@dataclass
+class Case:
+    name: str
+    listener: str
+    mechanism: str
+    user: str
+    password: str
+    expected: str
+    # The certificate that the client shows, and the authority that it believes.
+    certificate: str = ""
+    authority: str = "first"
+    # It goes on until it is told to stop.
+    goes_on: bool = False
+
+
+# RENEWED has a certificate of its own and short sessions, EXPIRED a certificate that has ended.
+LISTENERS = {"SASL_PLAINTEXT": "SASL_PLAINTEXT", "SASL_SSL": "SASL_SSL", "SSL": "SSL", "RENEWED": "SASL_SSL", "EXPIRED": "SSL"}
+
+PASSWORDS = [
+    ("PLAIN", "alice", "alice-secret", "ok"),
+    ("PLAIN", "alice", "guess", "authentication"),
+    ("SCRAM-SHA-256", "alice", "alice-secret", "ok"),
+    ("SCRAM-SHA-256", "alice", "guess", "authentication"),
+    ("SCRAM-SHA-512", "alice", "alice-secret", "ok"),
+    ("SCRAM-SHA-512", "alice", "guess", "authentication"),
+    ("OAUTHBEARER", "alice", "alice-secret", "ok"),
+    # The identity provider knows him, and gives him a token that is for others.
+    ("OAUTHBEARER", "elsewhere", "elsewhere-secret", "authentication"),
+]
+
+ALICE = ("SCRAM-SHA-512", "alice", "alice-secret")
+NOBODY = ("", "", "")
+
+CASES = [
+    # The node's certificate is replaced by one that this client does not believe, and its sessions end: it can go on only where its connections
+    # stay and are authenticated again.
+    Case("at work, with a new certificate and new sessions", "RENEWED", *ALICE, "ok", goes_on=True),
+    Case("the new certificate, believed", "RENEWED", *ALICE, "ok", authority="second"),
+    Case("the new certificate, not believed", "RENEWED", *ALICE, "tls"),
+    *(Case(f"{listener} {mechanism} as {user} with {password}", listener, mechanism, user, password, expected)
+      for listener in ["SASL_PLAINTEXT", "SASL_SSL"] for mechanism, user, password, expected in PASSWORDS),
+    Case("SSL with a certificate", "SSL", *NOBODY, "ok", certificate="alice"),
+    Case("SSL with another authority's certificate", "SSL", *NOBODY, "tls", certificate="stranger"),
+    Case("SSL with a certificate that has expired", "SSL", *NOBODY, "tls", certificate="late"),
+    Case("SSL where the node's certificate has expired", "EXPIRED", *NOBODY, "tls", certificate="alice"),
+]
+
+
+# ---- the node ---------------------------------------------------------------------------------------------------------------
+
+
+def certificates(folder):
+    first, second = Authority(folder, "first"), Authority(folder, "second")
+    first.sign("node", "node")
+    first.sign("expired", "node", days=0)
+    second.sign("renewed", "node")
+    first.sign("alice", "alice")
+    first.sign("late", "alice", days=0)
+    second.sign("stranger", "alice")
+
+
+def node_settings(folder):
+    accepted = "".join(passwords_at(listener) + tokens_at(listener, folder) for listener in ["sasl_plaintext", "sasl_ssl", "renewed"])
+    return f"""\
+sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512,OAUTHBEARER
+{accepted}\
+listener.name.renewed.connections.max.reauth.ms={SESSION * 1000}
+ssl.keystore.type=PEM
+ssl.keystore.location={folder}/node.store.pem
+listener.name.expired.ssl.keystore.location={folder}/expired.store.pem
+ssl.truststore.type=PEM
+ssl.truststore.location={folder}/first.pem
+ssl.client.auth=required
+"""
+
+
+def replace_certificate(admin, folder, port):
+    """The listener RENEWED takes another certificate; returns when it shows it."""
+    entry = ConfigEntry("listener.name.renewed.ssl.keystore.location", f"{folder}/renewed.store.pem", incremental_operation=AlterConfigOpType.SET)
+    resource = ConfigResource(ConfigResource.Type.BROKER, "1", incremental_configs=[entry])
+    admin.incremental_alter_configs([resource])[resource].result(WAIT)
+    new = Path(folder, "renewed.pem").read_text()
+    wait_for(lambda: ssl.get_server_certificate(("127.0.0.1", port)) == new, WAIT)
+
+
+# ---- the clients ------------------------------------------------------------------------------------------------------------
+
+
+def programs(folder, url):
+    """For each client its program, where it runs, and how it wants its logins."""
+    java = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", f"-Dlog4j2.configurationFile={HERE.parent / 'tools/log4j2.xml'}",
+            f"-D{ALLOWED}={url}", "-cp", f"{LIBS}/*"]
+    return {
+        "kafka-clients": ([*java, "Login.java"], HERE, as_words),
+        "librdkafka": ([sys.executable, "login_librdkafka.py"], HERE, as_json),
+        "franz-go": ([Path(folder, "franz-go")], HERE, as_json),
+        "kafka-python": ([sys.executable, "login_kafka_python.py"], HERE, as_json),
+        "kafkajs": (["node", "login.js"], HERE.parent / "javascript", as_json),
+        "vltava": ([sys.executable, "login_vltava.py"], HERE, as_json),
+    }
+
+
+def as_json(logins, folder, client):
+    file = Path(folder, f"{client}.json")
+    file.write_text(json.dumps(logins))
+    return [file]
+
+
+def as_words(logins, *_):
+    return [login[word] for login in logins for word in ["name", "topic", "until", "settings"]]
+
+
+def logins(folder, ports, identities):
+    """What each case means at this node."""
+    return [login(case, folder, ports, identities) for case in CASES]
+
+
+def login(case, folder, ports, identities):
+    def file(name, kind):
+        return f"{folder}/{name}.{kind}" if name else ""
+
+    login = {
+        "name": case.name,
+        "server": f"127.0.0.1:{ports[case.listener]}",
+        "protocol": LISTENERS[case.listener],
+        "mechanism": case.mechanism,
+        "user": case.user,
+        "password": case.password,
+        "token": identities.given_to(case.user) if case.mechanism == "OAUTHBEARER" else "",
+        "authority": file(case.authority, "pem"),
+        "certificate": file(case.certificate, "pem"),
+        "key": file(case.certificate, "key"),
+        "until": f"{folder}/{ENOUGH}" if case.goes_on else "",
+        "expected": case.expected,
+    }
+    properties = Path(folder, f"login-{CASES.index(case)}.properties")
+    own_keys = kafka_settings(login, file(case.certificate, "store.pem"), identities.url)
+    properties.write_text("".join(f"{key}={value}\n" for key, value in own_keys.items()))
+    return {**login, "settings": str(properties)}
+
+
+def kafka_settings(login, store, url):
+    """The same in Kafka's own keys, for Java and for Vltava."""
+    mechanism, user, password = login["mechanism"], login["user"], login["password"]
+    settings = {"bootstrap.servers": login["server"], "security.protocol": login["protocol"], "ssl.truststore.type": "PEM",
+                "ssl.truststore.location": login["authority"]}
+    if store:
+        settings |= {"ssl.keystore.type": "PEM", "ssl.keystore.location": store}
+    if mechanism == "OAUTHBEARER":
+        settings |= {"sasl.mechanism": mechanism, "sasl.jaas.config": f'{OAUTH_LOGIN} required clientId="{user}" clientSecret="{password}";',
+                     "sasl.login.callback.handler.class": f"{OAUTH}.OAuthBearerLoginCallbackHandler",
+                     "sasl.oauthbearer.token.endpoint.url": url}
+    elif mechanism:
+        module = PLAIN_LOGIN if mechanism == "PLAIN" else SCRAM_LOGIN
+        settings |= {"sasl.mechanism": mechanism, "sasl.jaas.config": f'{module} required username="{user}" password="{password}";'}
+    return settings
+
+
+class Player:
+    """A client's program, which plays all cases."""
+
+    def __init__(self, client, program, folder, logins):
+        command, where, wanted = program
+        # A topic of its own.
+        words = [*command, *wanted([{**login, "topic": client} for login in logins], folder, client)]
+        self.client, self.said, self.log = client, Path(folder, f"{client}.said"), Path(folder, f"{client}.log")
+        with open(self.said, "wb") as output, open(self.log, "wb") as errors:
+            self.process = subprocess.Popen([str(word) for word in words], cwd=where, env={**os.environ, "VLTAVA": str(VLTAVA)},
+                                            stdin=subprocess.DEVNULL, stdout=output, stderr=errors)
+
+    def told(self):
+        """The last word on each case."""
+        return dict(line.split("\t", 1) for line in self.said.read_text().splitlines() if "\t" in line)
+
+    def has_ended(self):
+        return self.process.poll() is not None
+
+    def report(self):
+        """Prints what came of each case, and returns how many are not as expected."""
+        told, wrong = self.told(), 0
+        for case in CASES:
+            came = told.get(case.name, "nothing")
+            if came == case.expected:
+                print(f"right {self.client}: {case.name}: {came}")
+            else:
+                wrong += 1
+                print(f"WRONG {self.client}: {case.name}: {came}, and not {case.expected}")
+        if wrong:
+            print(self.log.read_text(errors="replace")[-3000:])
+        return wrong
+
+
+# ---- the play ---------------------------------------------------------------------------------------------------------------
+
+
+def wait_for(is_so, seconds):
+    deadline = time.monotonic() + seconds
+    while not is_so() and time.monotonic() < deadline:
+        time.sleep(0.1)
+
+
+def play(folder, ports, chosen, identities):
+    admin = AdminClient({"bootstrap.servers": f"127.0.0.1:{ports['INSIDE']}"})
+    for made in admin.create_topics([NewTopic(client, 1, 1) for client in chosen]).values():
+        made.result(WAIT)
+    players, shared = [], logins(folder, ports, identities)
+    deadline = time.monotonic() + LIMIT
+    try:
+        for client, program in chosen.items():
+            players.append(Player(client, program, folder, shared))
+        wait_for(lambda: all(player.has_ended() or CASES[0].name in player.told() for player in players), LIMIT / 2)
+        replace_certificate(admin, folder, ports["RENEWED"])
+        # Sessions must end while the clients are at work.
+        time.sleep(2.5 * SESSION)
+        Path(folder, ENOUGH).touch()
+        wait_for(lambda: all(player.has_ended() for player in players), deadline - time.monotonic())
+    finally:
+        for player in players:
+            player.process.kill()
+            player.process.wait()
+    return sum(player.report() for player in players)
+
+
+def main():
+    kind = os.environ.get("AGAINST", "vltava")
+    with tempfile.TemporaryDirectory(prefix="logins-") as folder:
+        identities = Provider(folder)
+        everybody = programs(folder, identities.url)
+        chosen = {client: everybody[client] for client in sys.argv[1:] or everybody}
+        if "franz-go" in chosen:
+            call("go", "build", "-mod=readonly", "-o", Path(folder, "franz-go"), "./login", cwd=HERE.parent / "go")
+        certificates(folder)
+        credentials = [f"{mechanism}=[name=alice,password=alice-secret]" for mechanism in ["SCRAM-SHA-256", "SCRAM-SHA-512"]]
+        with serving(kind, folder, LISTENERS, node_settings(folder), credentials) as ports:
+            wrong = play(folder, ports, chosen, identities)
+    sys.exit(1 if wrong else 0)
+
+
+if __name__ == "__main__":
+    main()
