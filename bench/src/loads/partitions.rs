@@ -36,10 +36,7 @@ pub fn run(leg: &Leg<'_>, partitions: i32) -> Result<Measurement, Failure> {
         .map(|first| ProduceFrames::to(TOPIC, first..(first + PER_REQUEST).min(partitions), &batch, Acks::Leader, 1));
     let mut turns = Turns::new(frames.collect::<Result<_, _>>()?, DEPTH);
     // Once to each, so that its files are made before the clock runs.
-    for _ in 0..turns.len() {
-        turns.send(&mut connection)?;
-    }
-    turns.finish(&mut connection)?;
+    write_to_each(&mut turns, &mut connection)?;
 
     let meter = Meter::start(server.pid(), Some(leg.server.pid()))?;
     let deadline = Instant::now() + leg.duration;
@@ -55,11 +52,13 @@ pub fn run(leg: &Leg<'_>, partitions: i32) -> Result<Measurement, Failure> {
     let resident_bytes = machine::resident_bytes(server.pid())?;
 
     let restart = ready_again(&mut server, Ending::Clean, partitions)?;
+    // So that the kill finds records in every log that no checkpoint knows.
+    write_to_each(&mut turns, &mut Connection::open(server.address())?)?;
     let recovery = ready_again(&mut server, Ending::Killed, partitions)?;
     let idle_cpu_seconds = meter::idle_cpu_seconds(server.pid())?;
     let mut connection = Connection::open(server.address())?;
     for partition in (0..partitions).step_by(VERIFIED) {
-        verify::partition(&mut connection, TOPIC, partition, rounds + 1).within("verification")?;
+        verify::partition(&mut connection, TOPIC, partition, rounds + 2).within("verification")?;
     }
     Ok(Measurement {
         requests: rounds * turns.len() as u64,
@@ -72,6 +71,13 @@ pub fn run(leg: &Leg<'_>, partitions: i32) -> Result<Measurement, Failure> {
         resident_bytes,
         ..Measurement::of(usage)
     })
+}
+
+fn write_to_each(turns: &mut Turns, connection: &mut Connection) -> Result<(), Failure> {
+    for _ in 0..turns.len() {
+        turns.send(connection)?;
+    }
+    turns.finish(connection)
 }
 
 /// From exec until every partition can be read.

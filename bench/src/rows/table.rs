@@ -209,7 +209,7 @@ pub const ROWS: &[Row] = &[
     Row {
         name: "partitions-9990",
         what: "A topic of 9,990 partitions on a server of its own: one 100 B record for each of 100 partitions a request, 5 in \
-               flight, to all in turn; then a stop and a kill",
+               flight, to all in turn; then a stop, one more record for each, and a kill",
         figures: &[
             higher("throughput", "records/s", Times(20.0), records_per_second),
             lower("all usable after the creation", "s", Times(20.0), |leg| leg.usable_seconds),

@@ -1,6 +1,6 @@
 //! Files of the operating system.
 
-use std::fs::{File, OpenOptions};
+use std::fs::{DirEntry, File, OpenOptions};
 use std::io::{self, IoSlice};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -149,11 +149,20 @@ pub(super) fn list(path: &Path) -> io::Result<Vec<Entry>> {
         let entry = entry?;
         let Ok(name) = entry.file_name().into_string() else { continue };
         // A file may vanish between listing and looking: then it is not there.
-        let Ok(metadata) = std::fs::metadata(entry.path()) else { continue };
-        let is_dir = metadata.is_dir();
-        entries.push(Entry { name, is_dir, length: if is_dir { 0 } else { metadata.len() } });
+        let Ok(length) = length_of_file(&entry) else { continue };
+        entries.push(Entry { name, is_dir: length.is_none(), length: length.unwrap_or(0) });
     }
     Ok(entries)
+}
+
+/// `None` for a directory. A link counts as what it leads to; only for that the whole path is walked again.
+fn length_of_file(entry: &DirEntry) -> io::Result<Option<u64>> {
+    let metadata = match entry.file_type()? {
+        kind if kind.is_dir() => return Ok(None),
+        kind if kind.is_symlink() => std::fs::metadata(entry.path())?,
+        _ => entry.metadata()?,
+    };
+    Ok((!metadata.is_dir()).then_some(metadata.len()))
 }
 
 pub(super) fn replace(path: &Path, content: &[u8], durably: bool) -> io::Result<()> {

@@ -13,9 +13,11 @@
 //!
 //! Recovering twice, or being interrupted in between, ends in the same state.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use batch::{BatchView, Header};
+use runtime::Entry;
 use types::{CLUSTER_METADATA, LeaderEpoch, NO_EPOCH, Offset, Uuid, canary};
 
 use super::replay::{apply, newest_snapshot, snapshot_offsets};
@@ -47,9 +49,10 @@ pub(crate) struct Hints {
 /// Brings the directory into order.
 pub(crate) fn load(home: &Arc<Home>, options: &LogOptions, hints: Hints) -> Result<Summary, StorageError> {
     let topic_id = read_topic_id(home)?;
-    swap::tidy(home)?;
-    let (segments, seams) = find_segments(home)?;
-    for segment in &segments {
+    let files = swap::tidy(home)?;
+    let (segments, seams) = find_segments(home, &files);
+    // After a crash the last one is scanned, and gets its indexes by that.
+    for segment in segments.iter().rev().skip(usize::from(!hints.clean)) {
         rebuild_missing_index(home, segment, options)?;
     }
     let file_epochs = epochs_of_file(home)?;
@@ -57,8 +60,9 @@ pub(crate) fn load(home: &Arc<Home>, options: &LogOptions, hints: Hints) -> Resu
         Some(epochs) => epochs.clone(),
         None => epochs_of_batches(&segments)?,
     };
-    let end = hints.log_start;
-    let mut recovery = Recovery { home, options, hints, epochs, file_epochs, segments, seams, end, epoch: NO_EPOCH };
+    let (snapshots, end) = (snapshot_offsets(&files), hints.log_start);
+    let mut recovery =
+        Recovery { home, options, hints, epochs, file_epochs, segments, seams, snapshots, end, epoch: NO_EPOCH };
     let scanned = if hints.clean && recovery.clean_end()? { None } else { Some(recovery.scan()?) };
     seams::settle(home, &recovery.segments, &recovery.seams)?;
     recovery.summarize(topic_id, scanned)
@@ -122,11 +126,9 @@ fn read_topic_id(home: &Home) -> Result<Uuid, StorageError> {
 }
 
 /// The segments that have a file, in order, each as large as its file; and those that are marked.
-fn find_segments(home: &Arc<Home>) -> Result<(Vec<Arc<Segment>>, Seams), StorageError> {
-    let path = home.path();
-    let entries = home.disk.list(&path).map_err(|error| home.failed("list", &path, error))?;
+fn find_segments(home: &Arc<Home>, files: &[Entry]) -> (Vec<Arc<Segment>>, Seams) {
     let (mut segments, mut seams) = (Vec::new(), Seams::new());
-    for entry in &entries {
+    for entry in files {
         match names::parse_file_name(&entry.name) {
             Some((offset, names::LOG)) => segments.push(Arc::new(Segment::new(home.clone(), offset, entry.length))),
             Some((offset, names::UNSYNCED)) => {
@@ -136,7 +138,7 @@ fn find_segments(home: &Arc<Home>) -> Result<(Vec<Arc<Segment>>, Seams), Storage
         }
     }
     segments.sort_unstable_by_key(|segment| segment.base_offset);
-    Ok((segments, seams))
+    (segments, seams)
 }
 
 /// A segment without an index file gets one. What cannot be walked is left to the scan.
@@ -165,6 +167,8 @@ struct Recovery<'a> {
     file_epochs: Option<Epochs>,
     segments: Vec<Arc<Segment>>,
     seams: Seams,
+    /// Offsets of the snapshots of producers that have a file.
+    snapshots: BTreeSet<Offset>,
     /// Offset after the last batch.
     end: Offset,
     /// Leader epoch of the last batch that was read.
@@ -211,7 +215,7 @@ impl Recovery<'_> {
         // right, though the log may have been deleted faster than checkpoints are taken.
         let mut at_most = self.hints.recovery_point.max(first_offset);
         loop {
-            let snapshot = newest_snapshot(self.home, first_offset, at_most, limit)?;
+            let snapshot = newest_snapshot(self.home, &mut self.snapshots, first_offset, at_most, limit)?;
             let mut producers = snapshot.unwrap_or_else(|| Producers::new(first_offset, limit));
             let from = producers.end();
             self.scan_from(from, &mut producers)?;
@@ -260,10 +264,11 @@ impl Recovery<'_> {
         is_whole && segment.base_offset > self.end.max(self.hints.log_start)
     }
 
-    fn write_snapshot(&self, producers: &mut Producers) -> Result<(), StorageError> {
+    fn write_snapshot(&mut self, producers: &mut Producers) -> Result<(), StorageError> {
         let name = names::file_name(producers.end(), names::SNAPSHOT);
         self.home.write(&name, &producers.to_snapshot(), false)?;
         producers.snapshots.insert(producers.end());
+        self.snapshots.insert(producers.end());
         Ok(())
     }
 
@@ -303,8 +308,12 @@ impl Recovery<'_> {
         };
         (self.end, self.epoch) = (expected, epoch);
         index.add_largest();
-        if files.is_some_and(|files| files.hold(&index, &aborted)) {
+        let is_last = broken.is_none() && self.segments.last().is_some_and(|last| Arc::ptr_eq(last, segment));
+        if files.as_ref().is_some_and(|files| files.hold(&index, &aborted)) {
             segment.unload_index();
+        } else if is_last && files.is_some_and(|files| files.lack_only_the_end(&index, &aborted)) {
+            // What every log that was written to looks like after a kill. A checkpoint adds such entries without a sync, too.
+            segment.extend_index(index)?;
         } else {
             segment.replace_index(index)?;
             segment.set_aborted(aborted)?;
@@ -390,16 +399,15 @@ impl Recovery<'_> {
     /// Snapshots beyond the end belong to batches that are gone; of those that are at no segment's beginning, only the newest is
     /// of use.
     fn tidy_snapshots(&self) -> Result<(), StorageError> {
-        let offsets = snapshot_offsets(self.home)?;
         // Until the next checkpoint a recovery begins where this one began.
-        let last_before = |limit: Offset| offsets.iter().copied().filter(|&offset| offset <= limit).max();
+        let last_before = |limit: Offset| self.snapshots.range(..=limit).next_back().copied();
         let needed = if self.segments.is_empty() {
             [None; 2]
         } else {
             [last_before(self.end), last_before(self.hints.recovery_point)]
         };
         let at_segment = |offset: Offset| self.segments.iter().any(|segment| segment.base_offset == offset);
-        for &offset in &offsets {
+        for &offset in &self.snapshots {
             if offset > self.end || !(needed.contains(&Some(offset)) || at_segment(offset)) {
                 self.home.remove(&names::file_name(offset, names::SNAPSHOT))?;
             }
@@ -416,7 +424,7 @@ impl Recovery<'_> {
                 self.home.remove(&segment.name(kind))?;
             }
         }
-        for offset in snapshot_offsets(self.home)? {
+        for &offset in &self.snapshots {
             self.home.remove(&names::file_name(offset, names::SNAPSHOT))?;
         }
         self.home.write(names::EPOCHS, &Epochs::default().encode(), false)?;

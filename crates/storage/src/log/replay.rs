@@ -1,8 +1,10 @@
 //! Brings the producers up to the log's end: the newest snapshot that can be read, then the headers of the batches after it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use batch::{HEADER_LENGTH, Header};
+use runtime::Entry;
 use types::Offset;
 
 use super::Origin;
@@ -14,42 +16,33 @@ use crate::names;
 use crate::producers::Producers;
 use crate::segment::{Headers, Home, Segment, Step};
 
-/// Offsets of the snapshot files in a log's directory, in order.
-pub(super) fn snapshot_offsets(home: &Home) -> Result<Vec<Offset>, StorageError> {
-    let path = home.path();
-    let entries = home.disk.list(&path).map_err(|error| home.failed("list", &path, error))?;
-    let mut offsets: Vec<Offset> = entries
-        .iter()
-        .filter_map(|entry| names::parse_file_name(&entry.name))
-        .filter_map(|(offset, kind)| (kind == names::SNAPSHOT).then_some(offset))
-        .collect();
-    offsets.sort_unstable();
-    Ok(offsets)
+/// Offsets of the snapshots among the files of a log.
+pub(super) fn snapshot_offsets(files: &[Entry]) -> BTreeSet<Offset> {
+    let names = files.iter().filter_map(|file| names::parse_file_name(&file.name));
+    names.filter_map(|(offset, kind)| (kind == names::SNAPSHOT).then_some(offset)).collect()
 }
 
-/// The newest snapshot in `[first, at_most]` that can be read; those that cannot are removed. `first` is where the first segment
+/// The newest of these snapshots in `[first, at_most]` that can be read; those that cannot are removed. `first` is where the first segment
 /// begins: the snapshot there knows the producers of the segments that are deleted.
 pub(super) fn newest_snapshot(
     home: &Home,
+    snapshots: &mut BTreeSet<Offset>,
     first: Offset,
     at_most: Offset,
     limit: usize,
 ) -> Result<Option<Producers>, StorageError> {
-    let mut offsets = snapshot_offsets(home)?;
-    while let Some(offset) = offsets.pop() {
-        if offset > at_most || offset < first {
-            continue;
-        }
+    while let Some(&offset) = snapshots.range(..=at_most).next_back().filter(|&&offset| offset >= first) {
         let name = names::file_name(offset, names::SNAPSHOT);
         let content = home.read_if_there(&name)?.unwrap_or_default();
         match Producers::from_snapshot(&content, offset, limit) {
             Ok(mut producers) => {
-                producers.snapshots = offsets.into_iter().chain([offset]).collect();
+                producers.snapshots = snapshots.range(..=offset).copied().collect();
                 return Ok(Some(producers));
             }
             Err(reason) => {
                 tracing::warn!(path = %home.file(&name).display(), reason, "producer snapshot is unreadable, removed");
                 home.remove(&name)?;
+                snapshots.remove(&offset);
             }
         }
     }
@@ -60,7 +53,7 @@ pub(super) fn newest_snapshot(
 pub(super) fn load_producers(home: &Home, state: &LogState, limit: usize) -> Result<Producers, StorageError> {
     let end = state.end.offset;
     let first = state.segments.first().map_or(state.log_start, |segment| segment.base_offset);
-    let snapshot = newest_snapshot(home, first, end, limit)?;
+    let snapshot = newest_snapshot(home, &mut snapshot_offsets(&home.list()?), first, end, limit)?;
     // Records before the log's start may still be there, and say what their producers wrote last.
     let mut producers = snapshot.unwrap_or_else(|| Producers::new(first, limit));
     recall(state, &mut producers)?;

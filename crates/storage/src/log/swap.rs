@@ -8,26 +8,25 @@ use crate::error::StorageError;
 use crate::names;
 use crate::segment::{Headers, Home, Step};
 
-fn list(home: &Home) -> Result<Vec<Entry>, StorageError> {
-    let path = home.path();
-    let entries = home.disk.list(&path).map_err(|error| home.failed("list", &path, error))?;
-    Ok(entries.into_iter().filter(|entry| !entry.is_dir).collect())
-}
-
 /// Brings the names in a log's directory into order: what was being removed is gone, a compaction that had finished is in place,
-/// one that had not is undone, and every index has its segment.
-pub(super) fn tidy(home: &Home) -> Result<(), StorageError> {
-    remove_leftovers(home)?;
-    complete_swaps(home)?;
-    remove_orphans(home)
+/// one that had not is undone, and every index has its segment. Gives back the files that are there then.
+pub(super) fn tidy(home: &Home) -> Result<Vec<Entry>, StorageError> {
+    let mut entries = home.list()?;
+    for step in [remove_leftovers, complete_swaps, remove_orphans] {
+        let has_changed = step(home, &entries)?;
+        if has_changed {
+            entries = home.list()?;
+        }
+    }
+    Ok(entries)
 }
 
-fn remove_leftovers(home: &Home) -> Result<(), StorageError> {
-    let entries = list(home)?;
+fn remove_leftovers(home: &Home, entries: &[Entry]) -> Result<bool, StorageError> {
     let offset_of = |name: &str| names::parse_file_name(name).map(|(offset, _)| offset);
     let cleaned = entries.iter().filter(|entry| entry.name.ends_with(names::CLEANED));
     let first_cleaned = cleaned.filter_map(|entry| offset_of(&entry.name)).min();
-    for entry in &entries {
+    let mut has_changed = false;
+    for entry in entries {
         let name = entry.name.as_str();
         let others = [names::DELETED_CHECKPOINT, names::UNSYNCED];
         let deleted = name.ends_with(names::DELETED) && !others.iter().any(|other| name.ends_with(other));
@@ -36,15 +35,18 @@ fn remove_leftovers(home: &Home) -> Result<(), StorageError> {
             && first_cleaned.is_some_and(|first| offset_of(name).is_some_and(|offset| offset >= first));
         if deleted || unfinished_swap || name.ends_with(names::CLEANED) || name.ends_with(names::TEMPORARY) {
             home.remove(name)?;
+            has_changed = true;
         }
     }
-    Ok(())
+    Ok(has_changed)
 }
 
 /// The swapped segments replace those whose offsets they cover: these go first, then the new ones get their names.
-fn complete_swaps(home: &Home) -> Result<(), StorageError> {
-    let entries = list(home)?;
+fn complete_swaps(home: &Home, entries: &[Entry]) -> Result<bool, StorageError> {
     let swaps: Vec<&Entry> = entries.iter().filter(|entry| entry.name.ends_with(names::SWAP)).collect();
+    if swaps.is_empty() {
+        return Ok(false);
+    }
     let mut covered: Option<(Offset, Offset)> = None;
     for swap in &swaps {
         if let Some((offset, "log.swap")) = names::parse_file_name(&swap.name) {
@@ -73,7 +75,7 @@ fn complete_swaps(home: &Home) -> Result<(), StorageError> {
         let target = swap.name.strip_suffix(names::SWAP).unwrap_or(&swap.name);
         home.rename(&swap.name, target)?;
     }
-    Ok(())
+    Ok(true)
 }
 
 /// Offset after the last batch of a file of batches.
@@ -87,20 +89,21 @@ fn next_offset(home: &Home, name: &str, length: u64, base_offset: Offset) -> Res
     Ok(next)
 }
 
-fn remove_orphans(home: &Home) -> Result<(), StorageError> {
-    let entries = list(home)?;
+fn remove_orphans(home: &Home, entries: &[Entry]) -> Result<bool, StorageError> {
     let segments: Vec<Offset> = entries
         .iter()
         .filter_map(|entry| names::parse_file_name(&entry.name))
         .filter_map(|(offset, kind)| (kind == names::LOG).then_some(offset))
         .collect();
-    for entry in &entries {
+    let mut has_changed = false;
+    for entry in entries {
         if let Some((offset, names::OFFSET_INDEX | names::TIME_INDEX | names::TXN_INDEX)) =
             names::parse_file_name(&entry.name)
             && !segments.contains(&offset)
         {
             home.remove(&entry.name)?;
+            has_changed = true;
         }
     }
-    Ok(())
+    Ok(has_changed)
 }

@@ -32,11 +32,16 @@ impl Files {
     pub(super) fn hold(&self, index: &MemoryIndex, aborted: &[AbortedTransaction]) -> bool {
         self.offsets == index.offsets && self.times == index.times && *self.aborted == *aborted
     }
+
+    /// This, but for the last entries of the indexes? Then nothing that is in them need be touched.
+    pub(super) fn lack_only_the_end(&self, index: &MemoryIndex, aborted: &[AbortedTransaction]) -> bool {
+        index.offsets.starts_with(&self.offsets) && index.times.starts_with(&self.times) && *self.aborted == *aborted
+    }
 }
 
 /// The indexes and aborted transactions of a segment up to this offset; nothing where the index does not lead to a batch.
 pub(super) fn trusted_part(segment: &Segment, from: Offset) -> Result<Trusted, StorageError> {
-    if from <= segment.base_offset {
+    if from < segment.base_offset {
         return Ok(Trusted::default());
     }
     segment.load_index()?;
@@ -76,8 +81,7 @@ fn trusted_index(index: &mut MemoryIndex, relative: i64) -> Trusted {
     });
     index.offsets.retain(is_before);
     let start = index.offsets.pop();
-    let last = start.map_or(0, |entry| entry.relative_offset);
-    index.times.retain(|entry| entry.relative_offset < last);
+    index.times.retain(|entry| i64::from(entry.relative_offset) < relative);
     index.largest = index.times.last().copied();
     // The last entry is made again by the batch that it points to.
     index.unindexed = if start.is_some() { u64::MAX / 2 } else { 0 };

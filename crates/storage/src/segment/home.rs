@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::RwLock;
-use runtime::{Disk, File, Open};
+use runtime::{Disk, Entry, File, Open};
 use types::{TopicPartition, Uuid};
 
 use super::{Health, Room};
@@ -116,6 +116,14 @@ impl Home {
         let path = place.path.join(name);
         let done = place.health.insist(is_full, || work(&self.disk, &path));
         done.map_err(|error| self.failed_in(&place, operation, &path, error))
+    }
+
+    /// The files in it, by their names.
+    pub(crate) fn list(&self) -> Result<Vec<Entry>, StorageError> {
+        let place = self.place.read();
+        let entries =
+            self.disk.list(&place.path).map_err(|error| self.failed_in(&place, "list", &place.path, error))?;
+        Ok(entries.into_iter().filter(|entry| !entry.is_dir).collect())
     }
 
     pub(crate) fn open(&self, name: &str, how: Open) -> Result<File, StorageError> {

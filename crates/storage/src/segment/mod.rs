@@ -8,12 +8,12 @@ mod cleaned;
 mod health;
 mod home;
 mod lookup;
+mod memory_index;
 mod scan;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use batch::Header;
 use parking_lot::RwLock;
 use runtime::{File, Open};
 use types::{NO_TIMESTAMP, Offset, TimestampMs};
@@ -22,6 +22,7 @@ pub(crate) use cleaned::{CleanedSegment, FinishedSegment};
 pub(crate) use health::Health;
 pub use health::Room;
 pub(crate) use home::Home;
+pub(crate) use memory_index::MemoryIndex;
 pub(crate) use scan::{Headers, Step, WholeBatches};
 
 use crate::error::StorageError;
@@ -64,56 +65,6 @@ impl Parts {
     fn name(&self, base_offset: Offset, kind: &str) -> String {
         let name = names::file_name(base_offset, kind);
         if self.deleted { name + names::DELETED } else { name }
-    }
-}
-
-/// The indexes of the segment that is written.
-#[derive(Debug, Default)]
-pub(crate) struct MemoryIndex {
-    pub(crate) offsets: Vec<OffsetEntry>,
-    pub(crate) times: Vec<TimeEntry>,
-    /// The highest timestamp and the batch that has it.
-    pub(crate) largest: Option<TimeEntry>,
-    /// Bytes of batches since the last entry.
-    pub(crate) unindexed: u64,
-    /// Entries that are in the files already.
-    offsets_written: usize,
-    times_written: usize,
-    /// The files hold nothing else.
-    pub(crate) intact: bool,
-}
-
-impl MemoryIndex {
-    /// Takes in a batch, and makes entries where enough bytes lie behind the last ones.
-    pub(crate) fn add(&mut self, base_offset: Offset, position: u64, batch: &Header, interval: u32) {
-        let relative_offset = (batch.last_offset() - base_offset) as u32;
-        let timestamp = batch.max_timestamp();
-        if timestamp > self.largest.map_or(NO_TIMESTAMP, |largest| largest.timestamp) {
-            self.largest = Some(TimeEntry { timestamp, relative_offset });
-        }
-        if self.unindexed > u64::from(interval) {
-            self.offsets.push(OffsetEntry { relative_offset, position: position as u32 });
-            self.add_largest();
-            self.unindexed = 0;
-        }
-        self.unindexed += batch.size() as u64;
-    }
-
-    /// The highest timestamp gets its entry, unless it has one.
-    pub(crate) fn add_largest(&mut self) {
-        if let Some(largest) = self.largest
-            && self.times.last().is_none_or(|&last| largest.follows(last))
-        {
-            self.times.push(largest);
-        }
-    }
-
-    /// Batches with offsets from this one on, which began at this position, are gone.
-    fn truncate(&mut self, relative_offset: u32, position: u64) {
-        self.offsets.retain(|entry| entry.relative_offset < relative_offset && u64::from(entry.position) < position);
-        self.times.retain(|entry| entry.relative_offset < relative_offset);
-        self.largest = self.times.last().copied();
-        self.unindexed = position - self.offsets.last().map_or(0, |entry| u64::from(entry.position));
     }
 }
 
@@ -233,6 +184,11 @@ impl Segment {
     /// The indexes of a segment that was walked from end to end; their files are written anew.
     pub(crate) fn replace_index(&self, mut index: MemoryIndex) -> Result<(), StorageError> {
         (index.offsets_written, index.times_written) = (0, 0);
+        self.extend_index(index)
+    }
+
+    /// Indexes that were loaded and have grown since; their files get what is new.
+    pub(crate) fn extend_index(&self, index: MemoryIndex) -> Result<(), StorageError> {
         {
             let mut parts = self.parts.write();
             parts.index = Some(Box::new(index));
@@ -273,7 +229,10 @@ impl Segment {
         let position = (*written * E::LENGTH) as u64;
         self.home
             .insist(|| {
-                file.set_len(position)?;
+                // Only where it is needed: ext4 writes a file out at once that was cut to zero.
+                if file.len()? != position {
+                    file.set_len(position)?;
+                }
                 file.write_all_at(&[std::io::IoSlice::new(&bytes)], position)
             })
             .map_err(|error| self.home.failed("write", &self.home.file(&name), error))?;

@@ -446,3 +446,24 @@ fn gap_of_the_leaders_log_between_two_segments_is_no_loss() {
     assert!(bench.crash().is_empty());
     assert_eq!(read_all(bench.log(), 0, Isolation::LogEnd), offsets);
 }
+
+/// Ten thousand logs that each wait for the disk make a long start.
+#[test]
+fn recovery_of_a_whole_log_syncs_none_of_its_files() {
+    for checkpoint_after in [None, Some(1), Some(8), Some(9), Some(10)] {
+        let simulated = SimulatedDisk::new(0);
+        let mut bench = Bench::on(simulated.disk(), LogOptions { index_interval_bytes: 400, ..LogOptions::default() });
+        for time in 1..20 {
+            bench.log().append(Append::from_client(plain(1, 100, time), 0)).unwrap();
+            if checkpoint_after == Some(time) {
+                bench.checkpoint();
+            }
+        }
+        let (before, operations) = (format!("{:?}", everything(bench.log())), simulated.trace().len());
+        assert!(bench.crash().is_empty());
+        let recovery = simulated.trace().split_off(operations);
+        let syncs_a_file = |line: &String| line.contains("sync ") && !line.ends_with('/');
+        assert!(!recovery.iter().any(syncs_a_file), "{checkpoint_after:?}: {recovery:#?}");
+        assert_eq!(format!("{:?}", everything(bench.log())), before);
+    }
+}

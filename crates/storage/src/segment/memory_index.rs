@@ -1,0 +1,56 @@
+//! The offset index and the time index of a segment while they grow.
+
+use batch::Header;
+use types::{NO_TIMESTAMP, Offset};
+
+use crate::format::index::{IndexEntry, OffsetEntry, TimeEntry};
+
+/// The indexes of the segment that is written.
+#[derive(Debug, Default)]
+pub(crate) struct MemoryIndex {
+    pub(crate) offsets: Vec<OffsetEntry>,
+    pub(crate) times: Vec<TimeEntry>,
+    /// The highest timestamp and the batch that has it.
+    pub(crate) largest: Option<TimeEntry>,
+    /// Bytes of batches since the last entry.
+    pub(crate) unindexed: u64,
+    /// Entries that are in the files already.
+    pub(super) offsets_written: usize,
+    pub(super) times_written: usize,
+    /// The files hold nothing else.
+    pub(crate) intact: bool,
+}
+
+impl MemoryIndex {
+    /// Takes in a batch, and makes entries where enough bytes lie behind the last ones.
+    pub(crate) fn add(&mut self, base_offset: Offset, position: u64, batch: &Header, interval: u32) {
+        let relative_offset = (batch.last_offset() - base_offset) as u32;
+        let timestamp = batch.max_timestamp();
+        if timestamp > self.largest.map_or(NO_TIMESTAMP, |largest| largest.timestamp) {
+            self.largest = Some(TimeEntry { timestamp, relative_offset });
+        }
+        if self.unindexed > u64::from(interval) {
+            self.offsets.push(OffsetEntry { relative_offset, position: position as u32 });
+            self.add_largest();
+            self.unindexed = 0;
+        }
+        self.unindexed += batch.size() as u64;
+    }
+
+    /// The highest timestamp gets its entry, unless it has one.
+    pub(crate) fn add_largest(&mut self) {
+        if let Some(largest) = self.largest
+            && self.times.last().is_none_or(|&last| largest.follows(last))
+        {
+            self.times.push(largest);
+        }
+    }
+
+    /// Batches with offsets from this one on, which began at this position, are gone.
+    pub(super) fn truncate(&mut self, relative_offset: u32, position: u64) {
+        self.offsets.retain(|entry| entry.relative_offset < relative_offset && u64::from(entry.position) < position);
+        self.times.retain(|entry| entry.relative_offset < relative_offset);
+        self.largest = self.times.last().copied();
+        self.unindexed = position - self.offsets.last().map_or(0, |entry| u64::from(entry.position));
+    }
+}
