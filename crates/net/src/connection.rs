@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use crate::frames::{Cut, FrameError, Frames};
 use crate::outbox::Outbox;
 use crate::transport::Transport;
+use crate::turn::Turn;
 use crate::unsent::Unsent;
 use crate::{Admission, Answer, Reply, Segment, Service};
 
@@ -169,6 +170,7 @@ impl<S: Service> Connection<S> {
         }
         self.poll_replies(0, context);
         self.poll_pause(context);
+        let mut turn = Turn::default();
         loop {
             self.collect_answers();
             match self.poll_send(context) {
@@ -188,7 +190,8 @@ impl<S: Service> Connection<S> {
                 self.waiting_for_memory = None;
                 return Poll::Pending;
             }
-            match self.poll_receive(context) {
+            std::task::ready!(turn.poll_go_on(context));
+            match self.poll_receive(&mut turn, context) {
                 Poll::Ready(Ok(())) => {}
                 // Nobody is there any more to hear an answer.
                 Poll::Ready(Err(end @ End::Io(_))) => return Poll::Ready(end),
@@ -275,7 +278,7 @@ impl<S: Service> Connection<S> {
     }
 
     /// Reads once and starts every request that is whole. `Pending`: nothing more to read or start now.
-    fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<Result<(), End>> {
+    fn poll_receive(&mut self, turn: &mut Turn, context: &mut Context<'_>) -> Poll<Result<(), End>> {
         if let Some(waiting) = &mut self.waiting_for_memory {
             let permit = std::task::ready!(waiting.as_mut().poll(context));
             self.waiting_for_memory = None;
@@ -306,6 +309,7 @@ impl<S: Service> Connection<S> {
         }
         self.last_heard = Instant::now();
         self.frames.note_read(read);
+        turn.note_read(read);
         self.service.received(read);
         let started = self.start_requests(context)?;
         self.frames.rest();

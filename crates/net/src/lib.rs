@@ -15,6 +15,7 @@ mod listener;
 mod outbox;
 mod service;
 mod transport;
+mod turn;
 mod unsent;
 
 pub use listener::{Admission, Limits, Listener, ListenerError, Stops};
