@@ -76,6 +76,7 @@ impl LogDirectory {
         let partitions = self.partitions()?;
         let (logs, failed) = match closed {
             Some(closed) if are_these(&closed, &partitions) => {
+                self.forget_all_but(|partition| is_among(&closed, partition))?;
                 let logs = closed.iter().map(|(partition, summary)| self.loaded(partition, summary, options));
                 (logs.collect(), Vec::new())
             }
@@ -158,21 +159,23 @@ impl LogDirectory {
             offsets.retain(|partition, _| failed.iter().any(|failed: &FailedLog| failed.partition == *partition));
             self.keep(name, offsets);
         }
-        // A log that was deleted is not the one that the next of its name is.
-        let gone: Vec<_> = recovery_points
-            .keys()
-            .chain(log_starts.keys())
-            .filter(|partition| partitions.binary_search(partition).is_err())
-            .cloned()
-            .collect();
-        if !gone.is_empty() {
-            self.forget(&gone).map_err(|error| self.unwritten(names::RECOVERY_POINTS, &error))?;
-        }
+        self.forget_all_but(|partition| partitions.binary_search(partition).is_ok())?;
         // Nothing may be appended below a recovery point: the next recovery would not dare to cut it.
         if broken_promise {
             self.write_recovery_points(&logs).map_err(|error| self.unwritten(names::RECOVERY_POINTS, &error))?;
         }
         Ok((logs, failed))
+    }
+
+    /// A log that was deleted, or removed by hand because it was damaged, is not the one that the next of its name is.
+    fn forget_all_but(&self, is_here: impl Fn(&TopicPartition) -> bool) -> Result<(), DirectoryError> {
+        let named =
+            self.offsets(names::RECOVERY_POINTS)?.into_keys().chain(self.offsets(names::LOG_STARTS)?.into_keys());
+        let gone: Vec<_> = named.filter(|partition| !is_here(partition)).collect();
+        if gone.is_empty() {
+            return Ok(());
+        }
+        self.forget(&gone).map_err(|error| self.unwritten(names::RECOVERY_POINTS, &error))
     }
 
     fn unwritten(&self, name: &str, error: &StorageError) -> DirectoryError {

@@ -281,7 +281,7 @@ fn logs_that_were_moved_by_hand_after_a_clean_stop_are_found() {
 }
 
 #[test]
-fn damaged_log_is_still_damaged_after_a_clean_stop() {
+fn damaged_log_is_damaged_after_a_clean_stop_and_forgotten_when_it_is_removed() {
     let disk = formatted();
     let directory = open(&disk, "c", 1).unwrap();
     directory.load(&|_| Arc::default(), 1).unwrap();
@@ -302,4 +302,13 @@ fn damaged_log_is_still_damaged_after_a_clean_stop() {
         assert_eq!(loaded.failed.iter().map(|failed| &*failed.partition.topic).collect::<Vec<_>>(), ["bad"]);
         directory.close(&loaded.logs, 7, 1).unwrap();
     }
+
+    disk.remove_dir_all(Path::new("/d/bad-0")).unwrap();
+    let directory = open(&disk, "c", 1).unwrap();
+    directory.load(&|_| Arc::default(), 1).unwrap();
+    let successor = directory.create_log(TopicPartition::new("bad", 0), Uuid::ZERO, Arc::default());
+    append(&successor, 1);
+    drop((successor, directory));
+    let loaded = open(&disk, "c", 1).unwrap().load(&|_| Arc::default(), 1).unwrap();
+    assert!(loaded.failed.is_empty(), "it is held to the recovery point of another log: {:?}", loaded.failed);
 }

@@ -136,8 +136,6 @@ impl Log {
             Ok(is_placed)
         })?;
         if is_placed {
-            // Somebody else may be making names durable, this one included: that must be over.
-            let _turn = self.sync_turn.lock();
             self.home.sync_names()?;
         } else {
             self.home.remove(&unplaced)?;

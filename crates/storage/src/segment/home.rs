@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use runtime::{Disk, Entry, File, Open};
 use types::{TopicPartition, Uuid};
 
@@ -21,7 +21,9 @@ pub(crate) struct Home {
     pub(crate) disk: Disk,
     pub(crate) partition: TopicPartition,
     place: RwLock<Place>,
-    /// Names were made or removed that are not synced.
+    /// Held while names are synced: who finds none left to sync must know that the sync that took them is over.
+    names_turn: Mutex<()>,
+    /// Names were made or removed that are not synced. Set after the change, or a sync could come in between.
     names_changed: AtomicBool,
     /// The topic's id was written and is not synced.
     identity_changed: AtomicBool,
@@ -42,6 +44,7 @@ impl Home {
             disk,
             partition,
             place: RwLock::new(Place { path, health }),
+            names_turn: Mutex::new(()),
             // An earlier process may have made what it did not live to sync.
             names_changed: AtomicBool::new(true),
             identity_changed: AtomicBool::new(true),
@@ -127,10 +130,11 @@ impl Home {
     }
 
     pub(crate) fn open(&self, name: &str, how: Open) -> Result<File, StorageError> {
+        let file = self.with_file("open", name, |disk, path| disk.open(path, how));
         if how == Open::Create || how == Open::CreateNew {
             self.names_changed.store(true, Ordering::Release);
         }
-        self.with_file("open", name, |disk, path| disk.open(path, how))
+        file
     }
 
     /// Opens a file that need not exist.
@@ -148,8 +152,9 @@ impl Home {
         if durably {
             return self.with_file("write", name, |disk, path| disk.write_durably(path, content));
         }
+        let written = self.with_file("write", name, |disk, path| disk.write_replacing(path, content));
         self.names_changed.store(true, Ordering::Release);
-        self.with_file("write", name, |disk, path| disk.write_replacing(path, content))
+        written
     }
 
     /// Writes the topic's id; it becomes durable with the first sync of names.
@@ -253,6 +258,8 @@ impl Home {
     /// Makes new and removed names durable, where there are any. Nobody tries it again after a failure, so that takes the directory
     /// offline, also where the disk is only full.
     pub(crate) fn sync_names(&self) -> Result<(), StorageError> {
+        let _turn = self.names_turn.lock();
+        self.check()?;
         self.sync_new_names().inspect_err(|error| {
             if !matches!(error, StorageError::Deleted { .. }) {
                 self.health().fail(error);
@@ -278,5 +285,33 @@ fn if_there<T>(result: io::Result<T>) -> io::Result<Option<T>> {
         Ok(value) => Ok(Some(value)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::time::Duration;
+
+    use runtime::SimulatedDisk;
+
+    use super::*;
+
+    #[test]
+    fn nobody_overtakes_a_sync_of_names() {
+        let simulated = SimulatedDisk::new(1);
+        let home = Home::new(simulated.disk(), TopicPartition::new("t", 0), "/t-0".into(), Arc::default());
+        home.make().unwrap();
+        simulated.hold_writes_to("t-0");
+        let (done, synced) = mpsc::channel();
+        std::thread::scope(|scope| {
+            for _ in 0..2 {
+                scope.spawn(|| done.send(home.sync_names()));
+            }
+            let early = synced.recv_timeout(Duration::from_millis(100));
+            simulated.let_writes_go();
+            assert!(early.is_err(), "the disk has synced nothing");
+        });
+        assert_eq!(synced.try_iter().filter(Result::is_ok).count(), 2);
     }
 }

@@ -10,6 +10,7 @@
 
 mod chance;
 mod content;
+mod file;
 mod gate;
 mod names;
 
@@ -24,6 +25,7 @@ use parking_lot::Mutex;
 use super::{Disk, Entry, Kind, Open, Space};
 use chance::{Chance, Loss};
 use content::Content;
+pub(super) use file::SimulatedFile;
 use gate::Gate;
 use names::{Id, Names, ROOT};
 
@@ -57,6 +59,8 @@ struct State {
     /// Operations so far.
     operations: u64,
     faults: BTreeMap<u64, Fault>,
+    /// What befalls the next operation with this in its path.
+    aimed: Option<(String, Fault)>,
     full: bool,
     /// Bytes that fit on it.
     capacity: u64,
@@ -74,16 +78,6 @@ enum Room {
     /// Put aside by the write before; a file system that does not keep that promise fails with it.
     Promised,
     NotNeeded,
-}
-
-/// An open file.
-#[derive(Debug)]
-pub(super) struct SimulatedFile {
-    disk: SimulatedDisk,
-    id: Id,
-    /// Under which it was opened.
-    path: PathBuf,
-    start: u64,
 }
 
 /// A held lock.
@@ -121,6 +115,7 @@ impl SimulatedDisk {
                 locks: BTreeMap::new(),
                 operations: 0,
                 faults: BTreeMap::new(),
+                aimed: None,
                 full: false,
                 capacity: TOTAL,
                 powered: true,
@@ -149,9 +144,16 @@ impl SimulatedDisk {
         state.faults.insert(operation, fault);
     }
 
+    /// This befalls the next operation with `part` in its path, whatever other threads do before.
+    pub fn fail_next_on(&self, part: &str, fault: Fault) {
+        self.0.lock().aimed = Some((part.to_owned(), fault));
+    }
+
     /// Nothing befalls any later operation.
     pub fn clear_faults(&self) {
-        self.0.lock().faults.clear();
+        let mut state = self.0.lock();
+        state.faults.clear();
+        state.aimed = None;
     }
 
     /// Everything that needs room fails with ENOSPC as long as this holds.
@@ -159,7 +161,7 @@ impl SimulatedDisk {
         self.0.lock().full = full;
     }
 
-    /// Writes to open files with this in their path wait, and so do the threads that write.
+    /// Writes to open files and syncs of directories with this in their path wait, and so do their threads.
     pub fn hold_writes_to(&self, part: &str) {
         self.1.close_to(part);
     }
@@ -216,7 +218,9 @@ impl SimulatedDisk {
         state.check_power()?;
         let number = state.operations;
         state.operations += 1;
-        let mut fault = state.faults.remove(&number);
+        let what = what();
+        let aimed = state.aimed.take_if(|(part, _)| what.contains(part.as_str())).map(|(_, fault)| fault);
+        let mut fault = state.faults.remove(&number).or(aimed);
         if fault == Some(Fault::Full) && room == Room::NotNeeded {
             fault = None;
         }
@@ -225,8 +229,8 @@ impl SimulatedDisk {
         }
         state.faulted |= fault.is_some();
         state.trace.push(match fault {
-            None => what(),
-            Some(fault) => format!("{} {fault:?}", what()),
+            None => what,
+            Some(fault) => format!("{what} {fault:?}"),
         });
         if fault == Some(Fault::PowerCut) {
             state.powered = false;
@@ -367,6 +371,7 @@ impl SimulatedDisk {
     }
 
     pub(super) fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        self.1.pass(path);
         self.operate_whole(
             || format!("sync {}/", path.display()),
             Room::NotNeeded,
@@ -396,72 +401,6 @@ impl SimulatedDisk {
         }
         state.locks.insert(path.to_owned(), start);
         Ok(Some(HeldLock { disk: self.clone(), path: path.to_owned(), start }))
-    }
-}
-
-impl SimulatedFile {
-    pub(super) fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.disk.read_state(|state| {
-            let content = state.content(self)?.bytes();
-            let rest = usize::try_from(offset).ok().and_then(|offset| content.get(offset..)).unwrap_or_default();
-            let count = rest.len().min(buffer.len());
-            buffer[..count].copy_from_slice(&rest[..count]);
-            Ok(count)
-        })
-    }
-
-    pub(super) fn write_all_at(&self, pieces: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
-        self.disk.1.pass(&self.path);
-        let mut bytes: Vec<u8> = pieces.iter().flat_map(|piece| piece.iter().copied()).collect();
-        let length = bytes.len();
-        let what = || format!("write {} bytes at {offset} of {}", length, self.id);
-        self.disk.operate(what, Room::Needed, |state, fault| {
-            let grows = (offset + length as u64).saturating_sub(state.content(self)?.bytes().len() as u64);
-            let fault = fault.or((grows > state.available()).then_some(Fault::Full));
-            if fault.is_some() {
-                let done = state.chance.below(bytes.len() as u64 + 1) as usize;
-                bytes.truncate(done);
-            }
-            state.content_mut(self)?.write(offset, &bytes);
-            fault.map_or(Ok(()), |fault| Err(fault.error()))
-        })
-    }
-
-    pub(super) fn set_len(&self, length: u64) -> io::Result<()> {
-        let room = if length > self.len()? { Room::Needed } else { Room::NotNeeded };
-        self.disk.operate_whole(
-            || format!("cut {} to {length}", self.id),
-            room,
-            |state| {
-                if length.saturating_sub(state.content(self)?.bytes().len() as u64) > state.available() {
-                    return Err(Fault::Full.error());
-                }
-                state.content_mut(self)?.set_len(length);
-                Ok(())
-            },
-        )
-    }
-
-    pub(super) fn sync_data(&self) -> io::Result<()> {
-        self.disk.operate(
-            || format!("sync {}", self.id),
-            Room::Promised,
-            |state, fault| {
-                let Some(fault) = fault else {
-                    state.content_mut(self)?.sync();
-                    return Ok(());
-                };
-                if fault != Fault::PowerCut {
-                    let State { files, chance, .. } = state;
-                    files.get_mut(&self.id).ok_or_else(dead)?.fail_sync(chance);
-                }
-                Err(fault.error())
-            },
-        )
-    }
-
-    pub(super) fn len(&self) -> io::Result<u64> {
-        self.disk.read_state(|state| Ok(state.content(self)?.bytes().len() as u64))
     }
 }
 

@@ -1,0 +1,83 @@
+//! `SimulatedFile`: reads, writes and syncs, and what a fault leaves of each.
+
+use std::io::{self, IoSlice};
+use std::path::PathBuf;
+
+use super::names::Id;
+use super::{Fault, Room, SimulatedDisk, State, dead};
+
+/// An open file.
+#[derive(Debug)]
+pub(crate) struct SimulatedFile {
+    pub(super) disk: SimulatedDisk,
+    pub(super) id: Id,
+    /// Under which it was opened.
+    pub(super) path: PathBuf,
+    pub(super) start: u64,
+}
+
+impl SimulatedFile {
+    pub(crate) fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.disk.read_state(|state| {
+            let content = state.content(self)?.bytes();
+            let rest = usize::try_from(offset).ok().and_then(|offset| content.get(offset..)).unwrap_or_default();
+            let count = rest.len().min(buffer.len());
+            buffer[..count].copy_from_slice(&rest[..count]);
+            Ok(count)
+        })
+    }
+
+    pub(crate) fn write_all_at(&self, pieces: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
+        self.disk.1.pass(&self.path);
+        let mut bytes: Vec<u8> = pieces.iter().flat_map(|piece| piece.iter().copied()).collect();
+        let length = bytes.len();
+        let what = || format!("write {} bytes at {offset} of {}", length, self.path.display());
+        self.disk.operate(what, Room::Needed, |state, fault| {
+            let grows = (offset + length as u64).saturating_sub(state.content(self)?.bytes().len() as u64);
+            let fault = fault.or((grows > state.available()).then_some(Fault::Full));
+            if fault.is_some() {
+                let done = state.chance.below(bytes.len() as u64 + 1) as usize;
+                bytes.truncate(done);
+            }
+            state.content_mut(self)?.write(offset, &bytes);
+            fault.map_or(Ok(()), |fault| Err(fault.error()))
+        })
+    }
+
+    pub(crate) fn set_len(&self, length: u64) -> io::Result<()> {
+        let room = if length > self.len()? { Room::Needed } else { Room::NotNeeded };
+        self.disk.operate_whole(
+            || format!("cut {} to {length}", self.path.display()),
+            room,
+            |state| {
+                if length.saturating_sub(state.content(self)?.bytes().len() as u64) > state.available() {
+                    return Err(Fault::Full.error());
+                }
+                state.content_mut(self)?.set_len(length);
+                Ok(())
+            },
+        )
+    }
+
+    pub(crate) fn sync_data(&self) -> io::Result<()> {
+        self.disk.operate(
+            || format!("sync {}", self.path.display()),
+            Room::Promised,
+            |state, fault| {
+                let Some(fault) = fault else {
+                    state.content_mut(self)?.sync();
+                    return Ok(());
+                };
+                if fault != Fault::PowerCut {
+                    let State { files, chance, .. } = state;
+                    files.get_mut(&self.id).ok_or_else(dead)?.fail_sync(chance);
+                }
+                Err(fault.error())
+            },
+        )
+    }
+
+    pub(crate) fn len(&self) -> io::Result<u64> {
+        self.disk.read_state(|state| Ok(state.content(self)?.bytes().len() as u64))
+    }
+}
