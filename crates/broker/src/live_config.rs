@@ -41,6 +41,13 @@ impl LiveConfig {
     /// The settings with everything on top that fits.
     pub(crate) fn settings(&self, settings: &Arc<Settings>) -> Arc<Settings> {
         let mut left = self.clone();
+        // Apache Kafka may have taken one. Here its text would be the password.
+        for layer in [&mut left.dynamic_default, &mut left.dynamic_broker] {
+            let unresolved =
+                layer.extract_if(.., |key, value| key.ends_with("sasl.jaas.config") && config::has_variable(value));
+            unresolved
+                .for_each(|(key, _)| tracing::warn!(key, "a login with a variable, set at run time, is passed over"));
+        }
         loop {
             let errors = match settings.overlaid(&left.dynamic_default, &left.dynamic_broker) {
                 Ok(overlaid) => return Arc::new(overlaid),

@@ -4,6 +4,9 @@ use config::Settings;
 use observe::Page;
 use runtime::{Budget, Permit};
 
+/// Twice the largest request that a producer sends by default.
+const USUAL_REQUEST: usize = 2 * 1024 * 1024;
+
 /// The budgets that all connections of the node share. Clones are the same budgets.
 #[derive(Clone, Debug)]
 pub(crate) struct Memory {
@@ -19,7 +22,7 @@ impl Memory {
     pub(crate) fn of(settings: &Settings) -> Memory {
         let bytes = |name: &str| usize::try_from(settings.get_long(name)).unwrap_or(1).max(1);
         Memory {
-            requests: Budget::new(settings.request_memory_bytes().max(1) as usize),
+            requests: Budget::with_room_for(USUAL_REQUEST, settings.request_memory_bytes().max(1) as usize),
             strangers: Budget::new(bytes("vltava.unauthenticated.memory.bytes")),
             answers: Budget::new(bytes("vltava.answer.memory.bytes")),
         }
@@ -52,6 +55,7 @@ mod tests {
         let half = memory.requests.limit() / 2;
         let _waits = memory.to_wait(half).expect("nobody else is there");
         assert!(memory.to_wait(1).is_none());
-        assert!(memory.requests.try_acquire(half).is_some());
+        let come: Vec<_> = std::iter::from_fn(|| memory.requests.try_acquire(USUAL_REQUEST)).collect();
+        assert_eq!(come.len() * USUAL_REQUEST, half);
     }
 }

@@ -43,7 +43,7 @@ pub use key::{Acted, DefaultValue, Importance, Key, Kind, Scope, Synonym, Update
 pub use listeners::{Listener, Listeners, SecurityProtocol};
 pub use nearest::{nearest, nearest_of};
 pub use properties::{MAX_FILE_BYTES, Properties, PropertiesError, Property};
-pub use providers::{Elsewhere, Lookup, is_about_providers, resolve_argument, resolve_variables};
+pub use providers::{Elsewhere, Lookup, has_variable, is_about_providers, resolve_argument, resolve_variables};
 pub use quorum_voters::Voter;
 pub use resolve::{BrokerLayers, Resolved, Source, SourcedValue, resolve_broker, resolve_group, resolve_topic};
 pub use settings::{Settings, is_sensitive};

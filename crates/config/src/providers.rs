@@ -114,6 +114,11 @@ struct Variable<'a> {
     key: &'a str,
 }
 
+/// Is there a `${provider:key}` in this value?
+pub fn has_variable(value: &str) -> bool {
+    next_variable(value).is_some()
+}
+
 /// The text before the next variable, the variable, and the text behind it. Braces without a colon are none.
 fn next_variable(text: &str) -> Option<(&str, Variable<'_>, &str)> {
     let mut from = 0;

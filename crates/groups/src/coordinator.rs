@@ -67,6 +67,13 @@ impl GroupCoordinator {
         self.name_bytes + self.offsets.bytes() + self.pending.bytes()
     }
 
+    /// Tells the other coordinators what this one takes now. Its next decision, which does so too, may be far away.
+    pub fn share_usage(&self, soft: &mut Soft) {
+        soft.own_groups.set(self.group_count());
+        soft.consumer_bytes.set(self.consumer_bytes);
+        soft.offset_bytes.set(self.offset_bytes());
+    }
+
     /// The committed offset of a partition.
     pub fn offset(&self, group_id: &str, topic: &str, partition: i32) -> Option<&OffsetAndMetadata> {
         self.offsets.get(group_id, topic, partition)
@@ -248,9 +255,7 @@ impl<'a> Turn<'a> {
         }
         // The log has what the last decision removed.
         soft.cleared_topics.clear();
-        soft.own_groups.set(durable.group_count());
-        soft.consumer_bytes.set(durable.consumer_bytes);
-        soft.offset_bytes.set(durable.offset_bytes());
+        durable.share_usage(soft);
         Turn { durable, soft, now, out: Decision::default(), drafts: BTreeMap::new() }
     }
 
@@ -294,7 +299,7 @@ impl<'a> Turn<'a> {
         let options = &self.soft.options;
         self.durable.group_count() < options.max_groups
             && self.soft.usage.groups() < options.max_groups_of_node
-            && self.soft.usage.offset_bytes() < options.max_offset_bytes
+            && self.soft.usage.offset_bytes() < machine::for_newcomers(options.max_offset_bytes)
     }
 
     /// A group with members or pending members.

@@ -14,7 +14,7 @@ pub use ledger::{DRIVER, Decision, Ledger, Ticket, replay};
 pub use shared_map::SharedMap;
 pub use time::Now;
 pub use timers::Timers;
-pub use total::{Share, Total};
+pub use total::{Share, Total, for_newcomers};
 
 use std::time::Duration;
 

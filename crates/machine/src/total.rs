@@ -3,6 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+/// How much of a limit may be used up by what is new. The rest lets those go on who are there.
+pub fn for_newcomers(limit: usize) -> usize {
+    limit - limit / 8
+}
+
 /// A count that several ledgers make together. Clones are the same count.
 #[derive(Clone, Debug, Default)]
 pub struct Total(Arc<AtomicUsize>);

@@ -466,17 +466,14 @@ impl<S: Service> Connection<S> {
             if ours {
                 self.partial_since = self.partial_since.map(|_| now);
             }
-            if let Some(since) = self.partial_since {
-                let contended = self.frames.budget().used() > self.frames.budget().limit() / 2;
-                if contended && now - since > PARTIAL_PATIENCE {
-                    return Poll::Ready(End::Stalled);
-                }
+            let is_overdue = self.partial_since.is_some_and(|since| now - since > PARTIAL_PATIENCE);
+            if is_overdue && self.frames.budget().is_contended() {
+                return Poll::Ready(End::Stalled);
             }
             if let Some((taken, since)) = self.taken {
-                let contended = self.bounds.answers.used() > self.bounds.answers.limit() / 2;
                 if taken != self.outbox.taken() {
                     self.taken = Some((self.outbox.taken(), now));
-                } else if contended && now - since > PARTIAL_PATIENCE {
+                } else if self.bounds.answers.is_contended() && now - since > PARTIAL_PATIENCE {
                     return Poll::Ready(End::Deaf);
                 }
             }

@@ -19,6 +19,15 @@ struct State {
     /// Held by the first of them: it alone looks at what is given back. The others queue up for it.
     turn: Mutex<()>,
     freed: Notify,
+    lane: Option<Lane>,
+}
+
+/// Where large requests queue up before they may ask the budget itself.
+#[derive(Debug)]
+struct Lane {
+    /// Requests for more than so many bytes are large.
+    above: usize,
+    budget: Budget,
 }
 
 /// One who waits; counted as long as this lives.
@@ -42,13 +51,25 @@ impl Drop for Waiting<'_> {
 pub struct Permit {
     budget: Budget,
     bytes: usize,
+    /// The same bytes in the lane of large requests.
+    lane: Option<Box<Permit>>,
 }
 
 impl Budget {
     /// A budget of so many bytes.
     pub fn new(limit: usize) -> Budget {
+        Budget::of(limit, None)
+    }
+
+    /// A budget of which requests for more than `small` bytes leave an eighth to the others: they wait for each other, and nobody else
+    /// waits behind them meanwhile.
+    pub fn with_room_for(small: usize, limit: usize) -> Budget {
+        Budget::of(limit, Some(Lane { above: small, budget: Budget::new(limit - limit / 8) }))
+    }
+
+    fn of(limit: usize, lane: Option<Lane>) -> Budget {
         let (used, waiting) = (AtomicUsize::new(0), AtomicUsize::new(0));
-        Budget(Arc::new(State { limit, used, waiting, turn: Mutex::new(()), freed: Notify::new() }))
+        Budget(Arc::new(State { limit, used, waiting, turn: Mutex::new(()), freed: Notify::new(), lane }))
     }
 
     /// Bytes held now.
@@ -61,9 +82,25 @@ impl Budget {
         self.0.limit
     }
 
+    /// Is more than half of it held, or does somebody wait?
+    pub fn is_contended(&self) -> bool {
+        let is_awaited = |budget: &Budget| budget.0.waiting.load(Ordering::Relaxed) > 0;
+        self.used() > self.limit() / 2 || is_awaited(self) || self.lane_of(usize::MAX).is_some_and(is_awaited)
+    }
+
+    fn lane_of(&self, bytes: usize) -> Option<&Budget> {
+        self.0.lane.as_ref().filter(|lane| bytes > lane.above).map(|lane| &lane.budget)
+    }
+
     /// The right to hold `bytes` more, or nothing; nothing also as long as others wait. A request larger than the whole budget is
     /// granted when nobody holds anything: it could never be granted otherwise, and one alone is bounded by the caller's own limit.
     pub fn try_acquire(&self, bytes: usize) -> Option<Permit> {
+        let Some(lane) = self.lane_of(bytes) else { return self.take_in_turn(bytes) };
+        let in_lane = lane.take_in_turn(bytes)?;
+        Some(self.take_in_turn(bytes)?.behind(in_lane))
+    }
+
+    fn take_in_turn(&self, bytes: usize) -> Option<Permit> {
         if self.0.waiting.load(Ordering::SeqCst) > 0 { None } else { self.take(bytes) }
     }
 
@@ -74,7 +111,7 @@ impl Budget {
                 return None;
             }
             match self.0.used.compare_exchange_weak(used, used + bytes, Ordering::AcqRel, Ordering::Relaxed) {
-                Ok(_) => return Some(Permit { budget: self.clone(), bytes }),
+                Ok(_) => return Some(Permit { budget: self.clone(), bytes, lane: None }),
                 Err(now) => used = now,
             }
         }
@@ -83,7 +120,13 @@ impl Budget {
     /// Waits for the right to hold `bytes` more, behind those who wait already. Whoever waits must not hold a part of the same budget:
     /// those behind may wait for just that.
     pub async fn acquire(&self, bytes: usize) -> Permit {
-        if let Some(permit) = self.try_acquire(bytes) {
+        let Some(lane) = self.lane_of(bytes) else { return self.wait_for(bytes).await };
+        let in_lane = lane.wait_for(bytes).await;
+        self.wait_for(bytes).await.behind(in_lane)
+    }
+
+    async fn wait_for(&self, bytes: usize) -> Permit {
+        if let Some(permit) = self.take_in_turn(bytes) {
             return permit;
         }
         // Counted before the next look: who gives back either sees the count, or was early enough for the look to find it.
@@ -102,6 +145,11 @@ impl Budget {
 }
 
 impl Permit {
+    fn behind(mut self, in_lane: Permit) -> Permit {
+        self.lane = Some(Box::new(in_lane));
+        self
+    }
+
     /// How many bytes it stands for.
     pub fn bytes(&self) -> usize {
         self.bytes
@@ -117,7 +165,7 @@ impl Permit {
     pub fn split(&mut self, bytes: usize) -> Permit {
         let bytes = bytes.min(self.bytes);
         self.bytes -= bytes;
-        Permit { budget: self.budget.clone(), bytes }
+        Permit { budget: self.budget.clone(), bytes, lane: None }
     }
 }
 
@@ -181,6 +229,22 @@ mod tests {
         assert_eq!((large.bytes(), budget.used()), (10, 10));
         drop(large);
         assert_eq!(small.await.expect("not cancelled").bytes(), 1);
+    }
+
+    #[tokio::test]
+    async fn large_requests_that_wait_for_each_other_hold_no_small_one_up() {
+        let budget = Budget::with_room_for(10, 80);
+        let first = budget.acquire(30).await;
+        assert!(!budget.is_contended());
+        let second = tokio::spawn({
+            let budget = budget.clone();
+            async move { budget.acquire(60).await }
+        });
+        tokio::task::yield_now().await;
+        assert!(budget.is_contended());
+        let _small = budget.try_acquire(10).expect("it need not wait");
+        drop(first);
+        assert_eq!(second.await.expect("not cancelled").bytes(), 60);
     }
 
     #[tokio::test]

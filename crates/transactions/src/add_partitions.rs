@@ -92,7 +92,7 @@ impl Turn<'_> {
             return Err(ErrorCode::UnknownServerError);
         }
         let (id, before) = (&command.transactional_id, transaction);
-        if !self.has_memory_for(added.bytes(id).saturating_sub(before.bytes(id))) {
+        if self.memory_with(added.bytes(id).saturating_sub(before.bytes(id))) > self.soft.options.max_bytes {
             return Err(ErrorCode::PolicyViolation);
         }
         Ok(Some(added))

@@ -48,6 +48,11 @@ impl TransactionCoordinator {
         self.transactions.len()
     }
 
+    /// Tells the other coordinators what this one takes now. Its next decision, which does so too, may be far away.
+    pub fn share_usage(&self, soft: &mut Soft) {
+        soft.bytes.set(self.bytes);
+    }
+
     /// How many transactional ids are in each state, in the order of the states.
     pub fn count_by_state(&self) -> [usize; TransactionState::ALL.len()] {
         let mut counts = [0; TransactionState::ALL.len()];
@@ -157,7 +162,7 @@ pub(crate) struct Turn<'a> {
 
 impl<'a> Turn<'a> {
     fn begin(durable: &'a TransactionCoordinator, soft: &'a mut Soft, now: Now) -> Turn<'a> {
-        soft.bytes.set(durable.bytes);
+        durable.share_usage(soft);
         Turn { durable, soft, now, out: Decision::default(), changed: BTreeMap::new() }
     }
 
@@ -216,9 +221,9 @@ impl<'a> Turn<'a> {
         self.out.records.push(record);
     }
 
-    /// Is there memory for so much more?
-    pub(crate) fn has_memory_for(&self, bytes: usize) -> bool {
-        self.soft.bytes.total().get().saturating_add(bytes) <= self.soft.options.max_bytes
+    /// What all coordinators would take with so many bytes more.
+    pub(crate) fn memory_with(&self, bytes: usize) -> usize {
+        self.soft.bytes.total().get().saturating_add(bytes)
     }
 
     /// Would this state fit in one record?

@@ -69,7 +69,8 @@ impl Turn<'_> {
             let fresh = command.fresh_producer_id;
             let new = Transaction::new(fresh.unwrap_or(NO_PRODUCER_ID), command.timeout_ms, self.now.wall_ms);
             if self.durable.transactions.len() >= self.soft.options.max_transactional_ids
-                || !self.has_memory_for(new.bytes(&command.transactional_id))
+                || self.memory_with(new.bytes(&command.transactional_id))
+                    > machine::for_newcomers(self.soft.options.max_bytes)
             {
                 return Err(ErrorCode::PolicyViolation);
             }

@@ -51,6 +51,9 @@ fn check_login(name: &str, value: &str) -> Result<(), Refusal> {
     };
     let of_key = before.split('.').rev().nth(1).and_then(|name| Mechanism::parse(&name.to_uppercase()));
     let refused = |reason: String| Refusal::new(ErrorCode::InvalidConfig, format!("{name}: {reason}"));
+    if config::has_variable(value) {
+        return Err(refused("variables are looked up in the node's own file only: give the value itself".to_owned()));
+    }
     let modules = LoginModule::parse(value).map_err(|error| refused(error.to_string()))?;
     let is_served = |module: &LoginModule| {
         let mut meant = Mechanism::ALL.iter().filter(|it| of_key.is_none_or(|mechanism| mechanism == **it));
@@ -169,6 +172,7 @@ mod tests {
             (key, own.replace("plain.Plain", "scram.Scram")),
             (key, format!("{own} {fetched}")),
             (key, own.replace(';', "")),
+            (key, own.replace("a-secret", "${env:PASSWORD}")),
         ] {
             let refused = check(name, &value).expect_err("it is refused");
             assert_eq!(refused.code, ErrorCode::InvalidConfig);

@@ -66,7 +66,8 @@ impl Hosted for GroupCoordinator {
         })
     }
 
-    fn count(soft: &mut Soft, counts: &GroupCounts) {
+    fn count(&self, soft: &mut Soft, counts: &GroupCounts) {
+        self.share_usage(soft);
         let tally = soft.take_tally();
         if tally != Tally::default() {
             counts.add(&tally);

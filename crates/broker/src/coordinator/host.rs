@@ -283,7 +283,7 @@ impl<L: Hosted> Host<L> {
                     state.refusals = 0;
                 }
                 decision.records.iter().for_each(|record| ledger.apply(record));
-                L::count(soft, &self.counted.decisions);
+                ledger.count(soft, &self.counted.decisions);
                 let end = self.partition.log_end();
                 state.held_back.extend(decision.answers.into_iter().map(|(ticket, answer)| (end, ticket, answer)));
                 self.release(state);
@@ -291,7 +291,7 @@ impl<L: Hosted> Host<L> {
             }
             Err(code) if L::leaves_soft_alone(&decision.records) => {
                 // What did not happen does not count.
-                L::count(soft, &L::Counts::default());
+                ledger.count(soft, &L::Counts::default());
                 for (ticket, answer) in decision.answers {
                     if let Some(sender) = state.waiting.remove(&ticket) {
                         let _ = sender.send(L::refuse(answer, code));

@@ -55,8 +55,8 @@ pub(crate) trait Hosted:
     /// Did the decision on these records leave the soft state alone? Then nothing has to be rebuilt if the log refuses them.
     fn leaves_soft_alone(records: &[Self::Record]) -> bool;
 
-    /// Counts what was decided since this was called last.
-    fn count(soft: &mut Self::Soft, counts: &Self::Counts);
+    /// Counts what was decided since this was called last, and the memory that it takes.
+    fn count(&self, soft: &mut Self::Soft, counts: &Self::Counts);
 
     /// Carries out what the ledger has ordered; see `machine::DRIVER`.
     fn carry_out(host: &Arc<Host<Self>>, order: Self::Answer);

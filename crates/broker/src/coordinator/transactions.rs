@@ -76,7 +76,9 @@ impl Hosted for TransactionCoordinator {
         false
     }
 
-    fn count(_: &mut Soft, (): &()) {}
+    fn count(&self, soft: &mut Soft, (): &()) {
+        self.share_usage(soft);
+    }
 
     fn carry_out(host: &Arc<Host<TransactionCoordinator>>, order: Answer) {
         if let Answer::WriteMarkers(order) = order {

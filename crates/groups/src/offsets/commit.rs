@@ -4,7 +4,7 @@
 //! if there is none. The offsets a request asks for are kept by name: version 10, which names topics by id, is translated
 //! before it comes here.
 
-use machine::Ticket;
+use machine::{Ticket, for_newcomers};
 use types::{ErrorCode, LeaderEpoch, Offset, Str, Uuid};
 
 use super::by_partition::MOST_BYTES;
@@ -92,7 +92,7 @@ impl Turn<'_> {
         let size: usize = records.iter().map(GroupRecord::estimated_bytes).sum();
         let refusal = match checked {
             Ok(_) if size > self.soft.options.max_record_bytes => Some(ErrorCode::UnknownServerError),
-            Ok(_) if !self.has_memory_for(&records, size) => Some(ErrorCode::PolicyViolation),
+            Ok(_) if !self.has_memory_for(&command, &records, size) => Some(ErrorCode::PolicyViolation),
             Ok(_) => None,
             Err(code) => Some(code),
         };
@@ -103,18 +103,21 @@ impl Turn<'_> {
         self.answer(ticket, Answer::CommitOffsets(topics));
     }
 
-    /// Is there memory for these offsets? Those that take the place of others and say no more need none.
-    fn has_memory_for(&self, records: &[GroupRecord], size: usize) -> bool {
-        let most = size + records.len() * MOST_BYTES;
+    /// Is there memory for these offsets? Those that take the place of others and say no more need none, but while their transaction is
+    /// open: new ones leave room for that.
+    fn has_memory_for(&self, command: &CommitOffsets, records: &[GroupRecord], size: usize) -> bool {
+        let most = self.soft.usage.offset_bytes().saturating_add(size + records.len() * MOST_BYTES);
+        let limit = self.soft.options.max_offset_bytes;
         let takes_place = |record: &GroupRecord| match record {
-            GroupRecord::OffsetCommit { key, value: Some(value) } => {
+            GroupRecord::OffsetCommit { key, value: Some(value) }
+            | GroupRecord::TransactionalOffsetCommit { key, value, .. } => {
                 let standing = self.durable.offsets.get(&key.group, &key.topic, key.partition);
                 standing.is_some_and(|standing| value.metadata.len() <= standing.metadata.len())
             }
             _ => false,
         };
-        self.soft.usage.offset_bytes().saturating_add(most) <= self.soft.options.max_offset_bytes
-            || records.iter().all(takes_place)
+        most <= for_newcomers(limit)
+            || (records.iter().all(takes_place) && (command.transaction.is_none() || most <= limit))
     }
 
     /// May this be committed? A commit also tells that its member is alive, and must not wait behind its held heartbeat.

@@ -134,14 +134,13 @@ impl Turn<'_> {
         require_stable: bool,
     ) -> FetchedTopic {
         let offsets = committed.and_then(|topics| topics.get(topic.name.as_str()));
+        let meant = if topic.topic_id.is_zero() { self.present_id(&topic.name) } else { topic.topic_id };
         let partitions = topic.partitions.iter().map(|&partition| {
             if require_stable && self.durable.pending.is_open(group_id, &topic.name, partition) {
                 return FetchedPartition::none(partition, ErrorCode::UnstableOffsetCommit);
             }
             match offsets.and_then(|offsets| offsets.get(&partition)) {
-                Some(offset) if is_same_topic(offset.topic_id, topic.topic_id) => {
-                    FetchedPartition::found(partition, offset)
-                }
+                Some(offset) if is_same_topic(offset.topic_id, meant) => FetchedPartition::found(partition, offset),
                 _ => FetchedPartition::none(partition, ErrorCode::None),
             }
         });
@@ -155,21 +154,19 @@ impl Turn<'_> {
         committed: Option<&Topics<OffsetAndMetadata>>,
         require_stable: bool,
     ) -> Vec<FetchedTopic> {
-        let topics = committed.into_iter().flatten().map(|(name, offsets)| FetchedTopic {
-            name: name.clone(),
-            topic_id: Uuid::ZERO,
-            partitions: offsets
-                .iter()
-                .map(|(&partition, offset)| {
-                    if require_stable && self.durable.pending.is_open(group_id, name, partition) {
-                        FetchedPartition::none(partition, ErrorCode::UnstableOffsetCommit)
-                    } else {
-                        FetchedPartition::found(partition, offset)
-                    }
-                })
-                .collect(),
+        let topics = committed.into_iter().flatten().map(|(name, offsets)| {
+            let meant = self.present_id(name);
+            let standing = offsets.iter().filter(|(_, offset)| is_same_topic(offset.topic_id, meant));
+            let partitions = standing.map(|(&partition, _)| partition).collect();
+            FetchTopic { name: name.clone(), topic_id: Uuid::ZERO, partitions }
         });
-        topics.collect()
+        let topics = topics.filter(|topic| !topic.partitions.is_empty());
+        topics.map(|topic| self.fetch_topic(group_id, committed, topic, require_stable)).collect()
+    }
+
+    /// The id of the topic that has this name now, or zero. A node that was killed right after a deletion has offsets of an earlier one.
+    fn present_id(&self, name: &str) -> Uuid {
+        self.soft.topics.topic(name).map_or(Uuid::ZERO, |topic| topic.id)
     }
 }
 

@@ -106,3 +106,32 @@ fn a_fetch_in_the_wrong_epoch_is_stale() {
     assert_eq!(fetch(Some("a"), 0), (ErrorCode::StaleMemberEpoch, None));
     assert_eq!(fetch(Some("x"), 1), (ErrorCode::UnknownMemberId, None));
 }
+
+#[test]
+fn offsets_of_a_topic_whose_deletion_was_never_heard_of_are_not_those_of_the_next_of_its_name() {
+    let mut on = Coordinated::with_topics(&[("t", 1)]);
+    let partitions = vec![CommitPartition { partition: 0, offset: 7, leader_epoch: -1, metadata: None }];
+    on.told(Command::CommitOffsets(CommitOffsets {
+        group_id: Str::from("g"),
+        generation: -1,
+        member_id: Str::EMPTY,
+        instance_id: None,
+        retention_ms: None,
+        reports_missing_group: false,
+        transaction: None,
+        topics: vec![CommitTopic { name: Str::from("t"), topic_id: on.id("t"), partitions }],
+    }));
+    let by_name_and_all = |on: &mut Coordinated| {
+        let named = vec![FetchTopic { name: Str::from("t"), topic_id: Uuid::ZERO, partitions: vec![0] }];
+        [Some(named), None].map(|topics| {
+            let group = FetchGroup { group_id: Str::from("g"), member_id: None, member_epoch: -1, topics };
+            let command = Command::FetchOffsets(FetchOffsets { groups: vec![group], require_stable: false });
+            let Answer::FetchOffsets(groups) = on.told(command) else { panic!("not answered") };
+            groups[0].topics.first().map(|topic| topic.partitions[0].offset)
+        })
+    };
+    assert_eq!(by_name_and_all(&mut on), [Some(7), Some(7)]);
+    on.set_topic("t", 0);
+    on.set_topic("t", 1);
+    assert_eq!(by_name_and_all(&mut on), [Some(-1), None]);
+}

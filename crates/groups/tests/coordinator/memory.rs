@@ -49,14 +49,21 @@ fn offsets_and_the_names_of_groups_have_a_limit() {
     assert_eq!(told(&mut play, commits(0)), "t-0 NONE", "an offset that is there moves on");
     let longer = Command::CommitOffsets(commit_of(&name(0), Some(&"here".repeat(1_000))));
     assert_eq!(told(&mut play, longer), "t-0 POLICY_VIOLATION");
-    let producer = Some(Producer { id: 1, epoch: 0 });
-    let pending = CommitOffsets { transaction: producer, ..commit_of(&name(0), None) };
-    assert_eq!(told(&mut play, Command::CommitOffsets(pending)), "t-0 POLICY_VIOLATION");
 
     let group_ids = (0..made).map(|number| Str::from(name(number))).collect();
     told(&mut play, Command::DeleteGroups(DeleteGroups { group_ids }));
     assert_eq!(told(&mut play, commits(made)), "t-0 NONE", "there is room again");
     assert!(usage.offset_bytes() < LIMIT / 10);
+}
+
+#[test]
+fn new_offsets_leave_room_for_the_transactions_of_those_that_are_there() {
+    let (mut play, _) = counted(GroupOptions { max_offset_bytes: 100_000, ..GroupOptions::default() });
+    let mut is_taken = |commit| told(&mut play, Command::CommitOffsets(commit)) == "t-0 NONE";
+    assert!(!(0..1_000).all(|group| is_taken(commit_of(&group.to_string(), None))));
+    let pending = |id| CommitOffsets { transaction: Some(Producer { id, epoch: 0 }), ..commit_of("0", None) };
+    assert!(is_taken(pending(0)));
+    assert!(!(1..1_000).all(|id| is_taken(pending(id))), "that room has its end, too");
 }
 
 #[test]

@@ -86,6 +86,18 @@ fn ids_and_partitions_take_memory_that_has_a_limit() {
 }
 
 #[test]
+fn new_ids_leave_room_for_the_transactions_of_those_that_are_there() {
+    let mut play = Play::new(TransactionOptions { max_bytes: 100_000, ..TransactionOptions::default() });
+    play.ask("x", inits(init(Some(1))));
+    for id in 2..1_000 {
+        play.ask("new", inits(InitProducerId { transactional_id: Str::from(id.to_string()), ..init(Some(id)) }));
+    }
+    assert_eq!(play.said().pop().as_deref(), Some("0 new: POLICY_VIOLATION"));
+    play.ask("x", add(producer(1, 0), &(0..100).collect::<Vec<_>>(), 2));
+    assert_eq!(play.said().pop().as_deref(), Some("0 x: NONE"));
+}
+
+#[test]
 fn a_producer_that_recovers_gets_the_next_epoch_and_the_same_answer_when_it_asks_again() {
     let mut play = Play::at_level(2);
     play.ask("a", inits(init(Some(7))));

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 
 use groups::{Answer, Command, CommitOffsets, CommitPartition, CommitTopic};
 use security::{Operation, Resource};
-use types::{ErrorCode, Str, Uuid};
+use types::{ErrorCode, Str};
 use wire::offset_commit_request::Topic as Asked;
 use wire::offset_commit_response::{Partition, Topic};
 use wire::{OffsetCommitRequest, OffsetCommitResponse};
@@ -107,6 +107,5 @@ fn checked(context: &Context, asked: Asked, answer: &mut Topic) -> Option<Commit
             metadata: partition.committed_metadata,
         });
     }
-    let topic_id = if by_id { topic.id } else { Uuid::ZERO };
-    Some(CommitTopic { name, topic_id, partitions })
+    Some(CommitTopic { name, topic_id: topic.id, partitions })
 }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use groups::{Answer, Command, CommitOffsets, CommitPartition, CommitTopic};
 use security::{Operation, Resource};
 use transactions::{Partitions, Producer};
-use types::{CONSUMER_OFFSETS, ErrorCode, Str, Uuid};
+use types::{CONSUMER_OFFSETS, ErrorCode, Str};
 use wire::txn_offset_commit_response::{Partition, Topic};
 use wire::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 
@@ -79,8 +79,8 @@ fn commits(context: &Context, request: &TxnOffsetCommitRequest, refused: &mut Co
                 metadata: partition.committed_metadata.clone(),
             });
         }
-        if !partitions.is_empty() {
-            commits.push(CommitTopic { name: asked.name.clone(), topic_id: Uuid::ZERO, partitions });
+        if let Some(topic) = topic.filter(|_| !partitions.is_empty()) {
+            commits.push(CommitTopic { name: asked.name.clone(), topic_id: topic.id, partitions });
         }
     }
     commits
