@@ -116,6 +116,6 @@ async fn clients_see_nothing_wrong_under_faults_for_long() {
 #[ignore = "takes five minutes"]
 async fn clients_see_nothing_wrong_while_the_clock_jumps() {
     for seed in 20..23 {
-        survive("replicated-or-synced", seed, Duration::from_secs(90), None).await;
+        survive("replicated-or-synced", seed, Duration::from_secs(90), librdkafka::python().as_deref()).await;
     }
 }

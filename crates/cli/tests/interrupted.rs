@@ -198,3 +198,14 @@ async fn a_writer_whose_cluster_is_silent_can_be_stopped() {
     writer.child.stderr.take().expect("a pipe").read_to_string(&mut errors).expect("text");
     assert!(errors.contains("interrupted"), "{errors}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reader_whose_pipe_is_full_can_be_stopped() {
+    let (broker, mut client) = broker().await;
+    write(&mut client, &[&"x".repeat(500_000)]).await;
+    let mut child = command(&broker, &FOLLOW).stdout(Stdio::piped()).spawn().expect("the program runs");
+    child.stdout.as_mut().expect("a pipe").read_exact(&mut [0]).expect("it begins to print");
+    let mut reader = Printing { child, told: channel().1, lines: Vec::new() };
+    reader.signal("-INT");
+    assert_eq!(reader.ended().await, Some(0));
+}

@@ -1,7 +1,7 @@
 //! `vltava groups reset-offsets GROUP …`: read again, or skip. Without `--execute` it only says what would be.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
 use runtime::Clock;
@@ -119,6 +119,11 @@ impl ResetOffsets {
         let (mut report, mut rows) = (Report::new(), Vec::new());
         match &self.group {
             Some(group) => rows = self.reset(admin, group, &mut report).await?,
+            None if self.lines_of_file()?.iter().any(|(group, ..)| group.is_none()) => {
+                return Err(Failure::usage(
+                    "with --all-groups each line names its group: GROUP,TOPIC,PARTITION,OFFSET",
+                ));
+            }
             None => {
                 for group in named_or_all(admin, &[], &mut report).await? {
                     match self.reset(admin, &group, &mut report).await {
@@ -190,6 +195,12 @@ impl ResetOffsets {
         table
     }
 
+    /// Group, partition and offset of each line of `--from-file`.
+    fn lines_of_file(&self) -> Result<Vec<(Option<String>, TopicPartition, i64)>, Failure> {
+        let Some(file) = &self.target.from_file else { return Ok(Vec::new()) };
+        csv::offsets(&read(file)?).map_err(|why| Failure::new(format!("{}: {why}", file.display())))
+    }
+
     async fn targets(
         &self,
         admin: &Admin,
@@ -197,11 +208,7 @@ impl ResetOffsets {
         report: &mut Report,
     ) -> Result<BTreeMap<TopicPartition, OffsetTarget>, Failure> {
         let Some(target) = self.target.shared(Clock::system().now_ms()) else {
-            let file = self.target.from_file.as_deref().unwrap_or(Path::new(""));
-            let rows = csv::offsets(&read(file)?)
-                .map_err(|why| Failure::new(format!("{}: {why}", file.display())))?
-                .into_iter()
-                .filter(|(of, ..)| of.as_ref().is_none_or(|of| of == group));
+            let rows = self.lines_of_file()?.into_iter().filter(|(of, ..)| of.as_ref().is_none_or(|of| of == group));
             return Ok(rows.map(|(_, key, offset)| (key, OffsetTarget::Offset(offset))).collect());
         };
         let partitions = if self.scope.all_topics {

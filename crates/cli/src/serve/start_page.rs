@@ -43,9 +43,9 @@ pub(crate) fn print(server: &Server, settings: &Settings, warnings: &[Warning]) 
 /// What an acknowledgement is worth.
 pub(super) fn durability(mode: &str) -> &'static str {
     match mode {
-        "kafka" => "acks=all is answered from memory: a power cut can take acknowledged records",
-        "synced" => "acks=all is answered when synced: neither a crash nor a power cut takes what was acknowledged",
-        _ => "acks=all is answered when two nodes have it or it is synced: no power cut takes what was acknowledged",
+        "kafka" => "acks=all is answered from memory: it survives a kill; a kernel crash or a power cut can take it",
+        "synced" => "acks=all is answered when synced: it survives a kill, a kernel crash and a power cut",
+        _ => "acks=all is answered when synced or on two nodes: it survives a node's kill, kernel crash or power cut",
     }
 }
 

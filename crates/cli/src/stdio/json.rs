@@ -6,12 +6,18 @@
 //!
 //! Bytes that are no text are an object with the only field `base64`. Headers may also be written as an object of names and values.
 
+use std::collections::BTreeMap;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Map, Value, json};
+use serde_json::value::RawValue;
+use serde_json::{Value, from_str, json};
 use vltava_client::{ConsumerRecord, TimestampType};
 
 use super::line_format::{Headers, Outgoing};
+
+/// An object with its values as they were written: read and written again, numbers would lose digits and fields their order.
+type Fields<'a> = BTreeMap<String, &'a RawValue>;
 
 /// A record that was read.
 pub(super) fn of_record(record: &ConsumerRecord) -> Value {
@@ -43,18 +49,19 @@ fn of_bytes(bytes: Option<&[u8]>) -> Value {
 
 /// A record to be sent. Texts are taken as they are, what is neither text nor `base64` as the JSON that it is.
 pub(super) fn to_record(line: &[u8]) -> Result<Outgoing, String> {
-    let document: Value = serde_json::from_slice(line).map_err(|error| format!("this is not JSON: {error}"))?;
-    let fields = document.as_object().ok_or("an object is expected: {\"key\": …, \"value\": …}")?;
+    let document: &RawValue = serde_json::from_slice(line).map_err(|error| format!("this is not JSON: {error}"))?;
+    let fields: Fields<'_> =
+        from_str(document.get()).map_err(|_| "an object is expected: {\"key\": …, \"value\": …}")?;
     let mut record = Outgoing::default();
     for (name, value) in fields {
-        let number = || value.as_i64().ok_or_else(|| format!("{name} must be a number"));
+        let number = || from_str::<Option<i64>>(value.get()).map_err(|_| format!("{name} must be a number"));
         match name.as_str() {
             "key" => record.key = to_bytes(value)?,
             "value" => record.value = to_bytes(value)?,
-            "partition" if value.is_null() => {}
-            "partition" => record.partition = Some(number()?.try_into().map_err(|_| "partition is too large")?),
-            "timestamp_ms" if value.is_null() => {}
-            "timestamp_ms" => record.timestamp_ms = Some(number()?),
+            "partition" => {
+                record.partition = number()?.map(i32::try_from).transpose().map_err(|_| "partition is too large")?
+            }
+            "timestamp_ms" => record.timestamp_ms = number()?,
             "headers" => record.headers = to_headers(value)?,
             // Where a record was says nothing of where it goes.
             "topic" | "offset" | "timestamp_type" | "leader_epoch" => {}
@@ -68,36 +75,37 @@ pub(super) fn to_record(line: &[u8]) -> Result<Outgoing, String> {
     Ok(record)
 }
 
-fn to_bytes(value: &Value) -> Result<Option<Vec<u8>>, String> {
-    match value {
-        Value::Null => Ok(None),
-        Value::String(text) => Ok(Some(text.clone().into_bytes())),
-        Value::Object(fields) => match encoded(fields) {
-            Some(text) => STANDARD.decode(text).map(Some).map_err(|error| format!("'{text}' is not base64: {error}")),
-            None => Ok(Some(value.to_string().into_bytes())),
-        },
-        other => Ok(Some(other.to_string().into_bytes())),
+fn to_bytes(value: &RawValue) -> Result<Option<Vec<u8>>, String> {
+    if let Ok(text) = from_str::<Option<String>>(value.get()) {
+        return Ok(text.map(String::into_bytes));
+    }
+    match encoded(value) {
+        Some(text) => STANDARD.decode(&text).map(Some).map_err(|error| format!("'{text}' is not base64: {error}")),
+        None => Ok(Some(value.get().into())),
     }
 }
 
 /// The text of `{"base64": "…"}`.
-fn encoded(fields: &Map<String, Value>) -> Option<&str> {
-    fields.get("base64").filter(|_| fields.len() == 1).and_then(Value::as_str)
+fn encoded(value: &RawValue) -> Option<String> {
+    let fields: Fields<'_> = from_str(value.get()).ok()?;
+    text_of(&fields, "base64").filter(|_| fields.len() == 1)
 }
 
-fn to_headers(value: &Value) -> Result<Headers, String> {
+fn text_of(fields: &Fields<'_>, name: &str) -> Option<String> {
+    from_str(fields.get(name)?.get()).ok()
+}
+
+fn to_headers(value: &RawValue) -> Result<Headers, String> {
     const EXPECTED: &str = "headers must be an object of names and values, or a list of {\"key\": …, \"value\": …}";
-    match value {
-        Value::Object(headers) => headers.iter().map(|(name, value)| Ok((name.clone(), to_bytes(value)?))).collect(),
-        Value::Array(headers) => headers
-            .iter()
-            .map(|header| {
-                let name = header.get("key").and_then(Value::as_str).ok_or(EXPECTED)?;
-                Ok((name.to_owned(), to_bytes(header.get("value").unwrap_or(&Value::Null))?))
-            })
-            .collect(),
-        _ => Err(EXPECTED.to_owned()),
+    if let Ok(headers) = from_str::<Fields<'_>>(value.get()) {
+        return headers.into_iter().map(|(name, value)| Ok((name, to_bytes(value)?))).collect();
     }
+    let headers: Vec<Fields<'_>> = from_str(value.get()).map_err(|_| EXPECTED)?;
+    let to_header = |header: &Fields<'_>| {
+        let name = text_of(header, "key").ok_or(EXPECTED)?;
+        Ok((name, to_bytes(header.get("value").unwrap_or(&RawValue::NULL))?))
+    };
+    headers.iter().map(to_header).collect()
 }
 
 #[cfg(test)]
@@ -120,6 +128,13 @@ mod tests {
         assert!(to_record(b"[1]").is_err() && to_record(b"nonsense").is_err());
         assert!(to_record(br#"{"value":{"base64":"?"}}"#).is_err_and(|why| why.contains("base64")));
         assert!(to_record(br#"{"headers":["h"]}"#).is_err() && to_record(br#"{"headers":1}"#).is_err());
+    }
+
+    #[test]
+    fn a_value_that_is_json_is_sent_as_it_was_written() {
+        let value = r#"{"z": 1.10, "a": 123456789012345678901234567890}"#;
+        let record = to_record(format!(r#"{{"value": {value}}}"#).as_bytes()).expect("valid");
+        assert_eq!(record.value, Some(value.into()));
     }
 
     #[test]

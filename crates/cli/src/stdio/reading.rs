@@ -10,6 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
+use std::os::fd::AsFd;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -47,7 +48,7 @@ pub(crate) struct Outcome {
     pub(crate) printed: u64,
     /// Nothing came for longer than was to be waited.
     pub(crate) idle: bool,
-    /// Standard output was closed by its reader.
+    /// Standard output was closed by its reader, or took nothing more after Ctrl-C.
     pub(crate) unread: bool,
 }
 
@@ -99,9 +100,10 @@ pub(crate) async fn run(
             outcome.printed += 1;
             printed.insert(record.partition.clone(), CommittedOffset::new(record.offset + 1));
         }
-        match write(&buffer) {
-            Ok(is_read) => outcome.unread = !is_read,
-            Err(error) => break Err(error.into()),
+        match stop.finish(write(buffer)).await {
+            Some(Ok(is_read)) => outcome.unread = !is_read,
+            Some(Err(error)) => break Err(error.into()),
+            None => outcome.unread = true,
         }
         if outcome.unread {
             break Ok(());
@@ -114,9 +116,10 @@ pub(crate) async fn run(
         uncommitted.retain(|partition, _| assigned.contains(partition));
         if commits && !uncommitted.is_empty() {
             match stop.finish(consumer.commit_offsets(uncommitted.clone())).await {
-                Some(Ok(())) => uncommitted.clear(),
+                // Who was fenced must not take back what another member has committed since.
+                Some(Ok(()) | Err(CommitError::Fenced(_))) => uncommitted.clear(),
                 // The next poll tells what is still this member's. That is committed then, and others print the rest again.
-                Some(Err(CommitError::Rebalancing | CommitError::Fenced(_))) => {}
+                Some(Err(CommitError::Rebalancing)) => {}
                 Some(Err(error)) => break Err(error.into()),
                 None => break Err(Failure::new("what was printed last is not committed: the cluster did not answer")),
             }
@@ -207,10 +210,14 @@ impl Ends {
     }
 }
 
-/// Writes all of it; `false` where nobody reads any more.
-fn write(bytes: &[u8]) -> io::Result<bool> {
-    let mut out = io::stdout().lock();
-    match out.write_all(bytes).and_then(|()| out.flush()) {
+/// Writes all of it; `false` where nobody reads any more. A full pipe holds up another thread, and not the lock of standard output: heartbeats
+/// go on, and Ctrl-C is heard.
+async fn write(bytes: Vec<u8>) -> io::Result<bool> {
+    if bytes.is_empty() {
+        return Ok(true);
+    }
+    let mut out = io::PipeWriter::from(io::stdout().as_fd().try_clone_to_owned()?);
+    match tokio::task::spawn_blocking(move || out.write_all(&bytes)).await? {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
         Err(error) => Err(error),

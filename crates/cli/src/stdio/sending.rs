@@ -40,9 +40,6 @@ impl Sending {
     }
 
     async fn hand_over(&mut self, record: &Outgoing) -> Result<(), Failure> {
-        if self.pending.len() >= UNANSWERED {
-            self.settle_oldest().await?;
-        }
         let headers: Vec<(&str, Option<&[u8]>)> =
             record.headers.iter().map(|(key, value)| (key.as_str(), value.as_deref())).collect();
         let sent = ProducerRecord {
@@ -55,6 +52,9 @@ impl Sending {
         };
         let delivery = self.producer.send(sent).await?;
         self.pending.push_back(delivery);
+        if self.pending.len() > UNANSWERED {
+            self.settle_oldest().await?;
+        }
         Ok(())
     }
 
@@ -64,10 +64,11 @@ impl Sending {
     }
 
     async fn settle_all(&mut self) -> Result<(), Failure> {
+        let mut settled = Ok(());
         while !self.pending.is_empty() {
-            self.settle_oldest().await?;
+            settled = settled.and(self.settle_oldest().await);
         }
-        Ok(())
+        settled
     }
 
     async fn settle_oldest(&mut self) -> Result<(), Failure> {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -32,6 +33,7 @@ pub(super) struct Committer {
     pub(super) cluster: Cluster,
     /// Who the consumer is in its group at this moment.
     pub(super) member: Arc<Mutex<ConsumerGroupMetadata>>,
+    pub(super) departures: Arc<AtomicI32>,
     pub(super) protocol: GroupProtocol,
 }
 
@@ -78,19 +80,31 @@ impl Patience {
 }
 
 impl Committer {
-    /// Commits, within this time. Only what may pass by itself is tried again. `generation` is that in which it was asked for.
+    /// A number that changes whenever the member's partitions may have been another's; `None` for who is no member. In the consumer
+    /// protocol a member keeps them from epoch to epoch.
+    pub(super) fn tenure(&self) -> Option<i32> {
+        let member = self.member.lock();
+        (member.generation_id >= 0).then(|| match self.protocol {
+            GroupProtocol::Classic => member.generation_id,
+            GroupProtocol::Consumer => self.departures.load(Ordering::SeqCst),
+        })
+    }
+
+    /// Commits, within this time. Only what may pass by itself is tried again. `tenure` is that in which it was asked for.
     pub(super) async fn commit(
         &self,
         offsets: &Offsets,
-        generation: i32,
+        tenure: Option<i32>,
         timeout: Duration,
     ) -> Result<(), CommitError> {
         let mut patience = Patience::new(timeout);
         while !offsets.is_empty() {
             // Who has joined again meanwhile may have got other partitions, and must not speak for those who have these now.
-            let is_late = generation >= 0 && self.member.lock().generation_id != generation;
-            if is_late && self.protocol == GroupProtocol::Classic {
-                return Err(CommitError::Fenced(ErrorCode::IllegalGeneration));
+            if tenure.is_some() && self.tenure() != tenure {
+                return Err(CommitError::Fenced(match self.protocol {
+                    GroupProtocol::Classic => ErrorCode::IllegalGeneration,
+                    GroupProtocol::Consumer => ErrorCode::StaleMemberEpoch,
+                }));
             }
             match self.commit_once(offsets, patience.deadline).await {
                 Ok(()) => break,
@@ -299,15 +313,24 @@ mod tests {
     use crate::connection::ServerKind;
 
     #[tokio::test]
-    async fn a_commit_of_an_earlier_generation_is_not_made_in_the_name_of_a_later_one() {
+    async fn a_commit_is_not_made_in_the_name_of_who_has_joined_again_since() {
         let config = ClientConfig::new("127.0.0.1:1");
-        let cluster = Cluster::new(&config, &config.bootstrap_servers, ServerKind::Broker, false);
-        let member = ConsumerGroupMetadata { generation_id: 4, ..ConsumerGroupMetadata::new("g") };
-        let committer = Committer { cluster, member: Arc::new(Mutex::new(member)), protocol: GroupProtocol::Classic };
-        let offsets = Offsets::from([(TopicPartition::new("t", 0), CommittedOffset::new(7))]);
-        // Nobody is there to ask, so that one in time fails in another way.
-        let commit = |generation| committer.commit(&offsets, generation, Duration::ZERO);
-        assert_eq!(commit(3).await, Err(CommitError::Fenced(ErrorCode::IllegalGeneration)));
-        assert!(matches!(commit(4).await, Err(CommitError::TimedOut { .. })));
+        for protocol in [GroupProtocol::Classic, GroupProtocol::Consumer] {
+            let cluster = Cluster::new(&config, &config.bootstrap_servers, ServerKind::Broker, false);
+            let member =
+                Arc::new(Mutex::new(ConsumerGroupMetadata { generation_id: 3, ..ConsumerGroupMetadata::new("g") }));
+            let committer = Committer { cluster, member, departures: Arc::default(), protocol };
+            let (offsets, tenure) =
+                (Offsets::from([(TopicPartition::new("t", 0), CommittedOffset::new(7))]), committer.tenure());
+            // Nobody is there to ask, so that one in time fails in another way.
+            let is_fenced = async || {
+                matches!(committer.commit(&offsets, tenure, Duration::ZERO).await, Err(CommitError::Fenced(_)))
+            };
+            assert!(!is_fenced().await);
+            committer.member.lock().generation_id = 4;
+            assert_eq!(is_fenced().await, protocol == GroupProtocol::Classic);
+            committer.departures.fetch_add(1, Ordering::SeqCst);
+            assert!(is_fenced().await);
+        }
     }
 }

@@ -15,7 +15,7 @@ const MAX_WAITING: usize = 1_000;
 #[derive(Debug)]
 struct Job {
     offsets: Offsets,
-    generation: i32,
+    tenure: Option<i32>,
     timeout: Duration,
     done: oneshot::Sender<Result<(), CommitError>>,
 }
@@ -28,19 +28,19 @@ impl Commits {
     pub(super) fn start(committer: Committer) -> Commits {
         let (sender, mut jobs) = mpsc::channel::<Job>(MAX_WAITING);
         tokio::spawn(async move {
-            while let Some(Job { offsets, generation, timeout, done }) = jobs.recv().await {
+            while let Some(Job { offsets, tenure, timeout, done }) = jobs.recv().await {
                 // Who asked may have stopped waiting.
-                let _ = done.send(committer.commit(&offsets, generation, timeout).await);
+                let _ = done.send(committer.commit(&offsets, tenure, timeout).await);
             }
         });
         Commits(sender)
     }
 
-    /// Puts a commit into the queue, for the generation of now.
+    /// Puts a commit into the queue, for the tenure of now.
     pub(super) fn push(
         &self,
         offsets: Offsets,
-        generation: i32,
+        tenure: Option<i32>,
         timeout: Duration,
     ) -> Result<PendingCommit, CommitError> {
         let (done, outcome) = oneshot::channel();
@@ -48,7 +48,7 @@ impl Commits {
             after: Duration::ZERO,
             last: format!("{MAX_WAITING} commits are waiting already"),
         };
-        self.0.try_send(Job { offsets, generation, timeout, done }).map_err(full)?;
+        self.0.try_send(Job { offsets, tenure, timeout, done }).map_err(full)?;
         Ok(PendingCommit(outcome))
     }
 }

@@ -5,7 +5,7 @@
 //! changes what is read: that happens only while the program polls.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -67,6 +67,8 @@ pub(super) enum Notice {
 pub(super) struct Shared {
     /// Who this is in the group.
     pub(super) member: Arc<Mutex<ConsumerGroupMetadata>>,
+    /// How often it has ceased to be a member of a group of the consumer protocol.
+    pub(super) departures: Arc<AtomicI32>,
     /// When the program polled last.
     last_poll: Mutex<Instant>,
     polling: AtomicBool,
@@ -80,6 +82,7 @@ impl Shared {
         member.group_instance_id.clone_from(&config.group_instance_id);
         Shared {
             member: Arc::new(Mutex::new(member)),
+            departures: Arc::default(),
             last_poll: Mutex::new(Instant::now()),
             polling: AtomicBool::new(false),
             divided: Mutex::new(None),

@@ -374,7 +374,12 @@ impl Group {
     fn new(config: &Arc<ConsumerConfig>, cluster: &Cluster, id: &str, events: &mpsc::UnboundedSender<Event>) -> Group {
         let shared = Arc::new(membership::Shared::new(config, id));
         let protocol = config.group_protocol;
-        let committer = Committer { cluster: cluster.clone(), member: shared.member.clone(), protocol };
+        let committer = Committer {
+            cluster: cluster.clone(),
+            member: shared.member.clone(),
+            departures: shared.departures.clone(),
+            protocol,
+        };
         let (orders, received) = mpsc::unbounded_channel();
         let membership = Membership {
             cluster: cluster.clone(),

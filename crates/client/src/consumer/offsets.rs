@@ -153,7 +153,6 @@ impl Consumer {
 
     pub(super) fn commit(&self, offsets: Offsets) -> Result<PendingCommit, CommitError> {
         let group = self.group.as_ref().ok_or(CommitError::NoGroup)?;
-        let generation = group.shared.member.lock().generation_id;
-        group.commits.push(offsets, generation, self.config.api_timeout)
+        group.commits.push(offsets, group.committer.tenure(), self.config.api_timeout)
     }
 }

@@ -57,6 +57,11 @@ impl Consumer {
         }
         self.collect(most, records);
         if records.is_empty() {
+            if self.fetcher.due {
+                // What came held nothing for the program, such as the marker of a transaction: what follows must be asked for.
+                self.fetch();
+                context.waker().wake_by_ref();
+            }
             return self.next_error().map_or(Poll::Pending, |error| Poll::Ready(Err(error)));
         }
         self.handed_out = records.len();

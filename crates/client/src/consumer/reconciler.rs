@@ -14,6 +14,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
@@ -310,6 +311,7 @@ impl Reconciler {
     /// Is no member any more, and holds nothing. Its id stays its own.
     fn forget_membership(&mut self) {
         self.membership.shared.member.lock().generation_id = -1;
+        self.membership.shared.departures.fetch_add(1, Ordering::SeqCst);
         self.known = None;
         self.statement.held.clear();
         self.target.clear();

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use vltava_client::{
-    CommittedOffset, ConsumerGroupMetadata, ErrorCode, IsolationLevel, OffsetSpec, Producer, ProducerConfig,
-    ProducerRecord, SendError, TopicPartition, TransactionError,
+    CommittedOffset, Consumer, ConsumerConfig, ConsumerGroupMetadata, ErrorCode, IsolationLevel, OffsetSpec, Producer,
+    ProducerConfig, ProducerRecord, SendError, TopicPartition, TransactionError,
 };
 
 use crate::reading::read;
@@ -138,4 +138,31 @@ async fn offsets_are_committed_with_the_transaction_or_not_at_all() {
     send(9).await;
     producer.abort_transaction().await.expect("aborted");
     assert_eq!(committed().await, Some(7));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stream_goes_on_after_an_answer_with_nothing_but_a_marker() {
+    let subject = Subject::start().await;
+    let topic = subject.topic(1).await;
+    let producer = producer(&subject, &unique("id"));
+    producer.init_transactions().await.expect("nobody else has the id");
+    for _ in 0..3 {
+        producer.begin_transaction().expect("ready");
+        drop(producer.send(ProducerRecord::to(&topic).value("x")).await.expect("taken"));
+        producer.commit_transaction().await.expect("committed");
+    }
+    let batch_by_batch = [("max.partition.fetch.bytes", "1"), ("auto.offset.reset", "earliest")];
+    let pairs = batch_by_batch.into_iter().chain([("bootstrap.servers", subject.servers.as_str())]);
+    let (config, _) = ConsumerConfig::from_properties(pairs).expect("known keys");
+    let mut consumer = Consumer::new(config).expect("a valid configuration");
+    consumer.assign([TopicPartition::new(topic.as_str(), 0)]).expect("no group");
+    // In a task of its own, which the end of the patience does not wake.
+    let reader = tokio::spawn(async move {
+        let mut stream = consumer.stream();
+        for offset in [0, 2, 4] {
+            assert_eq!(stream.next().await.expect("a record").offset, offset);
+        }
+    });
+    eventually("all three are read", async || reader.is_finished()).await;
+    reader.await.expect("in their order");
 }
