@@ -3,6 +3,8 @@
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use runtime::Random;
@@ -223,9 +225,10 @@ fn port_of(listeners: &[(String, u16)], name: &str) -> u16 {
 
 /// A port below those that the system gives away by itself: it must still be free when a process comes back to it.
 pub fn free_port() -> u16 {
-    let random = Random::system();
+    // One after the other, so that none is given twice to the tests of one program.
+    static NEXT: LazyLock<AtomicU64> = LazyLock::new(|| AtomicU64::new(Random::system().next_u64()));
     loop {
-        let port = 10_000 + (random.next_u64() % 20_000) as u16;
+        let port = 10_000 + (NEXT.fetch_add(1, Ordering::Relaxed) % 20_000) as u16;
         if TcpListener::bind(("127.0.0.1", port)).is_ok() {
             return port;
         }

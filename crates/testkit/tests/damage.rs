@@ -284,10 +284,10 @@ async fn failed_directory_does_not_stop_the_others_and_the_last_one_stops_the_no
         ErrorCode::from_code(answer.responses[0].partition_responses[0].error_code)
     };
     assert_eq!((write(0).await, write(1).await), (ErrorCode::None, ErrorCode::None));
-    simulated.fail_after(0, Fault::Io);
+    simulated.fail_next_on("/t-0/", Fault::Io);
     assert_eq!(write(0).await, ErrorCode::KafkaStorageError);
     assert_eq!((write(0).await, write(1).await), (ErrorCode::KafkaStorageError, ErrorCode::None));
-    simulated.fail_after(0, Fault::Io);
+    simulated.fail_next_on("/t-1/", Fault::Io);
     assert_eq!(write(1).await, ErrorCode::KafkaStorageError);
     let reason = tokio::time::timeout(Duration::from_secs(30), broker.server().failed()).await;
     assert_eq!(reason.expect("the node ends"), "every log directory is offline");
