@@ -88,6 +88,8 @@ pub struct Measurement {
     pub group: Rebalances,
     /// How long the machine's disk takes to sync a write, in microseconds.
     pub sync_us: f64,
+    /// The same behind a socket, by a thread that does nothing else.
+    pub bare_server_us: f64,
 }
 
 /// How long a group takes until every partition has exactly one member again.

@@ -38,8 +38,8 @@ const PRIMING_RECORDS: u64 = 100;
 
 /// What another producer writes meanwhile, to a topic of its own, as fast as the server takes it.
 const BESIDE: Shape = Shape { value_bytes: 1024, batch_bytes: 1_000_000, partitions: 1, depth: 5 };
-/// It writes no more than this.
-const BESIDE_BYTES: u64 = 15_000_000_000;
+/// It writes no more than this. Records that come after its end do not count.
+const BESIDE_BYTES: u64 = 30_000_000_000;
 /// It has filled what memory there is for pages that wait for the disk when the first record is sent.
 const BESIDE_FIRST: Duration = Duration::from_secs(4);
 
@@ -53,7 +53,7 @@ pub fn run_beside_writer(leg: &Leg<'_>, records_per_second: u64, value_bytes: us
         thread::scope(|scope| {
             let writer = scope.spawn(|| load.run(&mut connection, limit));
             thread::sleep(BESIDE_FIRST);
-            let measured = run(leg, records_per_second, value_bytes);
+            let measured = run_while(leg, records_per_second, value_bytes, &|| !writer.is_finished());
             let written = writer.join().map_err(|_| Failure::new("the other producer panicked"))?;
             let written = written.within("the other producer")?.bytes;
             measured.map(|it| Measurement { written_bytes: it.written_bytes + written, ..it })
@@ -63,6 +63,18 @@ pub fn run_beside_writer(leg: &Leg<'_>, records_per_second: u64, value_bytes: us
 
 /// One record a request, this many a second: one connection produces with acks=1, another waits in Fetch.
 pub fn run(leg: &Leg<'_>, records_per_second: u64, value_bytes: usize) -> Result<Measurement, Failure> {
+    run_while(leg, records_per_second, value_bytes, &|| true)
+}
+
+/// Does a record count that arrives now?
+type Counts<'a> = &'a (dyn Fn() -> bool + Sync);
+
+fn run_while(
+    leg: &Leg<'_>,
+    records_per_second: u64,
+    value_bytes: usize,
+    counts: Counts<'_>,
+) -> Result<Measurement, Failure> {
     leg.with_topic(1, |topic| {
         let batch = batch(value_bytes, 0, now_ms())?;
         let mut frames = ProduceFrames::new(topic, 1, &batch, 1)?;
@@ -78,7 +90,7 @@ pub fn run(leg: &Leg<'_>, records_per_second: u64, value_bytes: usize) -> Result
             first_offset: primed,
         };
         let (sent, received) = thread::scope(|scope| {
-            let reader = scope.spawn(|| receive(&mut consumer, topic, &schedule));
+            let reader = scope.spawn(|| receive(&mut consumer, topic, &schedule, counts));
             let sent = send(&mut producer, &mut frames, &schedule);
             (sent, reader.join())
         });
@@ -159,7 +171,12 @@ fn send(connection: &mut Connection, frames: &mut ProduceFrames, schedule: &Sche
     Ok(())
 }
 
-fn receive(connection: &mut Connection, topic: &str, schedule: &Schedule) -> Result<Histogram<u64>, Failure> {
+fn receive(
+    connection: &mut Connection,
+    topic: &str,
+    schedule: &Schedule,
+    counts: Counts<'_>,
+) -> Result<Histogram<u64>, Failure> {
     let mut histogram =
         Histogram::new_with_bounds(1, LONGEST_NS, 3).map_err(|error| Failure::new(error.to_string()))?;
     let mut fetch = FetchFrame::new(topic, 0, FETCH_BYTES)?;
@@ -170,7 +187,7 @@ fn receive(connection: &mut Connection, topic: &str, schedule: &Schedule) -> Res
         let now = Instant::now();
         for batch in fetched.batches() {
             let behind = (batch?.next_offset() as u64).saturating_sub(schedule.first_offset);
-            for number in next..behind.min(schedule.total) {
+            for number in (next..behind.min(schedule.total)).filter(|_| counts()) {
                 let latency = now.saturating_duration_since(schedule.moment(number));
                 histogram.saturating_record(latency.as_nanos() as u64);
             }
@@ -180,7 +197,7 @@ fn receive(connection: &mut Connection, topic: &str, schedule: &Schedule) -> Res
             return Err(Failure::new(format!("{next} of {} records have come", schedule.total)));
         }
     }
-    Ok(histogram)
+    if histogram.is_empty() { Err(Failure::new("no record came while it counted")) } else { Ok(histogram) }
 }
 
 fn quantiles(histogram: &Histogram<u64>) -> Latency {

@@ -1,7 +1,7 @@
 //! Ten thousand partitions on a server of its own: how soon they are usable, what small batches to all of them cost, what memory
 //! they take, how long the server needs to serve them again after a stop and after a kill, and what it does when nobody asks.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::now_ms;
 use crate::failure::{Failure, Within};
@@ -20,6 +20,8 @@ const VALUE_BYTES: usize = 100;
 const DEPTH: usize = 5;
 /// Every so many partitions, one is read back.
 const VERIFIED: usize = 10;
+/// So long after its start a server writes down the high watermarks that it has recovered; it is at rest after that.
+const FIRST_CHECKPOINT: Duration = Duration::from_secs(5);
 
 /// A topic with so many partitions.
 pub fn run(leg: &Leg<'_>, partitions: i32) -> Result<Measurement, Failure> {
@@ -55,6 +57,7 @@ pub fn run(leg: &Leg<'_>, partitions: i32) -> Result<Measurement, Failure> {
     // So that the kill finds records in every log that no checkpoint knows.
     write_to_each(&mut turns, &mut Connection::open(server.address())?)?;
     let recovery = ready_again(&mut server, Ending::Killed, partitions)?;
+    std::thread::sleep(FIRST_CHECKPOINT);
     let idle_cpu_seconds = meter::idle_cpu_seconds(server.pid())?;
     let mut connection = Connection::open(server.address())?;
     for partition in (0..partitions).step_by(VERIFIED) {

@@ -18,6 +18,8 @@ use crate::failure::{Failure, Within};
 const CREATE_VERSION: i16 = 4;
 const DELETE_VERSION: i16 = 3;
 const ALTER_VERSION: i16 = 0;
+/// From 11 on, a replica that is not yet the leader answers, too (KIP-392).
+const LEADER_FETCH_VERSION: i16 = 10;
 /// A topic must be usable, or gone, within this time. Kafka looks for deleted logs for the first time after 30 s, and makes ten
 /// thousand of them in about a minute.
 const LIMIT: Duration = Duration::from_secs(240);
@@ -111,7 +113,7 @@ pub fn await_leaders(connection: &mut Connection, name: &str, partitions: i32) -
     let request =
         FetchRequest { max_bytes: 1024, session_epoch: fetch::SESSIONLESS, topics: vec![topic], ..Default::default() };
     let code = until_settled(|| {
-        let response = connection.call(fetch::VERSION, &request)?;
+        let response = connection.call(LEADER_FETCH_VERSION, &request)?;
         let mut codes = response.responses.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code);
         Ok(ErrorCode::from_code(codes.find(|&code| code != 0).unwrap_or(response.error_code)))
     })

@@ -270,9 +270,11 @@ pub const ROWS: &[Row] = &[
     },
     Row {
         name: "durable-1",
-        what: "The same from one connection; a sync is a 16 KB append with fdatasync by the harness itself, in the same leg",
+        what: "The same from one connection; a sync is a 16 KB append with fdatasync by the harness itself, in the same leg, and a bare \
+               server one thread that does only that behind a socket",
         figures: &[
             lower("acknowledgement p50", "syncs", AtMost(1.5), |leg| leg.latency.p50_us / leg.sync_us),
+            lower("the same of a bare server", "syncs", Nothing, |leg| leg.bare_server_us / leg.sync_us),
             lower("acknowledgement p50", "µs", Nothing, |leg| leg.latency.p50_us),
         ],
         most_rounds: 3,
