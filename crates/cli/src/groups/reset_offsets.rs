@@ -107,6 +107,9 @@ impl Target {
     }
 }
 
+/// Group, partition and offset of a line of `--from-file`.
+type Line = (Option<String>, TopicPartition, i64);
+
 /// An offset that is to be set, or was.
 struct Row {
     group: String,
@@ -117,16 +120,17 @@ struct Row {
 impl ResetOffsets {
     pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         let (mut report, mut rows) = (Report::new(), Vec::new());
+        let lines = self.lines_of_file()?;
         match &self.group {
-            Some(group) => rows = self.reset(admin, group, &mut report).await?,
-            None if self.lines_of_file()?.iter().any(|(group, ..)| group.is_none()) => {
+            Some(group) => rows = self.reset(admin, group, &lines, &mut report).await?,
+            None if lines.iter().any(|(group, ..)| group.is_none()) => {
                 return Err(Failure::usage(
                     "with --all-groups each line names its group: GROUP,TOPIC,PARTITION,OFFSET",
                 ));
             }
             None => {
                 for group in named_or_all(admin, &[], &mut report).await? {
-                    match self.reset(admin, &group, &mut report).await {
+                    match self.reset(admin, &group, &lines, &mut report).await {
                         Ok(reset) => rows.extend(reset),
                         Err(failure) => report.refuse("group", group, failure),
                     }
@@ -137,8 +141,14 @@ impl ResetOffsets {
         Ok(report)
     }
 
-    async fn reset(&self, admin: &Admin, group: &str, report: &mut Report) -> Result<Vec<Row>, Failure> {
-        let targets = self.targets(admin, group, report).await?;
+    async fn reset(
+        &self,
+        admin: &Admin,
+        group: &str,
+        lines: &[Line],
+        report: &mut Report,
+    ) -> Result<Vec<Row>, Failure> {
+        let targets = self.targets(admin, group, lines, report).await?;
         let planned = admin.plan_group_offsets(group, targets).await?;
         let offsets = planned.iter().filter_map(|(key, it)| Some((key.clone(), it.as_ref().ok()?.offset)));
         let offsets: BTreeMap<TopicPartition, i64> = offsets.collect();
@@ -195,8 +205,7 @@ impl ResetOffsets {
         table
     }
 
-    /// Group, partition and offset of each line of `--from-file`.
-    fn lines_of_file(&self) -> Result<Vec<(Option<String>, TopicPartition, i64)>, Failure> {
+    fn lines_of_file(&self) -> Result<Vec<Line>, Failure> {
         let Some(file) = &self.target.from_file else { return Ok(Vec::new()) };
         csv::offsets(&read(file)?).map_err(|why| Failure::new(format!("{}: {why}", file.display())))
     }
@@ -205,11 +214,12 @@ impl ResetOffsets {
         &self,
         admin: &Admin,
         group: &str,
+        lines: &[Line],
         report: &mut Report,
     ) -> Result<BTreeMap<TopicPartition, OffsetTarget>, Failure> {
         let Some(target) = self.target.shared(Clock::system().now_ms()) else {
-            let rows = self.lines_of_file()?.into_iter().filter(|(of, ..)| of.as_ref().is_none_or(|of| of == group));
-            return Ok(rows.map(|(_, key, offset)| (key, OffsetTarget::Offset(offset))).collect());
+            let rows = lines.iter().filter(|(of, ..)| of.as_ref().is_none_or(|of| of == group));
+            return Ok(rows.map(|(_, key, offset)| (key.clone(), OffsetTarget::Offset(*offset))).collect());
         };
         let partitions = if self.scope.all_topics {
             admin.list_group_offsets(group, None).await?.into_keys().collect()

@@ -76,7 +76,8 @@ pub(super) fn to_record(line: &[u8]) -> Result<Outgoing, String> {
 }
 
 fn to_bytes(value: &RawValue) -> Result<Option<Vec<u8>>, String> {
-    if let Ok(text) = from_str::<Option<String>>(value.get()) {
+    if value.get().starts_with('"') || value.get() == "null" {
+        let text: Option<String> = from_str(value.get()).map_err(|error| format!("this is no text: {error}"))?;
         return Ok(text.map(String::into_bytes));
     }
     match encoded(value) {
@@ -125,6 +126,7 @@ mod tests {
         assert_eq!((record.partition, record.timestamp_ms), (Some(2), Some(5)));
         assert_eq!(to_record(b"{}").expect("valid"), Outgoing::default());
         assert!(to_record(br#"{"valu":1}"#).is_err_and(|why| why.contains("'value'")));
+        assert!(to_record(br#"{"value":"\ud83d"}"#).is_err(), "half a character");
         assert!(to_record(b"[1]").is_err() && to_record(b"nonsense").is_err());
         assert!(to_record(br#"{"value":{"base64":"?"}}"#).is_err_and(|why| why.contains("base64")));
         assert!(to_record(br#"{"headers":["h"]}"#).is_err() && to_record(br#"{"headers":1}"#).is_err());

@@ -116,8 +116,12 @@ pub(crate) async fn run(
         uncommitted.retain(|partition, _| assigned.contains(partition));
         if commits && !uncommitted.is_empty() {
             match stop.finish(consumer.commit_offsets(uncommitted.clone())).await {
-                // Who was fenced must not take back what another member has committed since.
-                Some(Ok(()) | Err(CommitError::Fenced(_))) => uncommitted.clear(),
+                Some(Ok(())) => uncommitted.clear(),
+                // Not tried again: it would take back what another member has committed since.
+                Some(Err(CommitError::Fenced(_))) => {
+                    terminal::warn("the group went on without this member: what was printed last will be read again");
+                    uncommitted.clear();
+                }
                 // The next poll tells what is still this member's. That is committed then, and others print the rest again.
                 Some(Err(CommitError::Rebalancing)) => {}
                 Some(Err(error)) => break Err(error.into()),

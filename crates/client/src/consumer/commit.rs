@@ -100,7 +100,8 @@ impl Committer {
         let mut patience = Patience::new(timeout);
         while !offsets.is_empty() {
             // Who has joined again meanwhile may have got other partitions, and must not speak for those who have these now.
-            if tenure.is_some() && self.tenure() != tenure {
+            let was_member = tenure.is_some() || self.departures.load(Ordering::SeqCst) > 0;
+            if was_member && self.tenure() != tenure {
                 return Err(CommitError::Fenced(match self.protocol {
                     GroupProtocol::Classic => ErrorCode::IllegalGeneration,
                     GroupProtocol::Consumer => ErrorCode::StaleMemberEpoch,
@@ -331,6 +332,8 @@ mod tests {
             assert_eq!(is_fenced().await, protocol == GroupProtocol::Classic);
             committer.departures.fetch_add(1, Ordering::SeqCst);
             assert!(is_fenced().await);
+            let asked_while_fenced = committer.commit(&offsets, None, Duration::ZERO).await;
+            assert!(matches!(asked_while_fenced, Err(CommitError::Fenced(_))));
         }
     }
 }
