@@ -19,6 +19,10 @@ pub struct FileSlice {
     pub bytes: Option<Bytes>,
 }
 
+/// Where a part begins in its buffer. Large buffers begin with a page, and TLS copies the part into another one, behind a header of five
+/// bytes: AMD's Zen 3 takes twenty times as long for a copy that lands a few bytes further into its page than it began.
+const HALF_A_PAGE: usize = 2048;
+
 impl FileSlice {
     /// Copies the slice into memory: for files that are not on disk, for TLS, and for those who look inside.
     pub fn read(&self) -> io::Result<Bytes> {
@@ -52,7 +56,11 @@ impl FileSlice {
     /// Copies `length` bytes from `done` on into memory, or up to the slice's end.
     pub fn read_part(&self, done: u32, length: u32) -> io::Result<Bytes> {
         let length = length.min(self.length.saturating_sub(done));
-        let bytes = self.bytes.as_ref().map(|bytes| bytes.slice(done as usize..(done + length) as usize));
-        FileSlice { file: self.file.clone(), position: self.position + u64::from(done), length, bytes }.read()
+        if let Some(bytes) = &self.bytes {
+            return Ok(bytes.slice(done as usize..(done + length) as usize));
+        }
+        let mut buffer = vec![0u8; HALF_A_PAGE + length as usize];
+        self.file.read_exact_at(&mut buffer[HALF_A_PAGE..], self.position + u64::from(done))?;
+        Ok(Bytes::from(buffer).slice(HALF_A_PAGE..))
     }
 }

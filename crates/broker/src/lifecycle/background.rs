@@ -1,7 +1,9 @@
 //! What a node does from time to time: heartbeats, retention, checkpoints, forgetting.
 
 use std::future::Future;
+use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use storage::{Log, LogDirectory, StorageError};
@@ -42,7 +44,10 @@ pub(super) fn spawn(node: &Arc<Node>, tasks: &TaskTracker, stop: &CancellationTo
     });
     repeat_blocking(node, tasks, stop, every("log.retention.check.interval.ms"), retain);
     repeat_blocking(node, tasks, stop, every("log.flush.offset.checkpoint.interval.ms"), checkpoint);
-    repeat_blocking(node, tasks, stop, every("replica.high.watermark.checkpoint.interval.ms"), high_watermarks);
+    let written = Arc::new(AtomicU64::new(0));
+    repeat_blocking(node, tasks, stop, every("replica.high.watermark.checkpoint.interval.ms"), move |node| {
+        high_watermarks(node, &written);
+    });
     repeat_blocking(node, tasks, stop, every("producer.id.expiration.check.interval.ms"), |node| {
         node.partitions.all().iter().for_each(|partition| partition.log().expire_producers());
     });
@@ -102,11 +107,17 @@ fn repeat<F>(
 }
 
 /// The same for work that waits for the disk.
-fn repeat_blocking(node: &Arc<Node>, tasks: &TaskTracker, stop: &CancellationToken, every: Duration, work: fn(&Node)) {
+fn repeat_blocking(
+    node: &Arc<Node>,
+    tasks: &TaskTracker,
+    stop: &CancellationToken,
+    every: Duration,
+    work: impl Fn(&Node) + Clone + Send + 'static,
+) {
     let (counted, stopping) = (tasks.clone(), stop.clone());
     repeat(node, tasks, stop, every, move |node| {
         // Counted by itself: a stop waits for work that has begun, and none begins behind it.
-        let stopping = stopping.clone();
+        let (stopping, work) = (stopping.clone(), work.clone());
         let begun = counted.spawn_blocking(move || {
             if !stopping.is_cancelled() {
                 work(&node);
@@ -142,17 +153,25 @@ fn checkpoint(node: &Node) {
     }
 }
 
-fn high_watermarks(node: &Node) {
+/// `written` is a digest of those in the files: a node at rest does not put the same lines together again and again.
+fn high_watermarks(node: &Node, written: &AtomicU64) {
+    let mut digest = DefaultHasher::new();
+    node.partitions.all().iter().for_each(|partition| digest.write_i64(partition.log().high_watermark()));
+    if written.swap(digest.finish(), Ordering::Relaxed) == digest.finish() {
+        return;
+    }
     for (directory, logs) in usable(node) {
         if let Err(error) = directory.write_high_watermarks(&logs) {
             tracing::error!(directory = %directory.path().display(), %error, "high watermarks cannot be written");
+            written.store(0, Ordering::Relaxed);
         }
     }
 }
 
 fn flush(node: &Node) {
     let now_ms = node.clock.now_ms();
-    for partition in node.partitions.all() {
+    let topics = node.partitions.topics();
+    for partition in topics.iter().filter(|topic| topic.has_flush_rule()).flat_map(|topic| topic.partitions()) {
         if partition.log().needs_sync(now_ms)
             && let Err(error) = partition.log().sync()
             && !matches!(error, StorageError::Offline { .. })

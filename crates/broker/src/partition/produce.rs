@@ -121,7 +121,10 @@ impl Partition {
 
     /// Writes what is queued, whoever queued it; the high watermark may move, and those who wait for that go first.
     pub(crate) fn write_queued(&self, readers: &Precedence) {
-        self.with_patience(|| self.log.write_queued());
+        // A large batch was written when it was queued: no second thread is woken for nothing.
+        if !(self.log.is_slow() && self.log.is_written()) {
+            self.with_patience(|| self.log.write_queued());
+        }
         self.log_has_grown(readers);
     }
 

@@ -28,6 +28,12 @@ impl Topic {
         self.partitions.load().get(usize::try_from(number).ok()?)?.clone()
     }
 
+    /// Is `flush.ms` or `flush.messages` set for it?
+    pub(crate) fn has_flush_rule(&self) -> bool {
+        let options = self.partitions.load().iter().flatten().next().map(|partition| partition.log().options());
+        options.is_some_and(|options| options.flush_ms.min(options.flush_messages) < i64::MAX)
+    }
+
     pub(crate) fn partitions(&self) -> Vec<Arc<Partition>> {
         self.partitions.load().iter().flatten().cloned().collect()
     }

@@ -1,7 +1,7 @@
 //! Files of the operating system.
 
 use std::fs::{DirEntry, File, OpenOptions};
-use std::io::{self, IoSlice};
+use std::io::{self, IoSlice, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
@@ -10,6 +10,8 @@ use super::{Entry, Open, Space};
 
 /// At most this many pieces go into one vectored write: Linux refuses more (IOV_MAX).
 const MAX_PIECES: usize = 1024;
+/// Pieces of up to so many bytes together are made one first: the kernel takes longer for each than that copy does.
+const GATHERED: usize = 2048;
 /// Bytes of one write where blocks cannot be had otherwise.
 const ZEROS_AT_ONCE: u64 = 1024 * 1024;
 
@@ -54,13 +56,23 @@ impl OsFile {
         let mut offset = offset;
         for group in pieces.chunks(MAX_PIECES) {
             let total: usize = group.iter().map(|piece| piece.len()).sum();
-            let written = self.write_some_at(group, offset)?;
+            let written = if total <= GATHERED {
+                self.write_gathered_at(group, offset)?
+            } else {
+                self.write_some_at(group, offset)?
+            };
             if written < total {
                 self.write_rest(group, written, offset)?;
             }
             offset += total as u64;
         }
         Ok(())
+    }
+
+    fn write_gathered_at(&self, pieces: &[IoSlice<'_>], offset: u64) -> io::Result<usize> {
+        let mut buffer = [0; GATHERED];
+        let length = buffer.as_mut_slice().write_vectored(pieces)?;
+        self.0.write_all_at(&buffer[..length], offset).map(|()| length)
     }
 
     #[cfg(target_os = "linux")]

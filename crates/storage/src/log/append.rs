@@ -83,6 +83,11 @@ impl Log {
         }
     }
 
+    /// Is everything written that was queued? False also where that cannot be told without waiting.
+    pub fn is_written(&self) -> bool {
+        self.writer.try_lock().is_some_and(|mut writer| writer.opened().is_none_or(|open| open.queue.is_none()))
+    }
+
     /// Did a write keep its thread waiting a short while ago? Then the next may, too, and does not belong on a thread that others
     /// wait for.
     pub fn is_slow(&self) -> bool {

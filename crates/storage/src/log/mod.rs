@@ -6,7 +6,7 @@
 //!    deleted     │  read_committed      │ consumers    │ followers     │ next append
 //! ```
 //!
-//! One writer at a time (`append`, `truncate`, `retention`), readers without locks (`read`, `timestamps`), syncs beside both
+//! One writer at a time (`append`, `truncate`, `retention`), readers beside it (`read`, `timestamps`), syncs beside both
 //! (`sync`). `relocate` moves it to another log directory. `recovery` brings a directory into order before it is opened.
 
 mod append;
@@ -56,7 +56,7 @@ use crate::names;
 use crate::options::LogOptions;
 use crate::producers::{ActiveProducer, VerificationGuard};
 use crate::segment::{Health, Home, Room, Segment};
-use state::{LogState, Mark, Recent, Transactions};
+use state::{LogState, Mark, Published, Recent, Transactions};
 use writer::Writer;
 
 /// Where a batch comes from, which decides what is checked.
@@ -129,7 +129,7 @@ pub struct Log {
     topic_id: Uuid,
     clock: Clock,
     options: ArcSwap<LogOptions>,
-    state: ArcSwap<LogState>,
+    state: Published,
     transactions: Mutex<Transactions>,
     epochs: RwLock<EpochsOnDemand>,
     writer: Mutex<Writer>,
@@ -232,7 +232,7 @@ impl Log {
             topic_id: summary.topic_id,
             clock,
             options: ArcSwap::new(options),
-            state: ArcSwap::from_pointee(state),
+            state: Published::new(state),
             transactions: Mutex::new(transactions),
             epochs: RwLock::new(EpochsOnDemand::Latest(summary.latest_epoch)),
             writer: Mutex::new(Writer::default()),
@@ -301,22 +301,22 @@ impl Log {
 
     /// First offset that counts.
     pub fn log_start_offset(&self) -> Offset {
-        self.state.load().log_start
+        self.state.peek(|state| state.log_start)
     }
 
     /// Offset of the next record.
     pub fn log_end_offset(&self) -> Offset {
-        self.state.load().end.offset
+        self.state.peek(|state| state.end.offset)
     }
 
     /// Offset up to which all in-sync replicas have the log.
     pub fn high_watermark(&self) -> Offset {
-        self.state.load().high_watermark.offset
+        self.state.peek(|state| state.high_watermark.offset)
     }
 
     /// Offset below which every transaction is decided and replicated.
     pub fn last_stable_offset(&self) -> Offset {
-        self.state.load().last_stable.offset
+        self.state.peek(|state| state.last_stable.offset)
     }
 
     /// Bytes of all segments.
@@ -327,7 +327,7 @@ impl Log {
 
     /// Number of segments.
     pub fn segment_count(&self) -> usize {
-        self.state.load().segments.len()
+        self.state.peek(|state| state.segments.len())
     }
 
     /// Everything before this offset survives a crash.
@@ -338,8 +338,7 @@ impl Log {
     /// Sets the high watermark, brought into the range from log start to log end; true where it rose. It goes back only when
     /// the log is truncated.
     pub fn advance_high_watermark(&self, offset: Offset) -> bool {
-        let current = self.state.load();
-        if offset <= current.high_watermark.offset {
+        if offset <= self.high_watermark() {
             return false;
         }
         self.publish(|state, _| {
@@ -355,10 +354,10 @@ impl Log {
     /// Changes the published state. Short, and without touching the disk: readers of marks wait for each other here.
     fn publish<T>(&self, change: impl FnOnce(&mut LogState, &mut Transactions) -> T) -> T {
         let mut transactions = self.transactions.lock();
-        let mut state = LogState::clone(&self.state.load());
+        let mut state = self.state.peek(LogState::clone);
         let result = change(&mut state, &mut transactions);
         state.last_stable = transactions.last_stable(&state);
-        self.state.store(Arc::new(state));
+        self.state.store(state);
         result
     }
 

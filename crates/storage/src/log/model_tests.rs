@@ -272,7 +272,7 @@ impl Pair {
         let log = self.bench.log();
         // Log starts that no file has yet are lost, which a broker tolerates; the model does not, so they are written.
         self.bench.directory.as_ref().unwrap().write_log_starts(&[self.bench.log.clone().unwrap()]).unwrap();
-        let state = log.state.load_full();
+        let state = log.state.load();
         if let Some(active) = state.active() {
             let name = active.name(names::LOG);
             let base = active.base_offset;

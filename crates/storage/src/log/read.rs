@@ -63,7 +63,7 @@ impl Log {
         min_one_batch: bool,
         isolation: Isolation,
     ) -> Result<ReadResult, StorageError> {
-        let state = self.state.load_full();
+        let state = self.state.load();
         if from < state.log_start || from > state.end.offset {
             let (log_start, log_end) = (state.log_start, state.end.offset);
             return Err(StorageError::OffsetOutOfRange { offset: from, log_start, log_end });
@@ -87,6 +87,10 @@ impl Log {
             if !self.is_followed.load(Ordering::Relaxed) {
                 self.is_followed.store(true, Ordering::Relaxed);
             }
+            return Ok(result);
+        }
+        // The rest of a fetch's partitions when its bytes are used up: none of their files is opened.
+        if !min_one_batch && (max_bytes as usize) < batch::HEADER_LENGTH {
             return Ok(result);
         }
         let Some(found) = state.find(from, limit)? else { return Ok(result) };

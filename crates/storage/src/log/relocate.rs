@@ -267,7 +267,7 @@ impl Copy<'_> {
         future.make()?;
         open.active.segment.with_index(MemoryIndex::add_largest);
         open.producers.set_end(log.log_end_offset());
-        let state = log.state.load_full();
+        let state = log.state.load();
         self.drop_deleted(&state)?;
         self.round(&state, true)?;
         self.write(&names::file_name(state.end.offset, names::SNAPSHOT), &open.producers.to_snapshot())?;
@@ -287,7 +287,7 @@ impl Copy<'_> {
         if writer.is_deleted() {
             return Err(self.deleted());
         }
-        let state = self.log.state.load_full();
+        let state = self.log.state.load();
         drop(writer);
         if self.is_void() {
             return Err(Halt::Again);

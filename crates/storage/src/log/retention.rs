@@ -62,11 +62,11 @@ impl Log {
     pub fn retain(&self, now_ms: TimestampMs) -> Result<Option<Removal>, StorageError> {
         let options = self.options.load_full();
         // Most logs have nothing to delete: that is seen without opening anything for writing.
-        if deletable(&self.state.load_full(), &options, now_ms)?.is_none() {
+        if deletable(&self.state.load(), &options, now_ms)?.is_none() {
             return Ok(None);
         }
         self.with_writer(|open| {
-            let state = self.state.load_full();
+            let state = self.state.load();
             let Some(keep_from) = deletable(&state, &options, now_ms)? else { return Ok(None) };
             if keep_from >= state.end.offset && state.active().is_some_and(|active| active.size() > 0) {
                 self.roll_at(open, state.end.offset)?;
@@ -82,7 +82,7 @@ impl Log {
         keep_from: Offset,
         options: &LogOptions,
     ) -> Result<Removal, StorageError> {
-        let state = self.state.load_full();
+        let state = self.state.load();
         let count = closed(&state)
             .iter()
             .zip(state.segments.iter().skip(1))
@@ -129,7 +129,7 @@ impl Log {
     /// Moves the log's start up to this offset, which must not be above the high watermark; the segments before it go with the
     /// next [`Log::retain`]. Returns the log's start. It is durable once the directory has checkpointed it.
     pub fn delete_records_before(&self, offset: Offset) -> Result<Offset, StorageError> {
-        let state = self.state.load_full();
+        let state = self.state.load();
         if offset < 0 || offset > state.high_watermark.offset {
             let (log_start, log_end) = (state.log_start, state.high_watermark.offset);
             return Err(StorageError::OffsetOutOfRange { offset, log_start, log_end });

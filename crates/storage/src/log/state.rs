@@ -4,9 +4,37 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::RwLock;
 use types::{Offset, canary};
 
 use crate::segment::Segment;
+
+/// The state that readers get now. Its lock is held for a pointer's copy, never across a write. An `ArcSwap` would visit a slot of every
+/// thread of the process at each append.
+#[derive(Debug)]
+pub(crate) struct Published(RwLock<Arc<LogState>>);
+
+impl Published {
+    pub(crate) fn new(state: LogState) -> Published {
+        Published(RwLock::new(Arc::new(state)))
+    }
+
+    pub(crate) fn load(&self) -> Arc<LogState> {
+        self.0.read().clone()
+    }
+
+    /// A look that is over at once.
+    pub(crate) fn peek<T>(&self, look: impl FnOnce(&LogState) -> T) -> T {
+        look(&self.0.read())
+    }
+
+    pub(crate) fn store(&self, state: LogState) {
+        let next = Arc::new(state);
+        let former = std::mem::replace(&mut *self.0.write(), next);
+        // Outside the lock: it may be the last that holds a file open.
+        drop(former);
+    }
+}
 
 /// A place in a segment's file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

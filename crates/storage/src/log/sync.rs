@@ -43,7 +43,7 @@ impl Log {
             return Ok(synced);
         }
         self.home.check()?;
-        let state = self.state.load_full();
+        let state = self.state.load();
         let end = state.end.offset;
         let first = state.floor(synced).unwrap_or(0);
         let segments = &state.segments[first.min(state.segments.len())..];
@@ -78,7 +78,7 @@ impl Log {
     /// Makes a point from which recovery can begin: syncs the log, and writes what lies beside it (index entries, leader epochs,
     /// producers). A log where nothing has changed costs nothing.
     pub fn checkpoint(&self) -> Result<Checkpoint, StorageError> {
-        let state = self.state.load_full();
+        let state = self.state.load();
         let answer = |recovery_point| Checkpoint {
             recovery_point,
             log_start: state.log_start,

@@ -25,7 +25,7 @@ pub struct OffsetAndTimestamp {
 impl Log {
     /// The first record that is not older than this. Whether the asker may see it is for the caller to say.
     pub fn offset_for_timestamp(&self, timestamp: TimestampMs) -> Result<Option<OffsetAndTimestamp>, StorageError> {
-        let state = self.state.load_full();
+        let state = self.state.load();
         for (index, segment) in state.segments.iter().enumerate() {
             let reaches = segment.largest_timestamp()?.is_some_and(|(largest, _)| largest >= timestamp);
             if !reaches {
@@ -42,7 +42,7 @@ impl Log {
 
     /// The first record that has the highest timestamp of the log.
     pub fn offset_of_max_timestamp(&self) -> Result<Option<OffsetAndTimestamp>, StorageError> {
-        let state = self.state.load_full();
+        let state = self.state.load();
         let mut highest: Option<(usize, TimestampMs, Offset)> = None;
         for (index, segment) in state.segments.iter().enumerate() {
             if let Some((timestamp, offset)) = segment.largest_timestamp()?

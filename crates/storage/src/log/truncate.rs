@@ -44,7 +44,7 @@ impl Log {
             return Err(StorageError::OffsetOutOfRange { offset, log_start, log_end });
         }
         self.reopening_after_failure(|open| {
-            let state = self.state.load_full();
+            let state = self.state.load();
             if offset >= state.end.offset {
                 // An epoch that began here and has no record must not stay: another leader may begin at the same offset.
                 self.change_epochs(|epochs| ((), epochs.truncate_end(state.end.offset)))?;
@@ -80,7 +80,7 @@ impl Log {
     }
 
     fn cut(&self, open: &mut OpenLog, offset: Offset) -> Result<Offset, StorageError> {
-        let state = self.state.load_full();
+        let state = self.state.load();
         let Some(index) = state.floor(offset) else { return Ok(state.end.offset) };
         let segment = state.segments[index].clone();
         let size = state.size_of(index);
@@ -138,7 +138,7 @@ impl Log {
             self.home.remove(&names::file_name(offset, names::SNAPSHOT))?;
         }
         let options = self.options.load();
-        let state = self.state.load_full();
+        let state = self.state.load();
         open.producers = load_producers(&self.home, &state, options.max_producers)?;
         self.publish(|_, transactions| {
             transactions.reset(open.producers.open_transactions().map(|(offset, _)| offset));
@@ -147,7 +147,7 @@ impl Log {
     }
 
     fn begin_at(&self, open: &mut OpenLog, offset: Offset) -> Result<(), StorageError> {
-        let state = self.state.load_full();
+        let state = self.state.load();
         let turn = self.sync_turn.lock();
         self.lower(offset);
         self.publish(|state, transactions| {

@@ -121,7 +121,7 @@ impl Log {
     }
 
     fn open_now(&self) -> Result<OpenLog, StorageError> {
-        let state = self.state.load_full();
+        let state = self.state.load();
         let options = self.options.load();
         self.with_epochs(|_| ())?;
         if let Some(segment) = state.active() {

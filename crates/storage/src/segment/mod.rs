@@ -378,7 +378,8 @@ impl Segment {
             let name = self.name(kind);
             let path = self.home.file(&name);
             let cut = || match self.home.disk.open(&path, Open::ReadWrite) {
-                Ok(file) if file.len()? > length as u64 => file.set_len(length as u64),
+                // For good: a recovery would take entries that came back for those of the batches that follow.
+                Ok(file) if file.len()? > length as u64 => file.set_len(length as u64).and_then(|()| file.sync_data()),
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
                 _ => Ok(()),
             };

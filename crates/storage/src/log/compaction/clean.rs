@@ -106,7 +106,7 @@ struct Run<'a> {
 
 impl Run<'_> {
     fn go(mut self) -> Result<Cleaned, Halt> {
-        let state = self.log.state.load_full();
+        let state = self.log.state.load();
         let map = self.fill_map(&state)?;
         self.stats.map_utilization = map.utilization();
         let end = map.latest() + 1;

@@ -51,7 +51,7 @@ impl Log {
         now_ms: TimestampMs,
     ) -> Result<Option<Cleanable>, StorageError> {
         let options = self.options();
-        let state = self.state.load_full();
+        let state = self.state.load();
         let (true, Some(active)) = (options.compact, state.active()) else { return Ok(None) };
         let fits = |offset: &Offset| (state.log_start..=state.end.offset).contains(offset);
         let known = cleaned_to.filter(fits);

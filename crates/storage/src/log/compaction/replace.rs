@@ -35,7 +35,7 @@ impl Log {
                 return Err(error);
             }
         };
-        let state = self.state.load_full();
+        let state = self.state.load();
         let Some(first) = place_of(&state, old) else {
             finished.remove(&self.home)?;
             return Ok(None);

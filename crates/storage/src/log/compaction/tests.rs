@@ -135,7 +135,7 @@ fn only_the_last_record_of_each_key_stays_where_it_was() {
     assert_eq!(values(&bench), before);
     assert_eq!(batches(&bench).last(), Some(&tail), "the active segment is as it was");
     assert_eq!(bench.log().log_end_offset(), 60);
-    let log = bench.log().state.load_full();
+    let log = bench.log().state.load();
     let again = clean(&bench, Some(cleaned.end), 0, &OPTIONS).unwrap();
     assert_eq!(again.end, cleaned.end);
     assert!(Arc::ptr_eq(&log.segments, &bench.log().state.load().segments), "there is nothing more to do");
@@ -280,7 +280,7 @@ fn readers_in_flight_keep_what_they_were_given() {
     bench.log().advance_high_watermark(i64::MAX);
     bench.log().release_files();
     let slice = bench.log().read(0, 1500, true, Isolation::LogEnd).unwrap().slice.unwrap();
-    let old = bench.log().state.load_full();
+    let old = bench.log().state.load();
     clean(&bench, None, 0, &OPTIONS).unwrap();
     assert_eq!(batch::Batches::new(&slice.read().unwrap()).next().unwrap().unwrap().base_offset(), 0);
     // Whoever opens a replaced segment only now, after its files were removed, is refused; the directory goes on.

@@ -378,7 +378,7 @@ impl World {
         let log = self.log();
         log.advance_high_watermark(i64::MAX);
         let (start, end) = (log.log_start_offset(), log.log_end_offset());
-        let state = log.state.load_full();
+        let state = log.state.load();
         let mut batches = Vec::new();
         for (index, segment) in state.segments.iter().enumerate() {
             let mut content = vec![0; state.size_of(index) as usize];
@@ -399,7 +399,7 @@ impl World {
 
     /// Compares what a start found with what may be there, and goes on from it.
     pub(super) fn adopt(&mut self, found: &Found) {
-        let state = self.log().state.load_full();
+        let state = self.log().state.load();
         let segments: Vec<_> = state.segments.iter().map(|segment| segment.base_offset).collect();
         let model = &mut self.model;
         let Found { start, end, batches, .. } = found;
