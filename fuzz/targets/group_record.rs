@@ -52,7 +52,12 @@ fn work(mut coordinator: GroupCoordinator) {
         .map(|group| group.group_id)
         .collect();
     let describe = DescribeGroups { group_ids: group_ids.clone(), reports_missing_group: true };
-    let all = |group_id: &types::Str| FetchGroup { group_id: group_id.clone(), topics: None };
+    let all = |group_id: &types::Str| FetchGroup {
+        group_id: group_id.clone(),
+        member_id: None,
+        member_epoch: -1,
+        topics: None,
+    };
     let fetch = FetchOffsets { groups: group_ids.iter().map(all).collect(), require_stable: true };
     for (ticket, command) in [Command::Describe(describe), Command::FetchOffsets(fetch)].into_iter().enumerate() {
         let decision = coordinator.decide(&mut soft, Now::at_ms(1), ticket as u64 + 1, command);

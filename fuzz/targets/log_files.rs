@@ -33,7 +33,7 @@ fuzz_target!(|data: &[u8]| {
     }
     let _ = directory.checkpoint(&loaded.logs);
     let _ = directory.write_high_watermarks(&loaded.logs);
-    if let Ok(Some(removal)) = directory.leftovers() {
+    if let Ok(Some(removal)) = directory.leftovers().map(|left| left.removal) {
         let _ = removal.run();
     }
     if directory.close(&loaded.logs, 7, 1).is_ok() {
