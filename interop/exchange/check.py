@@ -105,7 +105,7 @@ class Journey:
         self.compacted()
         self.transactions(name)
         self.consume_as_group()
-        self.groups(name)
+        self.groups(name, admin)
         self.trim(admin)
         for future in admin.create_topics([NewTopic(f"of-turn-{self.turn}", 3, 1)]).values():
             future.result(WAIT)
@@ -193,7 +193,7 @@ class Journey:
             sys.exit(f"records of the transaction of {transactional_id} were not acknowledged")
         self.left_decided.append(producer)
 
-    def groups(self, name):
+    def groups(self, name, admin):
         """In each group the member of the turn before reads on, and then one that takes its place and stays for the next turn."""
         for protocol in PROTOCOLS:
             if protocol in self.members:
@@ -202,7 +202,7 @@ class Journey:
             self.members[protocol] = Member(self.node, protocol)
             self.read_on(f"{name}: the {protocol} group reads on, with who comes now", protocol)
             group = group_of(protocol)
-            described = AdminClient(self.node.settings).describe_consumer_groups([group])[group].result(WAIT)
+            described = admin.describe_consumer_groups([group])[group].result(WAIT)
             step(f"{name}: protocol of the {protocol} group", protocol, described.type.name.lower())
 
     def read_on(self, name, protocol):
@@ -358,7 +358,9 @@ def journey(kinds, signals, java):
                 travel.go_on(name)
                 travel.check(f"{name}, as left")
                 if number + 1 < len(kinds):
-                    travel.decide_transactions()
+                    # After a kill Apache Kafka may skip the markers of a decided transaction, whoever wrote the files (docs/moving.md).
+                    if (ends_with, kinds[number + 1]) != (signal.SIGKILL, "kafka"):
+                        travel.decide_transactions()
                 else:
                     hashes = travel.hashes(AdminClient(node.settings))
                     step(f"{name}: both programs see the same in the topic of the consumer group", hashes[:1], hashes)

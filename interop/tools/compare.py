@@ -78,6 +78,11 @@ class Java:
         self.process.wait()
 
 
+def in_order(pattern, line):
+    found = iter(sorted(re.findall(pattern, line)))
+    return re.sub(pattern, lambda _: next(found), line)
+
+
 class Comparison:
     def __init__(self):
         self.servers = os.environ["BOOTSTRAP"]
@@ -102,7 +107,7 @@ class Comparison:
     def same(self, tool, *words, servers=True, hide=(), code=True, text=None, sort=False, first=None,
              unordered=None):
         """Both sides print the same: all lines, or the first ones; in order, or sorted. `hide` are patterns that are replaced;
-        what `unordered` matches may stand in any order; `{own}` in a word is a name for each side."""
+        what `unordered` matches may stand in any order within its line; `{own}` in a word is a name for each side."""
         where = ["--bootstrap-server", self.servers] if servers else []
         results = []
         for side, run in (("a", self.theirs), ("b", self.ours)):
@@ -116,8 +121,7 @@ class Comparison:
             for pattern in hide:
                 out = re.sub(pattern, "HIDDEN", out)
             if unordered:
-                found = iter(sorted(re.findall(unordered, out)))
-                out = re.sub(unordered, lambda _: next(found), out)
+                out = "\n".join(in_order(unordered, line) for line in out.splitlines())
             lines = out.splitlines()[:first]
             results.append((sorted(lines) if sort else lines, status, err))
         (theirs, their_code, their_err), (ours, our_code, our_err) = results

@@ -137,38 +137,33 @@ pub const ROWS: &[Row] = &[
             seen.join(", ")
         }
     ),
-    row!(
-        "the end of 12,000 rules at once",
-        "INVALID_REQUEST, NONE, NONE",
-        kafka("UNKNOWN_SERVER_ERROR, NONE, NONE"),
-        async |it: &Stage| {
-            let mut client = it.connect().await;
-            for topic in ["many-a", "many-b"] {
-                let rules = (0..6_000).map(|number| Creation {
-                    resource_name: topic.into(),
-                    principal: format!("User:{number}").into(),
-                    ..rule()
-                });
-                client.ask(3, &CreateAclsRequest { creations: rules.collect(), ..Default::default() }).await;
-            }
-            let mut seen = Vec::new();
-            for topic in [None, Some("many-a"), Some("many-b")] {
-                let filter = Filter {
-                    resource_type_filter: TOPICS,
-                    resource_name_filter: topic.map(Into::into),
-                    pattern_type_filter: ANY,
-                    principal_filter: None,
-                    host_filter: None,
-                    operation: ANY,
-                    permission_type: ANY,
-                    ..Default::default()
-                };
-                let request = DeleteAclsRequest { filters: vec![filter], ..Default::default() };
-                seen.push(code(client.ask(3, &request).await.filter_results[0].error_code));
-            }
-            seen.join(", ")
+    row!("the end of 12,000 rules at once", "INVALID_REQUEST, NONE, NONE", async |it: &Stage| {
+        let mut client = it.connect().await;
+        for topic in ["many-a", "many-b"] {
+            let rules = (0..6_000).map(|number| Creation {
+                resource_name: topic.into(),
+                principal: format!("User:{number}").into(),
+                ..rule()
+            });
+            client.ask(3, &CreateAclsRequest { creations: rules.collect(), ..Default::default() }).await;
         }
-    ),
+        let mut seen = Vec::new();
+        for topic in [None, Some("many-a"), Some("many-b")] {
+            let filter = Filter {
+                resource_type_filter: TOPICS,
+                resource_name_filter: topic.map(Into::into),
+                pattern_type_filter: ANY,
+                principal_filter: None,
+                host_filter: None,
+                operation: ANY,
+                permission_type: ANY,
+                ..Default::default()
+            };
+            let request = DeleteAclsRequest { filters: vec![filter], ..Default::default() };
+            seen.push(code(client.ask(3, &request).await.filter_results[0].error_code));
+        }
+        seen.join(", ")
+    }),
     row!("a password that is hashed once", "UNACCEPTABLE_CREDENTIAL", async |it: &Stage| {
         let weak = Upsertion {
             name: "hostile".into(),
