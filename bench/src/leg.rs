@@ -88,8 +88,10 @@ pub struct Measurement {
     pub group: Rebalances,
     /// How long the machine's disk takes to sync a write, in microseconds.
     pub sync_us: f64,
-    /// The same behind a socket, by a thread that does nothing else.
+    /// The median latency of a thread behind a socket that makes the system calls of this load, and does nothing else.
     pub bare_server_us: f64,
+    /// How often one thread can append to as many files as the load has partitions.
+    pub bare_appends_per_second: f64,
 }
 
 /// How long a group takes until every partition has exactly one member again.

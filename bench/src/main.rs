@@ -15,6 +15,7 @@
 
 mod authorizer;
 mod failure;
+mod floors;
 mod jars;
 mod leg;
 mod loads;

@@ -1,10 +1,10 @@
 //! Pages that the host has really given: right before a leg, as much is written and removed as the leg will write.
 //!
 //! On a virtual machine, the first touch of a page can cost ten times the write itself, and freed memory goes back to the host
-//! within seconds. Without this, whoever comes first pays for it.
+//! within seconds. Without this, whoever comes first pays for it. A leg that writes fast for seconds holds them as [`Ballast`] until it needs them.
 
 use std::fs::{self, File};
-use std::io::Write;
+use std::io::{Read, Write};
 use std::path::Path;
 
 use crate::failure::{Failure, Within};
@@ -25,6 +25,39 @@ pub fn back(directory: &Path, bytes: u64) -> Result<(), Failure> {
     let written = write(&path, bytes);
     let removed = fs::remove_file(&path);
     written.and(removed).within(format!("backing pages with {}", path.display()))
+}
+
+/// Pages that stay backed, because they are in use: those of a file of holes that was read. They need no disk.
+pub struct Ballast {
+    file: File,
+    bytes: u64,
+    dropped: u64,
+}
+
+impl Ballast {
+    /// So much is dropped at once.
+    const PIECE: u64 = 32 << 20;
+
+    /// As much as any leg writes; never more than half of the free memory.
+    pub fn take_on(directory: &Path) -> std::io::Result<Ballast> {
+        let path = directory.join("ballast");
+        let mut file = File::create_new(&path)?;
+        fs::remove_file(&path)?;
+        let bytes = MOST.min(machine::available_bytes() / 2);
+        file.set_len(bytes)?;
+        let mut chunk = vec![0; CHUNK];
+        while file.read(&mut chunk)? > 0 {}
+        Ok(Ballast { file, bytes, dropped: 0 })
+    }
+
+    /// Frees the pages for so many bytes in all, and for a little more.
+    pub fn make_room_for(&mut self, written: u64) -> std::io::Result<()> {
+        if self.dropped >= written + Self::PIECE {
+            return Ok(());
+        }
+        self.dropped += Self::PIECE;
+        self.file.set_len(self.bytes.saturating_sub(self.dropped))
+    }
 }
 
 /// Takes the files of a directory out of memory, so that who reads them next waits for the disk.

@@ -13,7 +13,6 @@ use crate::loads::{
     compaction, connections, consume, durable, encrypted, flood, latency, partitions, produce, rebalance, start,
     topics, transactions,
 };
-use crate::pages;
 use crate::raw::member::Protocol;
 
 pub use self::table::ROWS;
@@ -26,7 +25,7 @@ pub struct Row {
     pub what: &'static str,
     /// What it reports; the first is shown in the plot.
     pub figures: &'static [Figure],
-    /// It takes minutes, or changes little from one time to the next: it is not done more often than this.
+    /// It takes minutes, or changes little from one time to the next: it is not done more often than this, unless `--rounds` says so.
     pub most_rounds: u32,
     load: Load,
 }
@@ -119,14 +118,6 @@ impl Row {
             _ => share,
         }
     }
-
-    /// What a leg writes at most, as long as no leg has shown it.
-    pub fn expected_bytes(&self) -> u64 {
-        match &self.load {
-            Load::Produce(shape) | Load::Encrypted(Load::Produce(shape)) if shape.batch_bytes > 0 => pages::MOST,
-            _ => pages::LEAST,
-        }
-    }
 }
 
 impl Load {
@@ -134,7 +125,9 @@ impl Load {
         match self {
             Load::Produce(shape) => produce::run(leg, shape),
             Load::Consume { batch_bytes, readers } => consume::run(leg, *batch_bytes, *readers),
-            Load::EndToEnd { records_per_second, value_bytes } => latency::run(leg, *records_per_second, *value_bytes),
+            Load::EndToEnd { records_per_second, value_bytes } => {
+                latency::run_beside_floor(leg, *records_per_second, *value_bytes)
+            }
             Load::BesideWriter { records_per_second, value_bytes } => {
                 latency::run_beside_writer(leg, *records_per_second, *value_bytes)
             }

@@ -36,7 +36,7 @@ pub struct Options {
     /// Only these rows, separated by commas; all without it.
     #[arg(long, value_delimiter = ',')]
     rows: Vec<String>,
-    /// How often each server has its turn in each row [default: 5, with --quick 2].
+    /// How often each server has its turn in each row [default: 5, with --quick 2; fewer in rows that take minutes].
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: Option<u32>,
     /// How long one leg lasts [default: 5, with --quick 2].
@@ -83,6 +83,10 @@ impl Options {
         self.rounds.unwrap_or(if self.quick { QUICK_ROUNDS } else { ROUNDS })
     }
 
+    fn rounds_of(&self, row: &Row) -> u32 {
+        self.rounds.unwrap_or(self.rounds().min(row.most_rounds))
+    }
+
     fn leg_duration(&self) -> Result<Duration, Failure> {
         let seconds = self.seconds.unwrap_or(if self.quick { QUICK_SECONDS } else { SECONDS });
         if !(0.1..=600.0).contains(&seconds) {
@@ -117,7 +121,7 @@ pub fn run(options: &Options) -> Result<(), Failure> {
     let contestants = start(programs, &scratch, &certificate)?;
     let mut run = Run { contestants, certificate, scratch, warnings: Vec::new(), legs: 0 };
     run.warm_up(&rows, options.warm_up());
-    let results = rows.iter().map(|row| run.row(row, options.rounds(), duration)).collect();
+    let results = rows.iter().map(|row| run.row(row, options.rounds_of(row), duration)).collect();
     let report = run.report(options, results, duration);
     publish(&report, options)
 }
@@ -192,9 +196,8 @@ impl Run {
     }
 
     fn row(&mut self, row: &'static Row, rounds: u32, duration: Duration) -> RowResult {
-        let mut written = row.expected_bytes();
+        let mut written = pages::LEAST;
         let mut result = RowResult { row, rounds: Vec::new() };
-        let rounds = rounds.min(row.most_rounds);
         for number in 1..=rounds {
             let mut outcomes = Vec::new();
             for index in 0..self.contestants.len() {
@@ -278,7 +281,7 @@ impl Run {
         let mut facts = vec![format!("Machine: {}.", machine::describe(self.scratch.directory()))];
         facts.extend(self.contestants.iter().map(|it| format!("{}: {}.", it.label, it.program.description())));
         facts.push(format!(
-            "{} rounds of {} s legs in turn, after {} s of warm-up{}{}.",
+            "Up to {} rounds (each row says how many) of {} s legs in turn, after {} s of warm-up{}{}.",
             options.rounds(),
             duration.as_secs_f64(),
             options.warm_up().as_secs(),

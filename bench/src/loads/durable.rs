@@ -3,15 +3,12 @@
 //! The servers are their own: Kafka with `log.flush.interval.messages=1`, Vltava with its default rule. Beside them the disk itself
 //! is measured, in the same leg: how long a small append and its `fdatasync` take.
 
-use std::fs::File;
-use std::io::{self, Read, Write};
-use std::net::{TcpListener, TcpStream};
-use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use super::now_ms;
 use crate::failure::{Failure, Within};
+use crate::floors::{self, quantile};
 use crate::leg::{Latency, Leg, Measurement};
 use crate::meter::Meter;
 use crate::raw::connection::Connection;
@@ -24,8 +21,6 @@ const BATCH_BYTES: usize = 16_384;
 const VALUE_BYTES: usize = 1024;
 /// A server that has just been started works for so long before the clock runs.
 const WARM_UP: Duration = Duration::from_secs(5);
-/// Appends by which the disk is measured.
-const SYNCS: usize = 2_000;
 
 /// So many connections, each with one request in flight, all to one partition.
 pub fn run(leg: &Leg<'_>, connections: usize) -> Result<Measurement, Failure> {
@@ -54,8 +49,8 @@ pub fn run(leg: &Leg<'_>, connections: usize) -> Result<Measurement, Failure> {
             p99_us: quantile(&times, 0.99),
             p999_us: quantile(&times, 0.999),
         },
-        sync_us: time_of_a_sync(&scratch).within("measuring the disk")?,
-        bare_server_us: time_of_a_bare_server(&scratch).within("measuring a bare server")?,
+        sync_us: floors::sync_us(&scratch, BATCH_BYTES).within("measuring the disk")?,
+        bare_server_us: floors::syncing_server_us(&scratch, BATCH_BYTES).within("measuring a bare server")?,
         ..Measurement::of(usage)
     })
 }
@@ -89,50 +84,4 @@ fn load(server: &Server, connections: usize, duration: Duration) -> Result<Vec<D
 fn records_per_batch() -> Result<u64, Failure> {
     let batch = batch(VALUE_BYTES, BATCH_BYTES, 0)?;
     Ok(batch::BatchView::parse(&batch)?.count() as u64)
-}
-
-/// The median time of an append with `fdatasync`, in microseconds.
-fn time_of_a_sync(path: &Path) -> io::Result<f64> {
-    let mut file = File::create(path.with_extension("alone"))?;
-    median_us(|| append(&mut file, &[0x5a; BATCH_BYTES]))
-}
-
-/// The same for the least that a server could do: one thread receives, appends, syncs and answers.
-fn time_of_a_bare_server(path: &Path) -> io::Result<f64> {
-    let mut file = File::create(path.with_extension("served"))?;
-    let listener = TcpListener::bind("127.0.0.1:0")?;
-    let mut client = TcpStream::connect(listener.local_addr()?)?;
-    client.set_nodelay(true)?;
-    let (mut socket, _) = listener.accept()?;
-    // It ends with its client.
-    thread::spawn(move || -> io::Result<()> {
-        let mut piece = [0; BATCH_BYTES];
-        loop {
-            socket.read_exact(&mut piece)?;
-            append(&mut file, &piece)?;
-            socket.write_all(&[0])?;
-        }
-    });
-    median_us(|| client.write_all(&[0x5a; BATCH_BYTES]).and_then(|()| client.read_exact(&mut [0])))
-}
-
-fn append(file: &mut File, piece: &[u8]) -> io::Result<()> {
-    file.write_all(piece)?;
-    file.sync_data()
-}
-
-fn median_us(mut work: impl FnMut() -> io::Result<()>) -> io::Result<f64> {
-    let mut times = Vec::with_capacity(SYNCS);
-    for _ in 0..SYNCS {
-        let begin = Instant::now();
-        work()?;
-        times.push(begin.elapsed());
-    }
-    times.sort_unstable();
-    Ok(quantile(&times, 0.5))
-}
-
-fn quantile(sorted: &[Duration], quantile: f64) -> f64 {
-    let index = (sorted.len() as f64 * quantile) as usize;
-    sorted.get(index.min(sorted.len().saturating_sub(1))).map_or(0.0, |time| time.as_secs_f64() * 1e6)
 }

@@ -13,11 +13,11 @@ use super::now_ms;
 use super::produce::{Limit, Load, Shape};
 use crate::failure::{Failure, Within};
 use crate::leg::{Latency, Leg, Measurement};
-use crate::machine;
 use crate::raw::connection::Connection;
 use crate::raw::fetch::FetchFrame;
 use crate::raw::produce::{ProduceFrames, batch};
 use crate::verify;
+use crate::{floors, machine};
 
 /// Latencies need more time than throughput: the leg lasts so many times longer.
 const LONGER: u32 = 3;
@@ -48,15 +48,17 @@ pub fn run_beside_writer(leg: &Leg<'_>, records_per_second: u64, value_bytes: us
     leg.with_named_topic(format!("beside-{}", leg.number), 1, |topic| {
         let mut connection = leg.connect()?;
         let mut load = Load::prepare(topic, &BESIDE)?;
-        load.prime(&mut connection)?;
+        let primed = load.prime(&mut connection)?;
         let limit = Limit { duration: BESIDE_FIRST + HEAD_START + leg.duration * LONGER, bytes: BESIDE_BYTES };
         thread::scope(|scope| {
             let writer = scope.spawn(|| load.run(&mut connection, limit));
             thread::sleep(BESIDE_FIRST);
             let measured = run_while(leg, records_per_second, value_bytes, &|| !writer.is_finished());
             let written = writer.join().map_err(|_| Failure::new("the other producer panicked"))?;
-            let written = written.within("the other producer")?.bytes;
-            measured.map(|it| Measurement { written_bytes: it.written_bytes + written, ..it })
+            let written = written.within("the other producer")?;
+            let records = primed.records_per_partition + written.records_per_partition;
+            verify::partition(&mut leg.connect()?, topic, 0, records).within("verification")?;
+            measured.map(|it| Measurement { written_bytes: it.written_bytes + written.bytes, ..it })
         })
     })
 }
@@ -64,6 +66,14 @@ pub fn run_beside_writer(leg: &Leg<'_>, records_per_second: u64, value_bytes: us
 /// One record a request, this many a second: one connection produces with acks=1, another waits in Fetch.
 pub fn run(leg: &Leg<'_>, records_per_second: u64, value_bytes: usize) -> Result<Measurement, Failure> {
     run_while(leg, records_per_second, value_bytes, &|| true)
+}
+
+/// The same, and then through a bare relay.
+pub fn run_beside_floor(leg: &Leg<'_>, records_per_second: u64, value_bytes: usize) -> Result<Measurement, Failure> {
+    let measured = run(leg, records_per_second, value_bytes)?;
+    let period = Duration::from_nanos(1_000_000_000 / records_per_second);
+    let relayed = floors::relay_us(&leg.scratch.directory().join("relay"), value_bytes, period, AWAKE);
+    Ok(Measurement { bare_server_us: relayed.within("measuring a bare relay")?, ..measured })
 }
 
 /// Does a record count that arrives now?

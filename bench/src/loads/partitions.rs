@@ -11,15 +11,13 @@ use crate::raw::connection::Connection;
 use crate::raw::produce::{Acks, ProduceFrames, Turns, batch};
 use crate::raw::topics;
 use crate::servers::{Ending, Server};
-use crate::{machine, verify};
+use crate::{floors, machine, verify};
 
 const TOPIC: &str = "many";
 /// Partitions of one request.
 const PER_REQUEST: i32 = 100;
 const VALUE_BYTES: usize = 100;
 const DEPTH: usize = 5;
-/// Every so many partitions, one is read back.
-const VERIFIED: usize = 10;
 /// So long after its start a server writes down the high watermarks that it has recovered; it is at rest after that.
 const FIRST_CHECKPOINT: Duration = Duration::from_secs(5);
 
@@ -60,10 +58,12 @@ pub fn run(leg: &Leg<'_>, partitions: i32) -> Result<Measurement, Failure> {
     std::thread::sleep(FIRST_CHECKPOINT);
     let idle_cpu_seconds = meter::idle_cpu_seconds(server.pid())?;
     let mut connection = Connection::open(server.address())?;
-    for partition in (0..partitions).step_by(VERIFIED) {
+    for partition in 0..partitions {
         verify::partition(&mut connection, TOPIC, partition, rounds + 2).within("verification")?;
     }
+    let bare = floors::appends_per_second(&leg.scratch.directory().join("files"), partitions as usize, &batch);
     Ok(Measurement {
+        bare_appends_per_second: bare.within("measuring bare appends")?,
         requests: rounds * turns.len() as u64,
         records: rounds * partitions as u64,
         bytes: rounds * partitions as u64 * batch.len() as u64,

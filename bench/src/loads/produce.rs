@@ -53,6 +53,9 @@ pub fn run(leg: &Leg<'_>, shape: &Shape) -> Result<Measurement, Failure> {
         let limit = Limit { duration: leg.duration, bytes: pages::MOST };
         let mut load = Load::prepare(topic, shape)?;
         let primed = load.prime(&mut connection)?;
+        if shape.batch_bytes > 0 {
+            load.ballast = Some(pages::Ballast::take_on(leg.scratch.directory()).within("holding pages")?);
+        }
         let meter = leg.meter()?;
         let sent = load.run(&mut connection, limit)?;
         let usage = meter.stop()?;
@@ -77,6 +80,7 @@ pub struct Load {
     depth: usize,
     request_bytes: u64,
     records_per_batch: u64,
+    ballast: Option<pages::Ballast>,
 }
 
 impl Load {
@@ -89,6 +93,7 @@ impl Load {
             depth: shape.depth,
             request_bytes: (batch.len() * shape.partitions as usize) as u64,
             records_per_batch: records as u64,
+            ballast: None,
         })
     }
 
@@ -107,6 +112,9 @@ impl Load {
         loop {
             if sent < most && Instant::now() < deadline {
                 let room = (self.depth as u64 - (sent - answered)).min(most - sent);
+                if let Some(ballast) = &mut self.ballast {
+                    ballast.make_room_for(sent * self.request_bytes).within("freeing pages")?;
+                }
                 self.frames.send(connection, room as usize)?;
                 sent += room;
             } else if sent == answered {

@@ -12,6 +12,7 @@ use super::now_ms;
 use crate::failure::{Failure, Within};
 use crate::leg::{Leg, Measurement};
 use crate::raw::connection::Connection;
+use crate::verify;
 
 /// Partitions are added by the first record, and each end gives a new epoch (KIP-890).
 const PRODUCE_VERSION: i16 = 12;
@@ -53,7 +54,13 @@ pub fn run(leg: &Leg<'_>, producers: i32) -> Result<Measurement, Failure> {
         });
         let usage = meter.stop()?;
         let counts: Result<Vec<u64>, Failure> = counts;
-        let done: u64 = counts?.iter().sum();
+        let counts = counts?;
+        for (producer, count) in producers.iter_mut().zip(&counts) {
+            // A record and a marker each.
+            verify::partition(&mut producer.connection, topic, producer.partition, 2 * (PRIMING + count))
+                .within("verification")?;
+        }
+        let done: u64 = counts.iter().sum();
         Ok(Measurement { requests: 2 * done, records: done, ..Measurement::of(usage) })
     })
 }

@@ -21,8 +21,8 @@ pub fn page(report: &Report, plot: Option<&str>) -> String {
     page.push('\n');
     page.push_str(&table(report));
     page.push_str("\n## What each row does\n\n");
-    for RowResult { row, .. } in &report.rows {
-        put(&mut page, format_args!("- **{}**: {}.\n", row.name, row.what));
+    for RowResult { row, rounds } in &report.rows {
+        put(&mut page, format_args!("- **{}**: {}. Rounds: {}.\n", row.name, row.what, rounds.len()));
     }
     section(&mut page, "Failed legs", &failures(report));
     section(&mut page, "Warnings", &report.warnings);

@@ -109,6 +109,7 @@ pub const ROWS: &[Row] = &[
         what: "2,000 records of 1 KiB a second, open loop: from the intended moment of sending to a waiting consumer",
         figures: &[
             lower("p50", "µs", Times(3.0), |leg| leg.latency.p50_us),
+            lower("p50 of a bare relay", "µs", Nothing, |leg| leg.bare_server_us),
             lower("p99", "µs", Nothing, |leg| leg.latency.p99_us),
             lower("p99.9", "µs", Times(5.0), |leg| leg.latency.p999_us),
             lower("broker CPU", "µs/record", Nothing, broker_cpu_per_record),
@@ -212,6 +213,7 @@ pub const ROWS: &[Row] = &[
                flight, to all in turn; then a stop, one more record for each, and a kill",
         figures: &[
             higher("throughput", "records/s", Times(20.0), records_per_second),
+            higher("bare appends to as many files", "writes/s", Nothing, |leg| leg.bare_appends_per_second),
             lower("all usable after the creation", "s", Times(20.0), |leg| leg.usable_seconds),
             lower("memory then", "MB", Times(8.0), megabytes_of_memory),
             lower("start until all are served", "s", Times(20.0), |leg| leg.restart_seconds),

@@ -1,0 +1,124 @@
+//! What the machine itself takes for the least that any server has to do. Measured in the leg that it is compared with.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crate::machine;
+
+/// Appends by which the disk is measured.
+const SYNCS: usize = 2_000;
+/// Records that go through the relay.
+const RELAYED: u32 = 2_000;
+/// How often each of many files is appended to.
+const PASSES: usize = 50;
+
+/// The median time of an append of so many bytes with `fdatasync`, in microseconds.
+pub fn sync_us(path: &Path, bytes: usize) -> io::Result<f64> {
+    let (mut file, piece) = (File::create(path.with_extension("alone"))?, vec![0x5a; bytes]);
+    median_us(|| append(&mut file, &piece))
+}
+
+/// The same behind a socket: one thread receives, appends, syncs and answers.
+pub fn syncing_server_us(path: &Path, bytes: usize) -> io::Result<f64> {
+    let (mut file, piece) = (File::create(path.with_extension("served"))?, vec![0x5a; bytes]);
+    let (mut client, mut socket) = connected()?;
+    // It ends with its client.
+    thread::spawn(move || -> io::Result<()> {
+        let mut piece = vec![0; bytes];
+        loop {
+            socket.read_exact(&mut piece)?;
+            append(&mut file, &piece)?;
+            socket.write_all(&[0])?;
+        }
+    });
+    median_us(|| client.write_all(&piece).and_then(|()| client.read_exact(&mut [0])))
+}
+
+/// The median time from a sender's moment to a waiting reader, in microseconds, through a thread that looks at nothing: it takes the reader's
+/// question, receives, appends, sends on and acknowledges. The sender is `awake` before each moment.
+pub fn relay_us(path: &Path, bytes: usize, period: Duration, awake: Duration) -> io::Result<f64> {
+    let mut file = File::create(path)?;
+    fs::remove_file(path)?;
+    let ((mut sender, mut inlet), (mut reader, mut outlet)) = (connected()?, connected()?);
+    let begin = Instant::now() + Duration::from_millis(100);
+    let moments = move || (0..RELAYED).map(move |number| begin + period * number);
+    // Whichever of the three ends or fails closes its sockets, which ends the others.
+    thread::spawn(move || -> io::Result<()> {
+        let mut piece = vec![0; bytes];
+        loop {
+            outlet.read_exact(&mut [0])?;
+            inlet.read_exact(&mut piece)?;
+            file.write_all(&piece)?;
+            outlet.write_all(&piece)?;
+            inlet.write_all(&[0])?;
+        }
+    });
+    thread::spawn(move || -> io::Result<()> {
+        machine::sharpen_timer();
+        let piece = vec![0x5a; bytes];
+        for moment in moments() {
+            thread::sleep(moment.saturating_duration_since(Instant::now() + awake));
+            if moment > begin {
+                sender.read_exact(&mut [0])?;
+            }
+            while Instant::now() < moment {
+                std::hint::spin_loop();
+            }
+            sender.write_all(&piece)?;
+        }
+        sender.read_exact(&mut [0])
+    });
+    let mut piece = vec![0; bytes];
+    let mut fetch = || reader.write_all(&[0]).and_then(|()| reader.read_exact(&mut piece));
+    let mut times = moments().map(|moment| fetch().map(|()| moment.elapsed())).collect::<io::Result<Vec<_>>>()?;
+    times.sort_unstable();
+    Ok(quantile(&times, 0.5))
+}
+
+/// Appends of this piece a second, by one thread to so many open files in turn.
+pub fn appends_per_second(directory: &Path, files: usize, piece: &[u8]) -> io::Result<f64> {
+    fs::create_dir(directory)?;
+    let open = (0..files).map(|number| File::create(directory.join(number.to_string())));
+    let open = open.collect::<io::Result<Vec<_>>>()?;
+    let pass = || open.iter().try_for_each(|mut file| file.write_all(piece));
+    pass()?;
+    let begin = Instant::now();
+    (0..PASSES).try_for_each(|_| pass())?;
+    let rate = (files * PASSES) as f64 / begin.elapsed().as_secs_f64();
+    fs::remove_dir_all(directory).map(|()| rate)
+}
+
+/// Both ends of a connection.
+fn connected() -> io::Result<(TcpStream, TcpStream)> {
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let (near, (far, _)) = (TcpStream::connect(listener.local_addr()?)?, listener.accept()?);
+    near.set_nodelay(true)?;
+    far.set_nodelay(true)?;
+    Ok((near, far))
+}
+
+fn append(file: &mut File, piece: &[u8]) -> io::Result<()> {
+    file.write_all(piece)?;
+    file.sync_data()
+}
+
+fn median_us(mut work: impl FnMut() -> io::Result<()>) -> io::Result<f64> {
+    let mut times = Vec::with_capacity(SYNCS);
+    for _ in 0..SYNCS {
+        let begin = Instant::now();
+        work()?;
+        times.push(begin.elapsed());
+    }
+    times.sort_unstable();
+    Ok(quantile(&times, 0.5))
+}
+
+/// In microseconds.
+pub fn quantile(sorted: &[Duration], quantile: f64) -> f64 {
+    let index = (sorted.len() as f64 * quantile) as usize;
+    sorted.get(index.min(sorted.len().saturating_sub(1))).map_or(0.0, |time| time.as_secs_f64() * 1e6)
+}
