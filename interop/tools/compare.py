@@ -13,13 +13,14 @@ import re
 import secrets
 import shutil
 import socket
-import struct
 import subprocess
 import sys
 import tempfile
 import time
 from difflib import unified_diff
 from pathlib import Path
+
+from by_hand import write_by_hand
 
 HERE = Path(__file__).resolve().parent
 LIMIT = 60
@@ -405,35 +406,6 @@ def cluster(it):
     it.same("kafka-storage", "version-mapping", servers=False)
 
 
-def crc32c(data):
-    code = 0xFFFFFFFF
-    for byte in data:
-        code ^= byte
-        for _ in range(8):
-            code = code >> 1 ^ (0x82F63B78 if code & 1 else 0)
-    return code ^ 0xFFFFFFFF
-
-
-def write_stray(servers, topic, written_ms):
-    """Writes a record to partition 0 in a transaction that no coordinator knows, as no client library would; did it work?"""
-    transactional, producer = 0x10, 4711
-    # No key, an empty value, no headers.
-    record = b"\x0c\x00\x00\x00\x01\x00\x00"
-    checked = struct.pack(">hiqqqhii", transactional, 0, written_ms, written_ms, producer, 0, 0, 1) + record
-    batch = struct.pack(">iBI", 0, 2, crc32c(checked)) + checked
-    batch = struct.pack(">qi", 0, len(batch)) + batch
-    name = topic.encode()
-    # Produce, version 8: a client and a transactional id, acks=all, one topic, one partition.
-    request = struct.pack(">hhih5sh5shii", 0, 8, 1, 5, b"stray", 5, b"stray", -1, 10_000, 1)
-    request += struct.pack(f">h{len(name)}siii", len(name), name, 1, 0, len(batch)) + batch
-    host, port = servers.rsplit(":", 1)
-    with socket.create_connection((host, int(port)), timeout=LIMIT) as connection, connection.makefile("rb") as answers:
-        connection.sendall(struct.pack(">i", len(request)) + request)
-        answer = answers.read(*struct.unpack(">i", answers.read(4)))
-    # In front of the error stand the request's number, the topic, and the partition's number.
-    return struct.unpack_from(">h", answer, 4 + 4 + 2 + len(name) + 4 + 4) == (0,)
-
-
 def hanging(it):
     """Transactions that nobody will end."""
     verifies = "transaction.partition.verification.enable"
@@ -443,7 +415,7 @@ def hanging(it):
     for side in "ab":
         topic = f"hanging-{side}-{RUN}"
         it.ours("kafka-topics", ["--bootstrap-server", it.servers, "--create", "--topic", topic, "--partitions", "2"])
-        it.holds("a transaction hangs", until(lambda name=topic: write_stray(it.servers, name, an_hour_ago_ms)))
+        it.holds("a transaction hangs", until(lambda name=topic: write_by_hand(it.servers, name, an_hour_ago_ms, transactional=True)[0] == 0))
     it.ours("kafka-configs", [*defaults, "--delete-config", verifies])
     partition = ["--topic", "hanging-{own}", "--partition", "0"]
     # The minutes that have passed, and when it was aborted.
@@ -453,6 +425,12 @@ def hanging(it):
     it.same("kafka-transactions", "abort", *partition, "--start-offset", "0")
     it.same("kafka-transactions", "find-hanging", "--topic", "hanging-{own}")
     it.same("kafka-transactions", "describe-producers", *partition, hide=times)
+    for side in "ab":
+        it.prepare("open", f"open-{side}-{RUN}", "value", f"hanging-{side}-{RUN}")
+    it.same("kafka-transactions", "forceTerminateTransaction", "--transactionalId", "open-{own}")
+    for side in "ab":
+        _, told, _ = it.ours("kafka-transactions", ["--bootstrap-server", it.servers, "describe", "--transactional-id", f"open-{side}-{RUN}"])
+        it.holds("a transaction that was terminated is over", "Empty" in told)
 
 
 def moves(it):

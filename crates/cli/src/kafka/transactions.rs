@@ -51,6 +51,13 @@ enum Verb {
     },
     Abort(Abort),
     FindHanging(FindHanging),
+    /// Abort the open transaction of an id, and fence its producer.
+    #[command(name = "forceTerminateTransaction")]
+    ForceTerminate {
+        /// The id.
+        #[arg(long = "transactionalId", value_name = "ID")]
+        transactional_id: String,
+    },
 }
 
 /// Abort a transaction that hangs.
@@ -110,6 +117,13 @@ impl Transactions {
             Verb::DescribeProducers { broker_id, topic, partition } => {
                 let key = TopicPartition::new(topic.as_str(), partition);
                 producers(&admin, &key, broker_id, &mut printed).await?;
+            }
+            Verb::ForceTerminate { transactional_id } => {
+                for (id, fenced) in admin.fence_producers([transactional_id]).await {
+                    fenced.map_err(|error| {
+                        failed(&format!("Failed to force terminate transactionalId `{id}`"), &error)
+                    })?;
+                }
             }
             Verb::Abort(verb) => verb.run(&admin).await?,
             Verb::FindHanging(verb) => verb.run(&admin, &mut printed).await?,

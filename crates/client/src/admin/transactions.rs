@@ -2,7 +2,7 @@
 
 use types::{ErrorCode, NodeId, Offset, TimestampMs, TopicPartition};
 use wire::describe_producers_request::Topic;
-use wire::{DescribeProducersRequest, DescribeTransactionsRequest, ListTransactionsRequest};
+use wire::{DescribeProducersRequest, DescribeTransactionsRequest, InitProducerIdRequest, ListTransactionsRequest};
 
 use super::rounds::{Call, Route, answer, by_topic, coordinator_moves, key, whatever_passes};
 use super::{Admin, AdminError, Each, Gathered};
@@ -11,6 +11,8 @@ use crate::cluster::CoordinatorKind;
 /// The first version of ListTransactions that filters by duration, and the first that filters by a pattern.
 const DURATION_SINCE: i16 = 1;
 const PATTERN_SINCE: i16 = 2;
+/// A time that every coordinator allows; who fences begins no transaction.
+const FENCING_TIMEOUT_MS: i32 = 1;
 
 /// A producer that has written to a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -139,6 +141,29 @@ impl Admin {
         let mut gathered = Gathered::of(outcomes.await);
         gathered.found.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
         Ok(gathered)
+    }
+
+    /// Takes transactional ids away from their producers, and so aborts what these have open (KIP-618). Gives the producer id and epoch that
+    /// each has then.
+    pub async fn fence_producers<N: Into<String>>(
+        &self,
+        transactional_ids: impl IntoIterator<Item = N>,
+    ) -> Each<String, (i64, i16)> {
+        let retries = |code| coordinator_moves(code) || code == ErrorCode::ConcurrentTransactions;
+        let call = Call::new("fence_producers", retries).keys_per_request(1);
+        let build = |ids: &[String], _| {
+            Ok(InitProducerIdRequest {
+                transactional_id: ids.first().map(Into::into),
+                transaction_timeout_ms: FENCING_TIMEOUT_MS,
+                ..InitProducerIdRequest::default()
+            })
+        };
+        let route = Route::Coordinator(CoordinatorKind::Transaction, String::clone);
+        self.rounds(call, route, transactional_ids.into_iter().map(Into::into), build, |ids, response| {
+            let producer = (response.producer_id, response.producer_epoch);
+            ids.iter().map(|id| (id.clone(), answer(response.error_code, None, producer))).collect()
+        })
+        .await
     }
 
     /// Describes transactional ids, from their coordinators. One that is not known is TRANSACTIONAL_ID_NOT_FOUND.

@@ -9,6 +9,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
@@ -16,18 +17,26 @@ import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.AlterConfigOp;
 import org.apache.kafka.clients.admin.Config;
 import org.apache.kafka.clients.admin.ConfigEntry;
+import org.apache.kafka.clients.admin.FeatureUpdate;
+import org.apache.kafka.clients.admin.NewPartitionReassignment;
 import org.apache.kafka.clients.admin.NewPartitions;
 import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.admin.OffsetSpec;
 import org.apache.kafka.clients.admin.RecordsToDelete;
+import org.apache.kafka.clients.admin.UpdateFeaturesOptions;
 import org.apache.kafka.clients.consumer.Consumer;
+import org.apache.kafka.common.ElectionType;
 import org.apache.kafka.common.GroupState;
 import org.apache.kafka.common.KafkaFuture;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.config.ConfigResource;
+import org.apache.kafka.common.errors.ElectionNotNeededException;
 import org.apache.kafka.common.errors.GroupIdNotFoundException;
 import org.apache.kafka.common.errors.GroupNotEmptyException;
 import org.apache.kafka.common.errors.InvalidConfigurationException;
+import org.apache.kafka.common.errors.InvalidReplicaAssignmentException;
+import org.apache.kafka.common.errors.InvalidUpdateVersionException;
+import org.apache.kafka.common.errors.NoReassignmentInProgressException;
 import org.apache.kafka.common.errors.TopicExistsException;
 import org.apache.kafka.common.errors.UnknownTopicOrPartitionException;
 import org.junit.jupiter.api.AfterAll;
@@ -100,6 +109,45 @@ class AdminTest {
         assertNotNull(get(cluster.controller()));
         var features = get(admin.describeFeatures().featureMetadata());
         assertTrue(features.supportedFeatures().containsKey("metadata.version"));
+    }
+
+    @Test
+    void quorum_is_described() throws Exception {
+        var quorum = get(admin.describeMetadataQuorum().quorumInfo());
+        assertEquals(List.of(quorum.leaderId()), quorum.voters().stream().map(voter -> voter.replicaId()).toList());
+        assertTrue(quorum.highWatermark() > 0);
+    }
+
+    @Test
+    void features_are_updated_to_levels_that_exist() throws Exception {
+        get(tryGroupVersion(1));
+        refused(InvalidUpdateVersionException.class, tryGroupVersion(99));
+    }
+
+    private static KafkaFuture<Void> tryGroupVersion(int level) {
+        var update = new FeatureUpdate((short) level, FeatureUpdate.UpgradeType.UPGRADE);
+        return admin.updateFeatures(Map.of("group.version", update), new UpdateFeaturesOptions().validateOnly(true)).all();
+    }
+
+    @Test
+    void preferred_leader_needs_no_election() throws Exception {
+        var partition = new TopicPartition(Broker.topic(1), 0);
+        var results = get(admin.electLeaders(ElectionType.PREFERRED, Set.of(partition)).partitions());
+        assertInstanceOf(ElectionNotNeededException.class, results.get(partition).orElseThrow());
+    }
+
+    @Test
+    void partitions_are_reassigned_to_nodes_that_exist() throws Exception {
+        var partition = new TopicPartition(Broker.topic(1), 0);
+        int node = get(admin.describeCluster().nodes()).iterator().next().id();
+        get(reassign(partition, Optional.of(node)));
+        assertEquals(Map.of(), get(admin.listPartitionReassignments(Set.of(partition)).reassignments()));
+        refused(InvalidReplicaAssignmentException.class, reassign(partition, Optional.of(node + 1000)));
+        refused(NoReassignmentInProgressException.class, reassign(partition, Optional.empty()));
+    }
+
+    private static KafkaFuture<Void> reassign(TopicPartition partition, Optional<Integer> node) {
+        return admin.alterPartitionReassignments(Map.of(partition, node.map(it -> new NewPartitionReassignment(List.of(it))))).all();
     }
 
     @Test
