@@ -34,6 +34,7 @@ pub struct RecordView<'a> {
 
 impl<'a> RecordView<'a> {
     /// The record in these bytes, which are what follows the record's length.
+    #[inline(always)]
     pub(crate) fn parse(body: &'a [u8]) -> Result<RecordView<'a>, &'static str> {
         let mut rest = body.get(1..).ok_or("it has no attributes")?;
         let timestamp_delta = take_varlong(&mut rest).ok_or("the timestamp is no number")?;
@@ -99,7 +100,7 @@ pub fn walk_records(
     let mut frames = Frames::new(codec, batch.body(), limit)?;
     for index in 0..batch.count() {
         let invalid = |reason| BatchError::Record { index, reason };
-        let frame = frames.next(index)?.ok_or(invalid("the batch ends before it"))?;
+        let frame = frames.next(index)?.ok_or_else(|| invalid("the batch ends before it"))?;
         let record = RecordView::parse(frame.body).map_err(invalid)?;
         if visit(index, record, frame.size).is_break() {
             return Ok(());
@@ -118,9 +119,9 @@ pub fn first_record<'a>(header: &Header, body: &'a [u8]) -> Result<RecordView<'a
         return Err(invalid("control batches are not compressed"));
     }
     let mut rest = body;
-    let length = take_varint(&mut rest).ok_or(invalid("its length is no number"))?;
+    let length = take_varint(&mut rest).ok_or_else(|| invalid("its length is no number"))?;
     let record = usize::try_from(length).ok().and_then(|length| rest.get(..length));
-    RecordView::parse(record.ok_or(invalid("its length is wrong"))?).map_err(invalid)
+    RecordView::parse(record.ok_or_else(|| invalid("its length is wrong"))?).map_err(invalid)
 }
 
 /// Cuts the bytes of a batch into records.
@@ -150,6 +151,7 @@ impl<'a> Frames<'a> {
     }
 
     /// The next record, `None` where no byte is left.
+    #[inline(always)]
     fn next(&mut self, index: i32) -> Result<Option<Frame<'_>>, BatchError> {
         let invalid = |reason| BatchError::Record { index, reason };
         match self {
@@ -158,11 +160,11 @@ impl<'a> Frames<'a> {
                     return Ok(None);
                 }
                 let before = rest.len();
-                let length = take_varint(rest).ok_or(invalid("its length is no number"))?;
+                let length = take_varint(rest).ok_or_else(|| invalid("its length is no number"))?;
                 let (body, after) = usize::try_from(length)
                     .ok()
                     .and_then(|length| rest.split_at_checked(length))
-                    .ok_or(invalid("its length is wrong"))?;
+                    .ok_or_else(|| invalid("its length is wrong"))?;
                 *rest = after;
                 Ok(Some(Frame { body, size: before - after.len() }))
             }
@@ -173,7 +175,7 @@ impl<'a> Frames<'a> {
                 }
                 let mut rest = &buffer[*start..*end];
                 let before = rest.len();
-                let length = take_varint(&mut rest).ok_or(invalid("its length is no number"))?;
+                let length = take_varint(&mut rest).ok_or_else(|| invalid("its length is no number"))?;
                 let length = usize::try_from(length).map_err(|_| invalid("its length is wrong"))?;
                 let size = before - rest.len() + length;
                 fill(unpacker, buffer, start, end, size)?;

@@ -26,6 +26,7 @@ pub struct KeyedRecord<'a> {
 }
 
 impl<'a> KeyedRecord<'a> {
+    #[inline(always)]
     fn parse(header: &Header, body: &'a [u8]) -> Result<KeyedRecord<'a>, &'static str> {
         let mut rest = body.get(1..).ok_or("it has no attributes")?;
         let timestamp_delta = take_varlong(&mut rest).ok_or("the timestamp is no number")?;
@@ -81,9 +82,9 @@ pub fn walk_keys(
     for index in 0..header.count() {
         let invalid = |reason| BatchError::Record { index, reason };
         let start = rest;
-        let length = take_varint(&mut rest).ok_or(invalid("its length is no number"))?;
+        let length = take_varint(&mut rest).ok_or_else(|| invalid("its length is no number"))?;
         let length = usize::try_from(length).map_err(|_| invalid("its length is wrong"))?;
-        let (body, after) = rest.split_at_checked(length).ok_or(invalid("its length is wrong"))?;
+        let (body, after) = rest.split_at_checked(length).ok_or_else(|| invalid("its length is wrong"))?;
         rest = after;
         let encoding = &start[..start.len() - after.len()];
         visit(KeyedRecord::parse(header, body).map_err(invalid)?, encoding);

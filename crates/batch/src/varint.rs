@@ -3,12 +3,18 @@
 /// Takes a 32-bit varint off the front; `None` where the bytes end or the number is too long.
 #[inline]
 pub(crate) fn take_varint(bytes: &mut &[u8]) -> Option<i32> {
-    // One byte is by far the most frequent form: deltas and small lengths.
+    // One byte and two are by far the most frequent forms: deltas, and lengths up to 8 KiB.
     if let [byte, rest @ ..] = *bytes
         && byte & 0x80 == 0
     {
         *bytes = rest;
         return Some(unzigzag(u32::from(*byte)));
+    }
+    if let [low, high, rest @ ..] = *bytes
+        && high & 0x80 == 0
+    {
+        *bytes = rest;
+        return Some(unzigzag(u32::from(low & 0x7f) | u32::from(*high) << 7));
     }
     let mut value = 0u32;
     for (index, &byte) in bytes.iter().take(5).enumerate() {

@@ -111,7 +111,8 @@ impl Run<'_> {
         self.stats.map_utilization = map.utilization();
         let end = map.latest() + 1;
         if self.options.syncs_first {
-            self.log.sync_up_to(end)?;
+            // A full table has some keys of the batch behind its end, too.
+            self.log.sync_up_to(self.cleanable.first_uncleanable)?;
         }
         let producers = self.log.with_writer(|open| Ok(open.producers.last_records()))?;
         let rules = Rules {
@@ -136,8 +137,7 @@ impl Run<'_> {
     fn fill_map(&mut self, state: &LogState) -> Result<OffsetMap, Halt> {
         let (start, end) = (self.cleanable.first_dirty, self.cleanable.first_uncleanable);
         let CleanerOptions { dedupe_bytes, load_factor, .. } = *self.options;
-        let expected = u64::try_from(end - start).unwrap_or(0);
-        let mut map = OffsetMap::new(runtime::random_bytes(), dedupe_bytes, load_factor, expected);
+        let mut map = OffsetMap::new(runtime::random_bytes(), dedupe_bytes, load_factor, start..end);
         let mut transactions = SeenTransactions::new(aborted(state, start)?);
         let first = state.floor(start).unwrap_or(0);
         for index in first..state.segments.len() {

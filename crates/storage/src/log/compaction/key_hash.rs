@@ -26,10 +26,8 @@ impl KeyHash {
         for &word in words {
             state.absorb(u64::from_le_bytes(word));
         }
-        let mut last = [0; 8];
-        last[..rest.len()].copy_from_slice(rest);
-        last[7] = key.len() as u8;
-        state.absorb(u64::from_le_bytes(last));
+        let last = rest.iter().rfold(0, |last, &byte| last << 8 | u64::from(byte));
+        state.absorb(last | (key.len() as u64) << 56);
         state.0[2] ^= 0xee;
         let low = state.finish();
         state.0[1] ^= 0xdd;

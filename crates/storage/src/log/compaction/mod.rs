@@ -20,6 +20,7 @@ mod offset_map;
 mod plan;
 mod replace;
 mod retain;
+mod superseded;
 mod transactions;
 
 pub use clean::{CleanStats, Cleaned, CleanerOptions};

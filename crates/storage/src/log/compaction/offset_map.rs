@@ -1,9 +1,18 @@
 //! The last offset of each key, in memory of a fixed size: a table with linear probing, 24 bytes a key.
+//!
+//! It begins in a small part of that memory and doubles in place. Few keys in all of it would touch every page, and miss every cache.
+
+use std::ops::Range;
 
 use types::Offset;
 
 use super::key_hash::KeyHash;
+use super::superseded::Superseded;
 
+/// One part in so many of the memory may go to [`Superseded`]: six offsets for each entry.
+const SUPERSEDED_PART: usize = 32;
+/// A table begins with at least so many entries, where it may have them.
+const FIRST_SLOTS: usize = 64;
 /// Bytes of an entry: the key's hash and the offset.
 pub(super) const ENTRY_BYTES: usize = 24;
 
@@ -22,20 +31,27 @@ pub(super) struct Probe {
 pub(super) struct OffsetMap {
     hash: KeyHash,
     entries: Vec<Entry>,
+    superseded: Superseded,
+    /// Entries that it may have; it has half of them so many times over.
+    slots: usize,
+    halvings: u32,
     count: usize,
     most: usize,
     latest: Offset,
 }
 
 impl OffsetMap {
-    /// A table that takes as many keys as fit `bytes`, filled up to the load factor, and no more than `expected` asks for.
-    pub(super) fn new(secret: [u8; 16], bytes: usize, load_factor: f64, expected: u64) -> OffsetMap {
+    /// A table that takes as many keys as fit `bytes`, filled up to the load factor, and no more than the dirty offsets ask for.
+    pub(super) fn new(secret: [u8; 16], bytes: usize, load_factor: f64, dirty: Range<Offset>) -> OffsetMap {
+        let superseded = Superseded::new(&dirty, bytes / SUPERSEDED_PART);
         let load_factor = load_factor.clamp(0.01, 0.99);
-        let wanted = (expected as f64 / load_factor) as usize + 2;
-        let slots = (bytes / ENTRY_BYTES).min(wanted).max(2);
+        let wanted = ((dirty.end - dirty.start) as f64 / load_factor) as usize + 2;
+        let slots = ((bytes - superseded.bytes()) / ENTRY_BYTES).min(wanted).max(2);
         let most = ((slots as f64 * load_factor) as usize).clamp(1, slots - 1);
-        // Memory that the system gives zeroed costs nothing until it is used.
-        OffsetMap { hash: KeyHash::new(secret), entries: vec![[0; 3]; slots], count: 0, most, latest: -1 }
+        let halvings = (slots / FIRST_SLOTS).checked_ilog2().unwrap_or(0);
+        let mut entries = Vec::with_capacity(slots);
+        entries.resize(slots >> halvings, [0; 3]);
+        OffsetMap { hash: KeyHash::new(secret), entries, slots, halvings, superseded, count: 0, most, latest: -1 }
     }
 
     pub(super) fn probe(&self, key: &[u8], offset: Offset) -> Probe {
@@ -51,11 +67,32 @@ impl OffsetMap {
 
     /// The keys were seen at these offsets, which are above all before. An error: the table is full; those before this one are in it.
     pub(super) fn put_all(&mut self, probes: &[Probe]) -> Result<(), usize> {
+        while self.halvings > 0 && self.count + probes.len() > self.entries.len() / 2 {
+            self.grow();
+        }
         self.warm(probes);
         match probes.iter().position(|probe| !self.put(probe)) {
             None => Ok(()),
             Some(first) => Err(first),
         }
+    }
+
+    /// Places keep their order when the table doubles, so from the top down nearly every entry moves into what is rearranged already.
+    fn grow(&mut self) {
+        let before = self.entries.len();
+        self.halvings -= 1;
+        self.entries.resize(self.slots >> self.halvings, [0; 3]);
+        let mut left_over = Vec::new();
+        for index in (0..before).rev() {
+            let entry @ [high, low, 1..=u64::MAX] = std::mem::take(&mut self.entries[index]) else { continue };
+            let place = self.place([high, low]);
+            match self.entries[place..].iter_mut().find(|entry| entry[2] == 0).filter(|_| place >= index) {
+                Some(free) => *free = entry,
+                None => left_over.push(Probe { hash: [high, low], offset: (entry[2] - 1) as Offset }),
+            }
+        }
+        self.count -= left_over.len();
+        left_over.iter().for_each(|probe| _ = self.put(probe));
     }
 
     fn put(&mut self, probe: &Probe) -> bool {
@@ -73,11 +110,19 @@ impl OffsetMap {
                 return true;
             }
             if entry[0] == high && entry[1] == low {
+                if entry[2] < next {
+                    self.superseded.insert((entry[2] - 1) as Offset);
+                }
                 entry[2] = next;
                 return true;
             }
             index = if index + 1 == self.entries.len() { 0 } else { index + 1 };
         }
+    }
+
+    /// The offsets that were in the table and have made way.
+    pub(super) fn superseded(&self) -> &Superseded {
+        &self.superseded
     }
 
     /// For each key, whether it was never seen behind this offset.
@@ -116,7 +161,7 @@ impl OffsetMap {
 
     /// How much of the table is in use, 0 to 1.
     pub(super) fn utilization(&self) -> f64 {
-        self.count as f64 / self.entries.len() as f64
+        self.count as f64 / self.slots as f64
     }
 }
 
@@ -136,7 +181,7 @@ mod tests {
 
     #[test]
     fn table_is_a_map_until_it_is_full() {
-        let mut map = OffsetMap::new([1; 16], 1000 * ENTRY_BYTES, 0.9, u64::MAX / 2);
+        let mut map = OffsetMap::new([1; 16], 1000 * ENTRY_BYTES + 2048 / 8, 0.9, 0..2048);
         let mut expected = HashMap::new();
         for offset in 0..2000i64 {
             let key = (offset * 7919 % 900).to_string();
@@ -147,6 +192,7 @@ mod tests {
             assert_eq!(get(&map, key.as_bytes()), Some(*offset));
         }
         assert_eq!(get(&map, b"900"), None);
+        assert!((0..2000).filter(|&offset| map.superseded().contains(offset)).eq(0..1100));
         assert!(!put(&mut map, b"one more", 2000), "full at the load factor");
         assert!(put(&mut map, b"7", 2001), "a key that is there finds room");
         assert_eq!(map.utilization(), 0.9);
@@ -156,10 +202,20 @@ mod tests {
     }
 
     #[test]
+    fn table_grows_with_its_keys_and_keeps_them() {
+        for secret in 0..100 {
+            let mut map = OffsetMap::new([secret; 16], 1 << 20, 0.9, 0..1 << 20);
+            assert!((0..500i64).all(|key| put(&mut map, &key.to_be_bytes(), key)));
+            assert!((0..500i64).all(|key| get(&map, &key.to_be_bytes()) == Some(key)), "secret {secret}");
+            assert!(map.count == 500 && map.entries.len() < 2_000);
+        }
+    }
+
+    #[test]
     fn small_logs_take_small_tables() {
-        let map = OffsetMap::new([1; 16], 1 << 30, 0.9, 10);
+        let map = OffsetMap::new([1; 16], 1 << 30, 0.9, 0..10);
         assert!(map.entries.len() < 20);
-        let mut tiny = OffsetMap::new([1; 16], 0, 0.9, 10);
+        let mut tiny = OffsetMap::new([1; 16], 0, 0.9, 0..10);
         assert!(put(&mut tiny, b"a", 0) && !put(&mut tiny, b"b", 1) && get(&tiny, b"b").is_none());
     }
 }

@@ -63,8 +63,13 @@ impl Rules<'_> {
         }
         let Scratch { unpacked, probes, output, last, retained } = scratch;
         let records = unpacked.of(batch, DecompressionLimit::for_packed(batch.bytes().len()))?;
+        let superseded = self.map.superseded();
         if batch.is_control() {
             retained.filter(batch, records, |_| true)?;
+        } else if superseded.knows(batch.base_offset()) && superseded.knows(batch.last_offset()) {
+            retained.filter(batch, records, |record| {
+                self.keeps(record, record.key.is_some() && !superseded.contains(record.offset), horizon)
+            })?;
         } else {
             probes.clear();
             walk_keys(batch, records, |record, _| {

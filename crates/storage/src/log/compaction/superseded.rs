@@ -1,0 +1,58 @@
+//! `Superseded`: a bit for each offset, set where a later record has the same key.
+//!
+//! The table of keys learns that while it is filled. Asking it again would take a hash and a miss of the processor's cache for each record.
+
+use std::ops::Range;
+
+use types::Offset;
+
+/// Bits for a range of offsets.
+pub(super) struct Superseded {
+    first: Offset,
+    words: Vec<u64>,
+}
+
+impl Superseded {
+    /// For as many of the first of these offsets as fit so many bytes.
+    pub(super) fn new(offsets: &Range<Offset>, bytes: usize) -> Superseded {
+        let wanted = usize::try_from(offsets.end - offsets.start).unwrap_or(0).div_ceil(64);
+        Superseded { first: offsets.start, words: vec![0; wanted.min(bytes / size_of::<u64>())] }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        size_of_val(&self.words[..])
+    }
+
+    fn place(&self, offset: Offset) -> Option<(usize, u64)> {
+        let bit = usize::try_from(offset - self.first).ok()?;
+        (bit / 64 < self.words.len()).then(|| (bit / 64, 1 << (bit % 64)))
+    }
+
+    pub(super) fn insert(&mut self, offset: Offset) {
+        if let Some((word, bit)) = self.place(offset) {
+            self.words[word] |= bit;
+        }
+    }
+
+    /// Has it a bit for this offset?
+    pub(super) fn knows(&self, offset: Offset) -> bool {
+        self.place(offset).is_some()
+    }
+
+    pub(super) fn contains(&self, offset: Offset) -> bool {
+        self.place(offset).is_some_and(|(word, bit)| self.words[word] & bit != 0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn offsets_beyond_its_memory_are_not_known() {
+        let mut superseded = Superseded::new(&(100..1_000), 16);
+        [99, 100, 164, 227, 228].into_iter().for_each(|offset| superseded.insert(offset));
+        assert!((0..1_000).filter(|&offset| superseded.contains(offset)).eq([100, 164, 227]));
+        assert!((0..1_000).filter(|&offset| superseded.knows(offset)).eq(100..228));
+    }
+}
