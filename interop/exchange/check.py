@@ -27,15 +27,22 @@ from prepared import STATES, key_of, prepare
 
 HERE = Path(__file__).resolve().parent
 sys.path.append(str(HERE.parent / "tools"))
+from by_hand import write_by_hand  # noqa: E402
 from compare import Java  # noqa: E402
 
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
 # Topics of transactions whose end is decided: the first of them has been told.
 DECIDED = ["decided-and-told", "decided-and-not-told"]
+# A topic that is written so often before Vltava ends that its segment has zeros behind the last batch.
+BUSY = "busy"
+NUMBERED = "numbered"
 # Where coordinators write what they know of groups, and the first number of a key that stands for a group of the consumer protocol.
 OFFSETS, CONSUMER_GROUP = "__consumer_offsets", 3
 # Clients with the version of transactions that they speak.
 VERSIONS = {"librdkafka": 0, "java": 2}
+# How kafka-dump-log says that something is wrong. Gaps between offsets are left out: compaction makes them.
+COMPLAINTS = ["Mismatches in", "isvalid: false", "Exception", "corrupt", "timestamp mismatch", "out of order timestamp",
+              "offsets are not found", "invalid bytes"]
 
 failures = 0
 
@@ -80,7 +87,8 @@ class Journey:
         topics = [NewTopic(f"codec-{codec}", 2, 1, config={"segment.bytes": "1048576"}) for codec in CODECS]
         topics += [NewTopic("compacted", 1, 1, config={"cleanup.policy": "compact", "segment.bytes": "1048576",
                                                       "min.cleanable.dirty.ratio": "0.01"}),
-                   NewTopic("transactions", 1, 1), NewTopic("short-lived", 1, 1), NewTopic("trimmed", 1, 1)]
+                   NewTopic("transactions", 1, 1), NewTopic("short-lived", 1, 1), NewTopic("trimmed", 1, 1), NewTopic(BUSY, 1, 1),
+                   NewTopic(NUMBERED, 1, 1)]
         topics += [NewTopic(topic, 1, 1) for topic in [*DECIDED, *map(topic_of, PROTOCOLS)]]
         for future in admin.create_topics(topics).values():
             future.result(WAIT)
@@ -90,7 +98,7 @@ class Journey:
         for future in admin.delete_topics(["short-lived"]).values():
             future.result(WAIT)
         del self.records["short-lived"]
-        self.records.update({topic: [] for topic in DECIDED})
+        self.records.update({topic: [] for topic in [*DECIDED, BUSY]})
 
     def go_on(self, name):
         self.turn += 1
@@ -102,6 +110,7 @@ class Journey:
             filling = os.urandom(300).hex() if codec == "none" else "x" * 50
             self.produce(producer, f"codec-{codec}", [f"{self.turn}-{number}-{filling}" for number in range(2000)])
         self.produce(Producer(self.node.settings), "trimmed", [f"{self.turn}-{number}" for number in range(10)])
+        self.numbered(name)
         self.compacted()
         self.transactions(name)
         self.consume_as_group()
@@ -121,6 +130,20 @@ class Journey:
         if errors or left:
             sys.exit(f"records for {topic} were not acknowledged: {errors[:3]}, {left} waiting")
         self.records.setdefault(topic, []).extend(values)
+
+    def numbered(self, name):
+        """One idempotent producer outlives all turns: it repeats what it has sent, and goes on."""
+        servers, sequences = self.node.settings["bootstrap.servers"], range(self.turn)
+        step(f"{name}: repeated batches keep their offsets, the next follows", [(0, offset) for offset in sequences],
+             [write_by_hand(servers, NUMBERED, int(time.time() * 1000), sequence=sequence) for sequence in sequences])
+        self.records[NUMBERED] = [""] * self.turn
+
+    def get_padded(self, name):
+        producer = Producer({**self.node.settings, "acks": 1, "linger.ms": 0, "batch.num.messages": 1, "max.in.flight": 1})
+        deadline = time.monotonic() + WAIT
+        while not is_padded(self.node.folder) and time.monotonic() < deadline:
+            self.produce(producer, BUSY, [f"{self.turn}-{number}" for number in range(500)])
+        step(f"{name}: a busy log has padding", True, is_padded(self.node.folder))
 
     def compacted(self):
         producer = Producer({**self.node.settings, "enable.idempotence": True})
@@ -306,10 +329,16 @@ def commit(producer):
         return "fenced" if error.fatal() else str(error)
 
 
-def dumped(folder):
-    """Files that Apache Kafka's kafka-dump-log finds something wrong with."""
+def is_padded(folder):
+    return any(path.read_bytes().endswith(bytes(16)) for path in Path(folder).glob(f"[ab]/{BUSY}-0/*.log"))
+
+
+def dumped(folder, killed):
+    """Files that Apache Kafka's kafka-dump-log finds something wrong with. It stumbles over the padding that a kill leaves, as over that of
+    Kafka's own `preallocate`: that log is for the next turn to recover."""
     wrong = []
     partitions = [path for path in Path(folder).glob("[ab]/*-*") if path.is_dir() and not path.name.endswith("-delete")]
+    partitions = [path for path in partitions if not (killed and path.name == f"{BUSY}-0")]
     files = [str(path) for partition in partitions for kind in ["log", "index", "timeindex", "snapshot", "txnindex", "checkpoint"]
              for path in sorted(partition.glob(f"*.{kind}")) if path.stat().st_size > 0]
     for first in range(0, len(files), 40):
@@ -317,7 +346,7 @@ def dumped(folder):
         done = subprocess.run([*JAVA, "org.apache.kafka.tools.DumpLogSegments", "--deep-iteration", "--files", ",".join(some)],
                               capture_output=True, text=True, timeout=180)
         suspicious = [line for line in (done.stdout + done.stderr).splitlines()
-                      if any(word in line for word in ["Mismatches in", "isvalid: false", "Exception", "corrupt"])]
+                      if any(word in line for word in COMPLAINTS)]
         if done.returncode != 0 or suspicious:
             wrong.append((done.returncode, suspicious[:5] or done.stderr[-500:]))
     return wrong
@@ -365,8 +394,10 @@ def journey(kinds, signals, java):
                     hashes = travel.hashes(AdminClient(node.settings))
                     step(f"{name}: both programs see the same in the topic of the consumer group", hashes[:1], hashes)
                     travel.leave_groups()
+                if kind == "vltava":
+                    travel.get_padded(name)
             if kind == "vltava":
-                step(f"{name}: kafka-dump-log finds nothing wrong", [], dumped(folder))
+                step(f"{name}: kafka-dump-log finds nothing wrong", [], dumped(folder, how == "killed"))
                 told = shell_topics(folder)
                 expected = sorted({*travel.records, "compacted"} & {*told, "codec-none", "compacted"})
                 step(f"{name}: topics in kafka-metadata-shell", expected, told)

@@ -20,11 +20,12 @@ LOGGING = Path(__file__).resolve().parent.parent / "kafka/log4j2.xml"
 JAVA = ["java", "-Xmx512m", f"-Dlog4j2.configurationFile={LOGGING}", "-cp", f"{LIBS}/*"]
 
 
-def properties(folder, port, controller):
+def properties(folder, port, controller, standalone):
+    quorum = "bootstrap.servers=" if standalone else "voters=1@"
     return f"""\
 process.roles=broker,controller
 node.id=1
-controller.quorum.voters=1@127.0.0.1:{controller}
+controller.quorum.{quorum}127.0.0.1:{controller}
 controller.listener.names=CONTROLLER
 listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}
 listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT
@@ -66,8 +67,11 @@ class Node:
                 one.bind(("127.0.0.1", 0))
             self.port, controller = [one.getsockname()[1] for one in sockets]
         self.file = Path(folder, "server.properties")
-        self.file.write_text(properties(folder, self.port, controller))
-        done = subprocess.run([*commands(first)[0], "-t", CLUSTER, "-c", str(self.file)], capture_output=True, text=True, timeout=90)
+        # One journey has a quorum whose voters can change, as Kafka's own introduction formats it; the other a static one.
+        standalone = ["--standalone"] if first == "kafka" else []
+        self.file.write_text(properties(folder, self.port, controller, standalone))
+        formatting = [*commands(first)[0], "-t", CLUSTER, "-c", str(self.file), *standalone]
+        done = subprocess.run(formatting, capture_output=True, text=True, timeout=90)
         if done.returncode != 0:
             sys.exit(f"{first} cannot format: {done.stdout}{done.stderr}")
         self.settings = {"bootstrap.servers": f"127.0.0.1:{self.port}", "socket.timeout.ms": 20000, "reconnect.backoff.max.ms": 500,

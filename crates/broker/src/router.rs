@@ -14,7 +14,7 @@ use observe::Seldom;
 use parking_lot::Mutex;
 use runtime::FileSlice;
 use security::{DecisionCache, Operation, Principal, Resource, ResourceType};
-use tokio::sync::watch;
+use tokio::sync::Notify;
 use wire::{ApiKey, Message, Piece, RequestHeader};
 
 use crate::api;
@@ -45,7 +45,8 @@ pub(crate) struct Session {
     /// Those who wait for what this connection writes go before its answers.
     readers: Precedence,
     /// Requests that have arrived, so that a held answer can give way to those behind it.
-    arrivals: watch::Sender<u64>,
+    arrivals: AtomicU64,
+    arrived: Notify,
 }
 
 impl Session {
@@ -70,15 +71,20 @@ impl Session {
 
     /// How many requests have arrived so far.
     pub(crate) fn arrivals(&self) -> u64 {
-        *self.arrivals.borrow()
+        self.arrivals.load(Ordering::SeqCst)
+    }
+
+    fn note_arrival(&self) {
+        self.arrivals.fetch_add(1, Ordering::SeqCst);
+        self.arrived.notify_waiters();
     }
 
     /// Returns when more than `seen` requests have arrived.
     pub(crate) async fn another_after(&self, seen: u64) {
-        let mut arrivals = self.arrivals.subscribe();
-        // An error means that the connection is gone: then nothing arrives any more.
-        if arrivals.wait_for(|&count| count > seen).await.is_err() {
-            std::future::pending::<()>().await;
+        // Listens before it looks, so that none is missed.
+        let arrived = self.arrived.notified();
+        if self.arrivals() <= seen {
+            arrived.await;
         }
     }
 
@@ -92,7 +98,13 @@ impl Session {
 
     /// Writes what the requests so far have queued.
     fn settle(&self) {
-        let queued = std::mem::take(&mut *self.queued.lock());
+        let mut queued = std::mem::take(&mut *self.queued.lock());
+        // Requests that arrive together mostly name the same partitions.
+        let mut seen = foldhash::HashSet::default();
+        if queued.len() > 1 {
+            seen.reserve(queued.len());
+            queued.retain(|partition| seen.insert(Arc::as_ptr(partition)));
+        }
         queued.iter().for_each(|partition| partition.write_queued(&self.readers));
     }
 
@@ -367,7 +379,8 @@ impl Service for Router {
             queued: Mutex::default(),
             write_time: AtomicU64::new(0),
             readers: Precedence::default(),
-            arrivals: watch::Sender::new(0),
+            arrivals: AtomicU64::new(0),
+            arrived: Notify::new(),
         })
     }
 
@@ -382,7 +395,7 @@ impl Service for Router {
 
     fn call(&self, session: &Arc<Session>, frame: Bytes) -> Reply {
         let started = self.node.clock.monotonic();
-        session.arrivals.send_modify(|count| *count += 1);
+        session.note_arrival();
         if session.authentication.takes_bare_tokens() {
             return self.bare_token(session, &frame, started);
         }
@@ -461,7 +474,7 @@ impl Service for Router {
     }
 
     fn stopping(&self, session: &Arc<Session>) {
-        session.arrivals.send_modify(|count| *count += 1);
+        session.note_arrival();
     }
 }
 

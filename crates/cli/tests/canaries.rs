@@ -1,7 +1,7 @@
 //! Every bug that is planted (`types/src/canary.rs`) is found by a check that there is anyway.
 //!
 //! The checks are built once more, with the feature `canaries`. First each runs without a bug, and must pass; then once for each bug that it is
-//! to find, and must fail. A check that hangs has found it, too.
+//! to find, and must fail. A check that hangs has found nothing: it may be the machine that is slow.
 //!
 //! Three proofs are about the whole and know nothing of the place where a bug sits: power cuts, simulations, and histories of real processes.
 //! Each bug must be found by one of them, beside the tests of its own crate.
@@ -28,22 +28,20 @@ const COORDINATORS: &str = "coordinator::crash_tests";
 /// The proof that a check is part of, if any.
 fn proof(&(_, package, target, tests): &Canary) -> Option<&'static str> {
     match (package, target, tests) {
-        ("storage", "lib", "log::crash_tests") | ("broker", "lib", COORDINATORS) | ("testkit", "power_cuts", _) => {
-            Some("power cuts")
-        }
+        ("storage", "lib", "log::crash_tests" | "log::tests::padding")
+        | ("broker", "lib", COORDINATORS)
+        | ("testkit", "power_cuts", _) => Some("power cuts"),
         ("broker", "lib", SIMULATION) | ("quorum", "simulation", _) => Some("simulation"),
         ("vltava", "histories", _) => Some("histories"),
         _ => None,
     }
 }
 
-/// These take several replicas of a partition, and so far a node has none beside it.
-const WITHOUT_PROOF: &[&str] = &["high-watermark-ahead"];
-
 const CANARIES: &[Canary] = &[
     // The log.
     ("recovery-keeps-torn-batch", "storage", "lib", "log::tests::recovery"),
     ("sync-skips-old-segments", "storage", "lib", "log::crash_tests"),
+    ("padding-outlives-roll", "storage", "lib", "log::tests::padding"),
     ("dedup-window-of-four", "storage", "lib", "producers"),
     ("fence-skipped", "storage", "lib", "producers"),
     ("last-stable-offset-one-ahead", "storage", "lib", "log::tests"),
@@ -52,8 +50,7 @@ const CANARIES: &[Canary] = &[
     ("retention-above-high-watermark", "storage", "lib", "log::crash_tests"),
     ("compaction-drops-last-value", "storage", "lib", "log::compaction"),
     ("tombstone-gone-early", "storage", "lib", "log::compaction"),
-    // Replicas and their quorum.
-    ("high-watermark-ahead", "replication", "lib", ""),
+    // The quorum.
     ("second-vote", "quorum", "simulation", ""),
     // Groups and transactions.
     ("assignment-before-revocation", "groups", "consumer", ""),
@@ -117,8 +114,8 @@ fn build() -> BTreeMap<Target, PathBuf> {
     built
 }
 
-/// Does the check pass?
-fn passes(program: &PathBuf, tests: &str, canary: Option<&str>) -> bool {
+/// Does the check pass? `None`: it hangs.
+fn passes(program: &PathBuf, tests: &str, canary: Option<&str>) -> Option<bool> {
     let mut check = Command::new(program);
     check.arg(tests).stdout(Stdio::null()).stderr(Stdio::null()).env_remove("VLTAVA_CANARY");
     // Input that fails because of a planted bug is not worth keeping.
@@ -127,12 +124,12 @@ fn passes(program: &PathBuf, tests: &str, canary: Option<&str>) -> bool {
     let (mut running, began) = (check.spawn().expect("the check runs"), Instant::now());
     while began.elapsed() < PATIENCE {
         if let Some(status) = running.try_wait().expect("the check ends") {
-            return status.success();
+            return Some(status.success());
         }
         std::thread::sleep(Duration::from_millis(20));
     }
     running.kill().and_then(|()| running.wait()).expect("the check can be ended");
-    false
+    None
 }
 
 #[test]
@@ -143,7 +140,7 @@ fn every_planted_bug_is_for_a_proof_to_find() {
         println!("{canary:36} {}", proofs.iter().copied().collect::<Vec<_>>().join(", "));
     }
     let without = proofs.iter().filter(|(_, proofs)| proofs.is_empty()).map(|(canary, _)| *canary);
-    assert_eq!(without.collect::<Vec<_>>(), WITHOUT_PROOF);
+    assert_eq!(without.collect::<Vec<_>>(), [""; 0]);
 }
 
 #[test]
@@ -155,12 +152,16 @@ fn every_planted_bug_is_found() {
     };
     let checks: BTreeSet<_> = CANARIES.iter().map(|&(_, package, target, tests)| (package, target, tests)).collect();
     for (package, target, tests) in checks {
-        assert!(passes(program(package, target), tests, None), "{package} {target} {tests} fails without any bug");
+        assert_eq!(
+            passes(program(package, target), tests, None),
+            Some(true),
+            "{package} {target} {tests} fails without any bug"
+        );
     }
     let mut missed = Vec::new();
     for entry @ &(canary, package, target, tests) in CANARIES {
         let began = Instant::now();
-        let found = !passes(program(package, target), tests, Some(canary));
+        let found = passes(program(package, target), tests, Some(canary)) == Some(false);
         let word = if found { "found" } else { "MISSED" };
         let (proof, seconds) = (proof(entry).unwrap_or("its own tests"), began.elapsed().as_secs_f64());
         println!("{canary:36} {word} by {proof}: {package} {target} {tests} in {seconds:.1} s");

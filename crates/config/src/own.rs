@@ -7,6 +7,9 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         High, ReadOnly, Yes;
         "When a write with acks=all is acknowledged: with `replicated-or-synced` once two machines have it or it is \
         synced to disk, with `synced` once every in-sync replica has synced it, with `kafka` without any sync."
+    "vltava.log.padding.writes.per.second" Int = Is("200"), AtLeast(-1), Low, ReadOnly, Yes;
+        "While a log is written so often, up to 1 MiB of zeros follow its last batch: writing and syncing over them takes \
+        half the time. -1 for never, as suits file systems that copy on write."
     "vltava.metrics.listener" Str = Is("localhost:9644"), HostPortOrEmpty, Medium, ReadOnly, Yes;
         "Where metrics and health are served over HTTP, as `host:port`. Empty: nowhere."
     "vltava.request.memory.bytes" Long = Is("268435456"), AtLeast(1048576), High, ReadOnly, Yes;

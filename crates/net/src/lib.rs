@@ -13,6 +13,7 @@ mod connection;
 mod frames;
 mod listener;
 mod outbox;
+mod read_ahead;
 mod service;
 mod transport;
 mod turn;

@@ -10,6 +10,7 @@ use runtime::{FileSlice, socket};
 use tokio::task::JoinHandle;
 
 use crate::Segment;
+use crate::read_ahead::ReadAhead;
 use crate::transport::{Transport, poll_send_slice};
 
 /// Pieces in one vectored write.
@@ -33,6 +34,7 @@ pub(crate) struct Outbox {
     warm: bool,
     /// A slice that is being brought into memory on a thread that may wait for the disk.
     warming: Option<JoinHandle<io::Result<()>>>,
+    read_ahead: ReadAhead,
 }
 
 impl Outbox {
@@ -155,6 +157,7 @@ impl Outbox {
             self.warm = true;
             return Poll::Ready(done.unwrap_or_else(|_| Err(io::Error::other("reading ahead was cancelled"))));
         }
+        self.read_ahead.follow(slice);
         if socket::is_cached(slice) {
             self.warm = true;
             return Poll::Ready(Ok(()));

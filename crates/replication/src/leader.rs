@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use types::{LeaderEpoch, NodeId, Offset, canary};
+use types::{LeaderEpoch, NodeId, Offset};
 
 /// What the leader knows of another replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -153,7 +153,7 @@ impl Leader {
             self.followers.iter().find(|follower| follower.node == *node).map_or(types::NO_OFFSET, |f| f.log_end)
         };
         let ends = self.view.in_sync.iter().map(end_of);
-        let committed = if canary::planted("high-watermark-ahead") { ends.max()? } else { ends.min()? };
+        let committed = ends.min()?;
         if committed <= self.high_watermark {
             return None;
         }

@@ -59,8 +59,17 @@ impl FileSlice {
         if let Some(bytes) = &self.bytes {
             return Ok(bytes.slice(done as usize..(done + length) as usize));
         }
-        let mut buffer = vec![0u8; HALF_A_PAGE + length as usize];
-        self.file.read_exact_at(&mut buffer[HALF_A_PAGE..], self.position + u64::from(done))?;
+        let (position, end) = (self.position + u64::from(done), HALF_A_PAGE + length as usize);
+        let mut buffer = Vec::with_capacity(end);
+        buffer.resize(HALF_A_PAGE, 0);
+        #[cfg(target_os = "linux")]
+        if let Some(file) = self.file.os_file() {
+            // Into memory that nobody has cleared first. What is missing then, and why, shows below.
+            let _ = rustix::io::pread(file, rustix::buffer::spare_capacity(&mut buffer), position);
+        }
+        let filled = buffer.len().min(end);
+        buffer.resize(end, 0);
+        self.file.read_exact_at(&mut buffer[filled..], position + (filled - HALF_A_PAGE) as u64)?;
         Ok(Bytes::from(buffer).slice(HALF_A_PAGE..))
     }
 }

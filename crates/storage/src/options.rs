@@ -37,6 +37,9 @@ pub struct LogOptions {
     pub flush_ms: i64,
     /// `preallocate`: new segments get their whole length at once. Accepted; files grow as they are written.
     pub preallocate: bool,
+    /// `vltava.log.padding.writes.per.second`: a log that is written so often has zeros behind its last batch, which halve the time of
+    /// appends and syncs. `None`: never.
+    pub padding_writes_per_second: Option<u32>,
     /// `producer.id.expiration.ms`: a producer that was idle for longer is forgotten.
     pub producer_id_expiration_ms: i64,
     /// `transaction.partition.verification.enable`: the first batch of a transaction needs a [`crate::VerificationGuard`].
@@ -65,6 +68,7 @@ impl Default for LogOptions {
             flush_messages: i64::MAX,
             flush_ms: i64::MAX,
             preallocate: false,
+            padding_writes_per_second: None,
             producer_id_expiration_ms: 24 * 60 * 60 * 1000,
             transaction_verification: true,
             max_producers: 1_000_000,

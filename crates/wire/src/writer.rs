@@ -58,8 +58,9 @@ impl Writer {
     }
 
     /// These bytes as they are.
+    #[inline]
     pub fn raw(&mut self, bytes: &[u8]) {
-        self.buffer.put_slice(bytes);
+        self.buffer.extend_from_slice(bytes);
     }
 
     /// An unsigned integer in as few bytes as it needs, seven bits each.

@@ -182,9 +182,10 @@ impl Crashing for World {
     }
 
     fn work(&mut self) {
+        let had_fault = self.simulated.faulted();
         for step in self.steps.clone() {
             let done = self.step(step);
-            if !self.simulated.is_powered() {
+            if !self.simulated.is_powered() || done.is_err() && self.simulated.faulted() != had_fault {
                 return;
             }
             done.unwrap_or_else(|error| panic!("{step:?}: {error}"));
@@ -227,6 +228,12 @@ fn metadata_and_votes_survive_a_power_cut_at_any_operation_and_another_in_the_re
 #[ignore = "takes minutes"]
 fn metadata_and_votes_survive_power_cuts_under_many_seeds() {
     power_cuts::cut_power_everywhere::<World>(100..130, 1);
+    power_cuts::fail_everywhere::<World>(100..130);
+}
+
+#[test]
+fn metadata_and_votes_survive_the_failure_of_any_operation() {
+    power_cuts::fail_everywhere::<World>(0..2);
 }
 
 #[test]

@@ -281,6 +281,7 @@ fn log_options(options: &TopicOptions, producers: &ProducerRules, settings: &Set
         flush_messages: options.flush_messages,
         flush_ms: options.flush_ms,
         preallocate: options.preallocate,
+        padding_writes_per_second: u32::try_from(settings.get_int("vltava.log.padding.writes.per.second")).ok(),
         producer_id_expiration_ms: producers.expiration_ms.unwrap_or(defaults.producer_id_expiration_ms),
         transaction_verification: producers.verifies.unwrap_or(defaults.transaction_verification),
         max_producers: settings.get_long("vltava.max.producers.per.partition") as usize,

@@ -182,14 +182,17 @@ impl World {
         Ok(Node { _directory: directory, groups, markers, transactions })
     }
 
-    /// Lets everything happen until something is so, or the power is gone.
+    /// Lets everything happen until something is so, or a fault of the disk keeps it from that.
     fn run_until(&self, is_so: impl Fn() -> bool) {
         let end = self.clock.monotonic() + PATIENCE;
+        let had_fault = self.simulated.faulted();
         while self.simulated.is_powered() && !is_so() {
             if self.executor.step() {
                 continue;
             }
-            let due = self.executor.next_due().filter(|&due| due < end).expect("it comes to an end");
+            let Some(due) = self.executor.next_due().filter(|&due| due < end) else {
+                return assert!(self.simulated.faulted() != had_fault, "it comes to no end");
+            };
             self.clock.advance(due.saturating_sub(self.clock.monotonic()));
             self.executor.ring();
         }
@@ -293,6 +296,12 @@ fn offsets_and_transactions_survive_a_power_cut_at_any_operation_and_another_in_
 #[ignore = "takes minutes"]
 fn offsets_and_transactions_survive_power_cuts_under_many_seeds() {
     power_cuts::cut_power_everywhere::<World>(100..110, 1);
+    power_cuts::fail_everywhere::<World>(100..110);
+}
+
+#[test]
+fn offsets_and_transactions_survive_the_failure_of_any_operation() {
+    power_cuts::fail_everywhere::<World>(0..1);
 }
 
 #[test]

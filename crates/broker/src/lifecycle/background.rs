@@ -19,7 +19,7 @@ use crate::compaction;
 use crate::moves;
 use crate::node::Node;
 
-/// How often logs with `flush.ms` are looked at.
+/// How often logs with `flush.ms` or with padding are looked at.
 const FLUSH_CHECK: Duration = Duration::from_secs(1);
 
 /// How often the files of key stores and trust stores are looked at.
@@ -51,7 +51,10 @@ pub(super) fn spawn(node: &Arc<Node>, tasks: &TaskTracker, stop: &CancellationTo
     repeat_blocking(node, tasks, stop, every("producer.id.expiration.check.interval.ms"), |node| {
         node.partitions.all().iter().for_each(|partition| partition.log().expire_producers());
     });
-    repeat_blocking(node, tasks, stop, FLUSH_CHECK, flush);
+    repeat_blocking(node, tasks, stop, FLUSH_CHECK, |node| {
+        flush(node);
+        trim(node);
+    });
     tasks.spawn(compaction::run(node.clone(), tasks.clone(), stop.clone()));
     if node.doors.iter().any(|door| door.encryption().is_some()) {
         repeat_blocking(node, tasks, stop, STORES_CHECK, |node| {
@@ -177,6 +180,17 @@ fn flush(node: &Node) {
             && !matches!(error, StorageError::Offline { .. })
         {
             tracing::error!(%partition, %error, "a log cannot be synced");
+        }
+    }
+}
+
+fn trim(node: &Node) {
+    if node.directories.with_metadata().filter(|directory| directory.take_note_of_padding()).count() == 0 {
+        return;
+    }
+    for log in usable(node).flat_map(|(_, logs)| logs) {
+        if let Err(error) = log.trim_if_calm() {
+            tracing::error!(partition = %log.partition(), %error, "the padding of a log cannot be cut off");
         }
     }
 }

@@ -5,7 +5,7 @@
 //! everything that arrives meanwhile joins the next. Where many logs of a directory are to be synced, they take turns (`sync_turns`).
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use tokio::time::Instant;
 use types::{ErrorCode, Offset, TimestampMs, canary};
@@ -48,6 +48,8 @@ impl Durability {
 #[derive(Debug, Default)]
 pub(super) struct Syncing {
     is_under_way: AtomicBool,
+    /// The highest offset that was asked for since the last sync ended.
+    wanted: AtomicI64,
     waiters: Waiters,
 }
 
@@ -72,7 +74,7 @@ impl Partition {
             if self.sync_failed.load(Ordering::Acquire) {
                 return ErrorCode::KafkaStorageError;
             }
-            self.begin_sync();
+            self.begin_sync(end);
             tokio::select! {
                 biased;
                 () = tasks::sleep_until(deadline) => return ErrorCode::RequestTimedOut,
@@ -84,12 +86,13 @@ impl Partition {
     /// Starts a sync if there is something before `end` that is not on disk.
     pub(crate) fn begin_sync_up_to(self: &Arc<Partition>, end: Offset) {
         if self.log.synced_offset() < end {
-            self.begin_sync();
+            self.begin_sync(end);
         }
     }
 
     /// Starts a sync on a thread that may wait, unless one is under way: then its end starts the next.
-    fn begin_sync(self: &Arc<Partition>) {
+    fn begin_sync(self: &Arc<Partition>, end: Offset) {
+        self.syncing.wanted.fetch_max(end, Ordering::SeqCst);
         if self.syncing.is_under_way.swap(true, Ordering::SeqCst) {
             return;
         }
@@ -100,16 +103,19 @@ impl Partition {
         }
     }
 
-    /// Whoever calls this has set the flag.
-    fn sync_now(&self) {
+    /// Whoever calls this has set the flag. True: it stays set, because somebody waits for the next sync already.
+    fn sync_now(&self) -> bool {
         if let Err(error) = self.log.sync() {
             // The directory is offline by now: nothing more is acknowledged from it.
             tracing::error!(partition = %self, %error, "a log cannot be synced");
             self.sync_failed.store(true, Ordering::Release);
         }
+        let is_wanted = self.syncing.wanted.swap(0, Ordering::SeqCst) > self.log.synced_offset().max(0);
+        let goes_on = is_wanted && !self.sync_failed.load(Ordering::Acquire);
         // In one order with the waiters' count: one that enters now either sees the flag down or is woken.
-        self.syncing.is_under_way.swap(false, Ordering::SeqCst);
+        self.syncing.is_under_way.swap(goes_on, Ordering::SeqCst);
         self.syncing.waiters.wake();
+        goes_on
     }
 }
 
@@ -117,8 +123,8 @@ impl Partition {
 fn sync_in_turn(partition: Arc<Partition>, directory: usize) {
     let mut next = Some(partition);
     while let Some(partition) = next {
-        partition.sync_now();
-        next = partition.sync_turns.end(directory);
+        let again = partition.sync_now().then(|| partition.clone());
+        next = partition.sync_turns.end(directory, again);
     }
 }
 

@@ -39,9 +39,11 @@ impl<L> SyncTurns<L> {
         true
     }
 
-    /// A turn ends. Whoever had it syncs this log next, if one waits.
-    pub(super) fn end(&self, directory: usize) -> Option<L> {
-        let mut turns = self.0.get(directory)?.lock();
+    /// A turn ends. Whoever had it syncs this log next, if one waits; one that is to be synced `again` queues up behind the others.
+    pub(super) fn end(&self, directory: usize, again: Option<L>) -> Option<L> {
+        let Some(turns) = self.0.get(directory) else { return again };
+        let mut turns = turns.lock();
+        turns.waiting.extend(again);
         let next = turns.waiting.pop_front();
         turns.taken -= usize::from(next.is_none());
         next
@@ -58,8 +60,8 @@ mod tests {
         assert!((0..AT_ONCE).all(|log| turns.take(0, || log)));
         assert!(!turns.take(0, || 100) && !turns.take(0, || 101));
         assert!(turns.take(1, || 102), "another directory is another device");
-        assert_eq!((turns.end(0), turns.end(0)), (Some(100), Some(101)));
-        assert_eq!(turns.end(0), None);
+        assert_eq!((turns.end(0, None), turns.end(0, None)), (Some(100), Some(101)));
+        assert_eq!(turns.end(0, None), None);
         assert!(turns.take(0, || 103) && !turns.take(0, || 104));
     }
 }

@@ -56,6 +56,7 @@ fn settings(own: &[(&str, &str)]) -> Settings {
         ("listeners", "PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093"),
         ("log.dirs", "/data"),
         ("vltava.metrics.listener", ""),
+        ("vltava.log.padding.writes.per.second", "5"),
         ("num.recovery.threads.per.data.dir", "1"),
         ("offsets.topic.num.partitions", "2"),
         ("transaction.state.log.num.partitions", "2"),

@@ -21,7 +21,6 @@ mod shrink;
 mod world;
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::time::Duration;
 
 use runtime::Clock;
@@ -74,7 +73,7 @@ fn report(seed: u64, steps: &[Step], failure: &Failure) {
     steps.iter().for_each(|step| eprintln!("  {step:?}"));
 }
 
-fn run_all(seeds: Range<u64>) {
+fn run_all(seeds: impl Iterator<Item = u64>) {
     let mut seen: BTreeMap<&str, u64> = SOMETIMES.iter().map(|&what| (what, 0)).collect();
     for seed in seeds {
         run(seed).into_iter().for_each(|(what, count)| *seen.entry(what).or_default() += count);
@@ -117,9 +116,6 @@ fn clients_see_what_they_were_promised_for_a_long_time() {
     let number = |name: &str| given(name).and_then(|number| number.parse::<u64>().ok());
     let clock = Clock::system();
     let until = Duration::from_secs(60 * number("VLTAVA_SIMULATION_MINUTES").unwrap_or(5));
-    let mut seed = number("VLTAVA_SIMULATION_SEED").unwrap_or(clock.now_ms() as u64);
-    while clock.monotonic() < until {
-        run(seed);
-        seed += 1;
-    }
+    let first = number("VLTAVA_SIMULATION_SEED").unwrap_or(clock.now_ms() as u64);
+    run_all((first..).take_while(|_| clock.monotonic() < until));
 }

@@ -1,4 +1,5 @@
-//! Cuts the power at every operation of some work on a simulated disk, and once more inside the recovery from that.
+//! Cuts the power at every operation of some work on a simulated disk, and once more inside the recovery from that; or lets each
+//! operation fail.
 
 use std::fmt::Debug;
 use std::ops::Range;
@@ -19,7 +20,7 @@ pub(crate) trait Crashing {
 
     fn disk(&self) -> &SimulatedDisk;
 
-    /// Works until everything is done, or the power is gone.
+    /// Works until everything is done, or the disk's fault keeps it from going on.
     fn work(&mut self);
 
     /// Ends as it stands, and starts with what is on the disk. As long as there is power it must come to an end.
@@ -55,7 +56,8 @@ fn lose_power<W: Crashing>(world: &mut W) -> W::Found {
 fn cut_power<W: Crashing>(seed: u64, cut: u64, inside: u64) -> Run {
     let mut world = W::new(seed);
     let disk = world.disk().clone();
-    let run = catch_unwind(AssertUnwindSafe(|| {
+    let what = format!("seed {seed}: power cuts at operation {cut} of the work and {inside} of the recovery");
+    let was_cut_twice = traced(&disk, &what, || {
         disk.fail_after(cut, Fault::PowerCut);
         world.work();
         assert!(!disk.is_powered(), "the same work takes as many operations");
@@ -70,14 +72,33 @@ fn cut_power<W: Crashing>(seed: u64, cut: u64, inside: u64) -> Run {
         world.work();
         lose_power(&mut world);
         was_cut_twice
-    }));
-    let trace = disk.trace();
-    match run {
-        Ok(was_cut_twice) => Run { trace, was_cut_twice },
-        Err(panic) => {
-            eprintln!("{}", trace[trace.len().saturating_sub(DISK_LINES)..].join("\n"));
-            eprintln!("seed {seed}: power cuts at operation {cut} of the work and {inside} of the recovery");
-            resume_unwind(panic);
+    });
+    Run { trace: disk.trace(), was_cut_twice }
+}
+
+/// Where the run fails, says which one it was and what the disk did last.
+fn traced<T>(disk: &SimulatedDisk, what: &str, run: impl FnOnce() -> T) -> T {
+    catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
+        let trace = disk.trace();
+        eprintln!("{}\n{what}", trace[trace.len().saturating_sub(DISK_LINES)..].join("\n"));
+        resume_unwind(panic)
+    })
+}
+
+/// Lets each operation of the work fail, with EIO and with ENOSPC. What was promised, also after that, survives the next loss of power.
+pub(crate) fn fail_everywhere<W: Crashing>(seeds: Range<u64>) {
+    for seed in seeds {
+        for (operation, fault) in (0..operations::<W>(seed)).flat_map(|it| [(it, Fault::Io), (it, Fault::Full)]) {
+            let mut world = W::new(seed);
+            let disk = world.disk().clone();
+            traced(&disk, &format!("seed {seed}: {fault:?} at operation {operation}"), || {
+                disk.fail_after(operation, fault);
+                world.work();
+                disk.clear_faults();
+                lose_power(&mut world);
+                world.work();
+                lose_power(&mut world);
+            });
         }
     }
 }

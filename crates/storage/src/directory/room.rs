@@ -61,6 +61,11 @@ impl LogDirectory {
         self.health.has_reserve()
     }
 
+    /// May one of its logs have padding? Who is told so calls [`crate::Log::trim_if_calm`] on all of them; at rest nobody has to visit them.
+    pub fn take_note_of_padding(&self) -> bool {
+        self.health.take_note_of_padding()
+    }
+
     /// Asks the file system. Producers and coordinators are refused or let in from now on as the answer says; the reserve is made where it
     /// is missing and there is room for it.
     pub fn look_at_room(&self, marks: &RoomMarks) -> io::Result<Room> {

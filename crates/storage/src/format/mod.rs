@@ -6,6 +6,7 @@ pub(crate) mod epoch_file;
 pub(crate) mod index;
 pub(crate) mod logs_checkpoint;
 pub(crate) mod offset_checkpoint;
+pub(crate) mod padding;
 pub(crate) mod partition_metadata;
 pub(crate) mod producer_snapshot;
 pub(crate) mod properties;

@@ -11,6 +11,8 @@ use bytes::Bytes;
 use runtime::{Disk, File, Open};
 
 use super::Damage;
+use crate::format::padding;
+use crate::names;
 
 /// The smallest entry of any format: offset, length and what stands behind them in the oldest.
 const SMALLEST: u64 = 12 + 14;
@@ -39,6 +41,8 @@ pub struct BatchFile {
     file: File,
     length: u64,
     position: u64,
+    /// No segment follows it.
+    may_be_padded: bool,
 }
 
 impl BatchFile {
@@ -46,7 +50,8 @@ impl BatchFile {
     pub fn open(disk: &Disk, path: &Path) -> io::Result<BatchFile> {
         let file = disk.open(path, Open::Read)?;
         let length = file.len()?;
-        Ok(BatchFile { file, length, position: 0 })
+        let may_be_padded = length.is_multiple_of(padding::UNIT) && is_last_segment(disk, path);
+        Ok(BatchFile { file, length, position: 0, may_be_padded })
     }
 
     /// Bytes of the file.
@@ -78,6 +83,9 @@ impl BatchFile {
         let left = self.length - position;
         let mut head = [0; HEADER_LENGTH];
         let read = self.read(position, &mut head)?;
+        if self.may_be_padded && head == [0; HEADER_LENGTH] && self.is_padding(position)? {
+            return Ok(None);
+        }
         let damage = |reason: String| Found::Damage(Damage { position, reason });
         let size = match head[..read].get(8..12).and_then(|bytes| bytes.first_chunk::<4>()) {
             Some(length) => u64::from(u32::from_be_bytes(*length)) + 12,
@@ -99,6 +107,14 @@ impl BatchFile {
             Ok(_) => Ok(Some(Found::Batch { position, bytes: bytes.into() })),
             Err(error) => Ok(Some(damage(format!("{size} bytes are no batch: {error}")))),
         }
+    }
+
+    /// There were zeros here. A node that runs may have written batches over them since.
+    fn is_padding(&self, position: u64) -> io::Result<bool> {
+        if padding::begins_at(&self.file, position, self.length)? {
+            return Ok(true);
+        }
+        Ok(padding::may_begin_at(position, self.length) && !self.are_zeros(position, HEADER_LENGTH as u64)?)
     }
 
     fn read(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
@@ -177,6 +193,12 @@ impl BatchFile {
     }
 }
 
+fn is_last_segment(disk: &Disk, path: &Path) -> bool {
+    let beside = disk.list(&path.with_file_name("")).unwrap_or_default();
+    let is_segment = |name: &str| matches!(names::parse_file_name(name), Some((_, names::LOG)));
+    !beside.iter().any(|entry| is_segment(&entry.name) && Some(entry.name.as_ref()) > path.file_name())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -239,6 +261,15 @@ mod tests {
         assert!(matches!(&all[1], Found::Damage(damage) if damage.reason.contains("300 bytes are zero")), "{all:?}");
         content.truncate(batch_at(0).len() + 5);
         assert!(matches!(&read_all(&content)[1], Found::Damage(damage) if damage.reason.contains("5 bytes are left")));
+    }
+
+    #[test]
+    fn padding_is_no_damage_but_zeros_before_something_else_are() {
+        let mut content = batch_at(0);
+        content.resize(padding::UNIT as usize, 0);
+        assert_eq!(positions(&read_all(&content)), [(0, true)]);
+        content[9_000] = 1;
+        assert!(matches!(&read_all(&content)[1], Found::Damage(_)));
     }
 
     proptest! {

@@ -133,7 +133,7 @@ impl Log {
         {
             open.producers.check_verified(&header, append.guard)?;
         }
-        let mut group = open.queue.take().unwrap_or_else(|| Group::new(&self.state.load(), open));
+        let mut group = open.queue.take().unwrap_or_else(|| Group::new(header.base_offset(), open));
         let added = group.add(open, header, append.batch.body().clone(), append.origin);
         let queued = added.map(|()| Queued { info: self.info(&header), outcome: Some(group.outcome()) });
         if group.is_large(open) {
@@ -181,7 +181,7 @@ impl Log {
             None => (self.log_end_offset(), open.active.size),
         };
         let header = place(append, next_offset)?;
-        if !open.active.is_full(options, &header, self.clock.now_ms(), self.home.partition.partition, position) {
+        if !open.active.is_full(options, &header, &self.clock, self.home.partition.partition, position) {
             return Ok(header);
         }
         self.write_queue(open);
@@ -235,7 +235,7 @@ impl Log {
         let info = AppendInfo { last_offset: last.last_offset(), ..self.info(first) };
         let mut writer = self.writer.lock();
         let open = self.opened(&mut writer)?;
-        let mut group = Group::new(&self.state.load(), open);
+        let mut group = Group::new(self.log_end_offset(), open);
         let log_end = group.next_offset;
         let gap = origin == Origin::RaftLeader && info.base_offset != log_end;
         if info.base_offset < log_end || gap {
@@ -243,11 +243,10 @@ impl Log {
         }
         for (header, body) in batches {
             let options = self.options.load();
-            let now = self.clock.now_ms();
-            if open.active.is_full(&options, &header, now, self.home.partition.partition, group.position) {
+            if open.active.is_full(&options, &header, &self.clock, self.home.partition.partition, group.position) {
                 self.write_group(open, group)?;
                 self.roll_at(open, header.base_offset())?;
-                group = Group::new(&self.state.load(), open);
+                group = Group::new(self.log_end_offset(), open);
             }
             if let Err(error) = group.add(open, header, body, origin) {
                 group.refuse(open, error.clone());

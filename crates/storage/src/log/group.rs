@@ -8,10 +8,11 @@ use batch::{EndTransactionMarker, Header, first_record};
 use bytes::{Bytes, BytesMut};
 use types::{LeaderEpoch, Offset, canary};
 
-use super::state::{LogState, Place, Transactions};
+use super::state::{Place, Transactions};
 use super::writer::OpenLog;
 use super::{Log, Origin};
 use crate::error::StorageError;
+use crate::format::padding;
 use crate::format::txn_index::AbortedTransaction;
 use crate::producers::{Applied, CompletedTransaction, Undo};
 
@@ -35,6 +36,9 @@ const QUEUE_BYTES: u64 = 128 * 1024;
 /// A queue of so many batches is written at once: one system call takes no more pieces.
 const QUEUE_BATCHES: usize = 512;
 
+/// A producer has so many requests under way.
+const USUAL_BATCHES: usize = 5;
+
 /// What a reader waits for stays in memory until the next append if it is no larger: it need not be read from the file again.
 const FOLLOWED_BYTES: u64 = 4 * 1024;
 
@@ -50,10 +54,10 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    pub(super) fn new(state: &LogState, open: &OpenLog) -> Group {
+    pub(super) fn new(next_offset: Offset, open: &OpenLog) -> Group {
         Group {
-            planned: Vec::new(),
-            next_offset: state.end.offset,
+            planned: Vec::with_capacity(USUAL_BATCHES),
+            next_offset,
             position: open.active.size,
             outcome: Arc::default(),
         }
@@ -163,12 +167,13 @@ impl Log {
 
     fn write_and_take_in(&self, open: &mut OpenLog, group: &mut Group) -> Result<(), StorageError> {
         let (start, began) = (open.active.size, self.clock.monotonic());
-        self.reserve(open, group.position);
+        let zeros = self.make_headroom(&mut open.active, group.position, began).inspect_err(|_| group.undo(open))?;
         let mut pieces = Vec::with_capacity(group.planned.len() * 2);
         for planned in &group.planned {
             pieces.push(IoSlice::new(planned.header.as_bytes()));
             pieces.push(IoSlice::new(&planned.body));
         }
+        pieces.extend(padding::zeros(zeros));
         if let Err(error) = open.active.file.write_all_at(&pieces, start) {
             drop(pieces);
             // Part of it may be in the file. If that cannot be cut off again, nobody can tell what the file holds.
@@ -176,6 +181,7 @@ impl Log {
                 let error = open.active.segment.failed("truncate", error);
                 self.home.health().fail(&error);
             }
+            open.active.headroom.forget();
             group.undo(open);
             return Err(open.active.segment.failed("append to", error));
         }

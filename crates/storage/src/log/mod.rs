@@ -10,8 +10,11 @@
 //! (`sync`). `relocate` moves it to another log directory. `recovery` brings a directory into order before it is opened.
 
 mod append;
+mod bookmarks;
 mod compaction;
 mod group;
+mod headroom;
+mod leader_epochs;
 mod read;
 mod recall;
 mod recovery;
@@ -49,13 +52,13 @@ pub use truncate::Truncated;
 pub(crate) use recovery::{Hints, load};
 pub(crate) use relocate::Relocation;
 
-use crate::epochs::{EpochEnd, EpochStart, Epochs};
 use crate::error::StorageError;
 use crate::format::logs_checkpoint::Summary;
 use crate::names;
 use crate::options::LogOptions;
 use crate::producers::{ActiveProducer, VerificationGuard};
 use crate::segment::{Health, Home, Room, Segment};
+use leader_epochs::EpochsOnDemand;
 use state::{LogState, Mark, Published, Recent, Transactions};
 use writer::Writer;
 
@@ -146,8 +149,11 @@ pub struct Log {
     last_sync_ms: AtomicI64,
     /// Blocks are put aside for the active segment.
     has_reserve: AtomicBool,
+    /// It may end in zeros.
+    is_padded: AtomicBool,
     /// A reader has come to the end since the last append.
     is_followed: AtomicBool,
+    bookmarks: bookmarks::Bookmarks,
     /// On the clock's monotonic scale, in nanoseconds: writes may keep their thread waiting until then.
     slow_until: AtomicU64,
     /// Producers that are remembered, as of the last write.
@@ -156,21 +162,6 @@ pub struct Log {
     sync_turn: Mutex<()>,
     /// Held by a run of compaction, and by a move to another log directory.
     maintenance: Mutex<()>,
-}
-
-/// Leader epochs, read from their file when somebody asks.
-#[derive(Debug)]
-enum EpochsOnDemand {
-    /// Only the latest is known.
-    Latest(Option<LeaderEpoch>),
-    /// All are known.
-    Loaded {
-        epochs: Box<Epochs>,
-        /// The file does not have them.
-        changed: bool,
-        /// The file has them, as long as the machine runs.
-        unsynced: bool,
-    },
 }
 
 impl Log {
@@ -243,7 +234,9 @@ impl Log {
             seams: Mutex::default(),
             last_sync_ms: AtomicI64::new(now),
             has_reserve: AtomicBool::new(false),
+            is_padded: AtomicBool::new(false),
             is_followed: AtomicBool::new(false),
+            bookmarks: bookmarks::Bookmarks::default(),
             slow_until: AtomicU64::new(0),
             producer_count: AtomicUsize::new(0),
             sync_turn: Mutex::new(()),
@@ -351,88 +344,14 @@ impl Log {
         })
     }
 
-    /// Changes the published state. Short, and without touching the disk: readers of marks wait for each other here.
+    /// Changes the published state. Short, and without touching the disk: readers wait for it.
     fn publish<T>(&self, change: impl FnOnce(&mut LogState, &mut Transactions) -> T) -> T {
         let mut transactions = self.transactions.lock();
-        let mut state = self.state.peek(LogState::clone);
-        let result = change(&mut state, &mut transactions);
-        state.last_stable = transactions.last_stable(&state);
-        self.state.store(state);
-        result
-    }
-
-    /// The latest leader epoch of the log's batches.
-    pub fn latest_epoch(&self) -> Option<LeaderEpoch> {
-        match &*self.epochs.read() {
-            EpochsOnDemand::Latest(latest) => *latest,
-            EpochsOnDemand::Loaded { epochs, .. } => epochs.latest(),
-        }
-    }
-
-    /// This node leads from here on: the epoch begins at the log's end, before it has any record. Reaches the file together with
-    /// the first records; without any, it is forgotten at a restart.
-    pub fn begin_epoch(&self, epoch: LeaderEpoch) -> Result<(), StorageError> {
-        let log_end = self.log_end_offset();
-        self.change_epochs(|epochs| ((), epochs.assign(epoch, log_end)))
-    }
-
-    /// Where the largest epoch ends that is not above this one.
-    pub fn epoch_end_offset(&self, epoch: LeaderEpoch) -> Result<EpochEnd, StorageError> {
-        let log_end = self.log_end_offset();
-        self.with_epochs(|epochs| epochs.end_of(epoch, log_end))
-    }
-
-    /// The epoch of the record at this offset.
-    pub fn epoch_of(&self, offset: Offset) -> Result<Option<LeaderEpoch>, StorageError> {
-        self.with_epochs(|epochs| epochs.epoch_of(offset))
-    }
-
-    /// All epochs, in order.
-    pub fn epoch_starts(&self) -> Result<Vec<EpochStart>, StorageError> {
-        self.with_epochs(|epochs| epochs.entries().to_vec())
-    }
-
-    fn with_epochs<T>(&self, ask: impl FnOnce(&Epochs) -> T) -> Result<T, StorageError> {
-        if let EpochsOnDemand::Loaded { epochs, .. } = &*self.epochs.read() {
-            return Ok(ask(epochs));
-        }
-        self.change_epochs(|epochs| (ask(epochs), false))
-    }
-
-    /// Works on the epochs; the second value says whether that changed them.
-    fn change_epochs<T>(&self, work: impl FnOnce(&mut Epochs) -> (T, bool)) -> Result<T, StorageError> {
-        let mut slot = self.epochs.write();
-        if let EpochsOnDemand::Latest(_) = *slot {
-            let epochs = Box::new(recovery::load_epochs(&self.home, &self.state.load())?);
-            *slot = EpochsOnDemand::Loaded { epochs, changed: false, unsynced: false };
-        }
-        let EpochsOnDemand::Loaded { epochs, changed, .. } = &mut *slot else { unreachable!("loaded above") };
-        let (result, news) = work(epochs);
-        *changed |= news;
-        Ok(result)
-    }
-
-    /// Writes the epochs' file where it does not have them; where it has, syncs it if that was not done and is asked for.
-    fn write_epochs(&self, durably: bool) -> Result<(), StorageError> {
-        let mut slot = self.epochs.write();
-        let EpochsOnDemand::Loaded { epochs, changed, unsynced } = &mut *slot else { return Ok(()) };
-        if *changed {
-            self.home.write(names::EPOCHS, &epochs.encode(), durably)?;
-            (*changed, *unsynced) = (false, !durably);
-        } else if durably && *unsynced {
-            self.home.sync_file(names::EPOCHS)?;
-            *unsynced = false;
-        }
-        Ok(())
-    }
-
-    /// The same where a full disk is no reason to stop: recovery finds the epochs in the batches, and the file is tried again at
-    /// the next occasion.
-    fn write_epochs_if_room(&self) -> Result<(), StorageError> {
-        match self.write_epochs(false) {
-            Err(StorageError::DiskFull { .. }) => Ok(()),
-            written => written,
-        }
+        self.state.change(|state| {
+            let result = change(state, &mut transactions);
+            state.last_stable = transactions.last_stable(state);
+            result
+        })
     }
 
     /// The producers, for DescribeProducers.

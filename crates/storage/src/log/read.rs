@@ -13,7 +13,7 @@ use types::Offset;
 use super::Log;
 use super::state::{LogState, Mark};
 use crate::error::StorageError;
-use crate::segment::{Headers, Segment, Step};
+use crate::segment::{Headers, Segment, Step, WholeBatches};
 
 /// How far a reader may see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +52,41 @@ struct Found {
     start: u64,
     /// Position behind the last byte that may be seen.
     end: u64,
+}
+
+impl Found {
+    /// Position and offset behind the last batch that ends by `last_position`, looked for from the one at `from` on.
+    fn fitting(
+        &self,
+        segment: &Segment,
+        from: u64,
+        last_position: u64,
+        min_one_batch: bool,
+    ) -> Result<Option<(u64, Offset)>, StorageError> {
+        let mut fitting = None;
+        let mut headers = Headers::new(segment.file()?, from, self.end);
+        while let Step::Batch(position, header) = headers.next().map_err(|error| segment.failed("read", error))? {
+            let behind = (position + header.size() as u64, header.next_offset());
+            if behind.0 > last_position {
+                // It ends what fits, also where the index led straight to it.
+                let before = fitting.or(Some((position, header.base_offset())));
+                return Ok(if position == self.start { min_one_batch.then_some(behind) } else { before });
+            }
+            fitting = Some(behind);
+        }
+        Ok(fitting)
+    }
+
+    fn check_first_batch(&self, segment: &Segment) -> Result<(), StorageError> {
+        let mut batches = WholeBatches::new(segment.file()?, self.start, self.end).reading(batch::HEADER_LENGTH);
+        match batches.next().map_err(|error| segment.failed("read", error))? {
+            Step::Batch(position, batch) => {
+                batch.check_crc().map_err(|error| segment.damaged(position, error.to_string()))
+            }
+            Step::Broken(position, reason) => Err(segment.damaged(position, reason)),
+            Step::End => Ok(()),
+        }
+    }
 }
 
 impl Log {
@@ -97,11 +132,17 @@ impl Log {
         let segment = &state.segments[found.index];
         let (length, next_offset) = state.fit(&found, limit, max_bytes, min_one_batch)?;
         if length == 0 {
+            if min_one_batch {
+                found.check_first_batch(segment)?;
+            }
             return Ok(result);
         }
         if next_offset <= from {
             let reason = format!("what follows offset {from} leads back to {next_offset}");
             return Err(segment.damaged(found.start, reason));
+        }
+        if from < self.recovery_point() && !self.bookmarks.advance(from, next_offset) {
+            found.check_first_batch(segment)?;
         }
         let is_active = found.index + 1 == state.segments.len();
         let bytes = if is_active { state.recent.bytes_of(found.start, length) } else { None };
@@ -171,28 +212,14 @@ impl LogState {
             return Ok((available as u32, next));
         }
         let last_position = found.start + u64::from(max_bytes);
-        let from = segment.indexed_position(last_position)?.max(found.start);
-        let mut end = found.start;
-        let mut next_offset = None;
-        let mut headers = Headers::new(segment.file()?, from, found.end);
-        while let Step::Batch(position, header) = headers.next().map_err(|error| segment.failed("read", error))? {
-            let behind = position + header.size() as u64;
-            let first = position == found.start;
-            if behind > last_position && !(first && min_one_batch) {
-                // The index led to a batch that is too large itself: it ends what fits.
-                if !first {
-                    end = position;
-                    next_offset = next_offset.or(Some(header.base_offset()));
-                }
-                break;
-            }
-            (end, next_offset) = (behind, Some(header.next_offset()));
-            if behind > last_position {
-                break;
-            }
+        let indexed = segment.indexed_position(last_position)?.max(found.start);
+        let mut fitting = found.fitting(segment, indexed, last_position, min_one_batch)?;
+        // The index leads to damage: what lies in front of that is still good.
+        if fitting.is_none() && indexed > found.start {
+            fitting = found.fitting(segment, found.start, last_position, min_one_batch)?;
         }
-        let length = u32::try_from(end - found.start).unwrap_or(0);
-        Ok((length, next_offset.unwrap_or(limit.offset)))
+        let (end, next_offset) = fitting.unwrap_or((found.start, limit.offset));
+        Ok((u32::try_from(end - found.start).unwrap_or(0), next_offset))
     }
 
     /// The aborted transactions that may have records in these offsets.

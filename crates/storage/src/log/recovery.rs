@@ -28,8 +28,8 @@ use super::trusted::{Trusted, trusted_part};
 use crate::epochs::Epochs;
 use crate::error::StorageError;
 use crate::format::logs_checkpoint::Summary;
-use crate::format::partition_metadata;
 use crate::format::txn_index::AbortedTransaction;
+use crate::format::{padding, partition_metadata};
 use crate::names;
 use crate::options::LogOptions;
 use crate::producers::{Applied, Producers};
@@ -288,6 +288,7 @@ impl Recovery<'_> {
             let batch = match batches.next().map_err(|error| segment.failed("read", error))? {
                 Step::Batch(_, batch) => batch,
                 Step::End => break None,
+                Step::Broken(..) if self.cut_padding(segment, position, expected)? => break None,
                 Step::Broken(_, reason) => break Some(reason),
             };
             if let Err(reason) = check(&batch, segment.base_offset, expected, epoch) {
@@ -321,6 +322,24 @@ impl Recovery<'_> {
             segment.sync_beside(true)?;
         }
         Ok(SegmentEnd { position, broken })
+    }
+
+    /// Where the log has only padding from here on, as a busy one has after a kill, that goes. Nothing is torn.
+    fn cut_padding(&self, segment: &Arc<Segment>, position: u64, offset: Offset) -> Result<bool, StorageError> {
+        let is_last = self.segments.last().is_some_and(|last| Arc::ptr_eq(last, segment));
+        let file = segment.file()?;
+        let is_padding = is_last
+            && offset >= self.hints.recovery_point
+            && padding::begins_at(&file, position, segment.size()).map_err(|error| segment.failed("read", error))?;
+        if is_padding {
+            file.set_len(position).map_err(|error| segment.failed("truncate", error))?;
+            segment.set_size(position);
+        }
+        // With nothing else to sync, not even a clean stop would look at this file again.
+        if is_padding && offset == self.hints.recovery_point {
+            segment.sync()?;
+        }
+        Ok(is_padding)
     }
 
     /// The log ends at this position of this segment: what lies behind it goes, unless it was synced.

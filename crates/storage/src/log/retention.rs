@@ -93,14 +93,15 @@ impl Log {
             self.home.sync_file(&next.name(names::SNAPSHOT))?;
         }
         self.home.sync_names()?;
-        let going: Vec<Arc<Segment>> = state.segments[..count].to_vec();
         self.move_start(open, state.segments[count].base_offset);
-        self.publish(|state, _| state.segments = state.segments[count..].to_vec().into());
-        let mut paths = Vec::new();
-        for segment in going {
+        // The names before the list: a sync in between would pass over segments that a loss of power brings back, perhaps with a torn end.
+        let marked = state.segments[..count].iter().map(|segment| {
             open.producers.snapshots.remove(&segment.base_offset);
-            paths.extend(segment.mark_deleted(false)?.iter().map(|name| self.home.file(name)));
-        }
+            segment.mark_deleted(false)
+        });
+        let marked: Result<Vec<_>, _> = marked.collect();
+        self.publish(|state, _| state.segments = state.segments[count..].to_vec().into());
+        let paths = marked?.iter().flatten().map(|name| self.home.file(name)).collect();
         tracing::info!(partition = %self.home.partition, segments = count, log_start = self.log_start_offset(), "deleted old segments");
         Ok(Removal::new(self.home.disk.clone(), self.home.health(), paths, options.file_delete_delay_ms))
     }

@@ -1,4 +1,4 @@
-//! What readers see of a log: one immutable value that is replaced as a whole, so that nobody waits for a writer.
+//! What readers see of a log: one value that stays as it is for whoever has loaded it, so that nobody waits for a write.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use types::{Offset, canary};
 
 use crate::segment::Segment;
 
-/// The state that readers get now. Its lock is held for a pointer's copy, never across a write. An `ArcSwap` would visit a slot of every
+/// The state that readers get now. Its lock is held while a few marks move, never across a write. An `ArcSwap` would visit a slot of every
 /// thread of the process at each append.
 #[derive(Debug)]
 pub(crate) struct Published(RwLock<Arc<LogState>>);
@@ -28,11 +28,9 @@ impl Published {
         look(&self.0.read())
     }
 
-    pub(crate) fn store(&self, state: LogState) {
-        let next = Arc::new(state);
-        let former = std::mem::replace(&mut *self.0.write(), next);
-        // Outside the lock: it may be the last that holds a file open.
-        drop(former);
+    /// Changes it in its place, or a copy where a reader still holds it.
+    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut LogState) -> T) -> T {
+        change(Arc::make_mut(&mut self.0.write()))
     }
 }
 
@@ -72,7 +70,7 @@ pub(crate) struct Recent {
 
 impl Recent {
     pub(crate) fn push(&mut self, offset: Offset, position: u64, bytes: Option<Bytes>) {
-        self.ends.rotate_right(1);
+        self.ends.copy_within(..RECENT - 1, 1);
         self.ends[0] = (offset, position);
         self.count = (self.count + 1).min(RECENT as u8);
         self.last = bytes;
@@ -162,6 +160,9 @@ impl Transactions {
     /// The offset below which every transaction is decided and replicated.
     pub(crate) fn last_stable(&mut self, state: &LogState) -> Mark {
         let high_watermark = state.high_watermark;
+        if self.open.is_empty() && self.ended.is_empty() {
+            return high_watermark;
+        }
         self.ended.retain(|_, (marker, _)| *marker >= high_watermark.offset);
         let open = self.open.first_key_value().map(|(&offset, &place)| Mark { offset, place });
         let ended = self.ended.first_key_value().map(|(&offset, &(_, place))| Mark { offset, place });

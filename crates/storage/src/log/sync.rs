@@ -48,8 +48,9 @@ impl Log {
         let first = state.floor(synced).unwrap_or(0);
         let segments = &state.segments[first.min(state.segments.len())..];
         let began = self.clock.monotonic();
+        let sealed = self.seal_before(synced);
         let synced = if canary::planted("sync-skips-old-segments") { segments.len().saturating_sub(1) } else { 0 };
-        let written = segments[synced..].iter().try_for_each(|segment| segment.sync());
+        let written = sealed.and_then(|()| segments[synced..].iter().try_for_each(|segment| segment.sync()));
         let marked = written.and_then(|()| self.unmark_seams_if_possible(end));
         if let Err(error) = marked.and_then(|()| self.home.sync_names()) {
             // After a failed sync nobody can tell what is on disk, a full disk included: the pages may be marked clean. But the
@@ -66,9 +67,29 @@ impl Log {
         Ok(end)
     }
 
+    /// Where a segment begins at this offset, syncs the one before it. Its batches are synced, but that it ends with them may not be: padding
+    /// or a failed write was cut off later. If that came back, recovery would take it for the end of the log.
+    fn seal_before(&self, offset: Offset) -> Result<(), StorageError> {
+        let state = self.state.load();
+        match state.segments.binary_search_by_key(&offset, |segment| segment.base_offset) {
+            Ok(next @ 1..) if !canary::planted("padding-outlives-roll") => self.seal(&state.segments[next - 1]),
+            _ => Ok(()),
+        }
+    }
+
+    fn seal(&self, segment: &Segment) -> Result<(), StorageError> {
+        match segment.sync() {
+            Err(StorageError::Deleted { .. }) => Ok(()),
+            synced => synced.inspect_err(|error| self.home.health().fail(error)),
+        }
+    }
+
     /// Do `flush.messages` or `flush.ms` ask for a sync?
     pub fn needs_sync(&self, now_ms: TimestampMs) -> bool {
         let options = self.options.load();
+        if options.flush_messages.min(options.flush_ms) == i64::MAX {
+            return false;
+        }
         let waiting = self.log_end_offset() - self.synced_offset();
         waiting > 0
             && (waiting >= options.flush_messages
@@ -111,6 +132,9 @@ impl Log {
             self.with_writer(|open| {
                 if is_valid() {
                     self.remove_stray_snapshots(open)?;
+                    self.seal_before(end)?;
+                    // Or compaction has just replaced that segment.
+                    self.home.sync_names()?;
                     self.promise(end);
                 }
                 Ok(())
@@ -178,6 +202,12 @@ impl Log {
             open.producers.set_end(self.log_end_offset());
             self.write_snapshot(open)?;
             let segment: Arc<Segment> = open.active.segment.clone();
+            // A sync that began before the cut does not cover it.
+            drop(self.sync_turn.lock());
+            if self.synced_offset() >= self.log_end_offset() {
+                self.seal_before(self.log_end_offset())?;
+                self.seal(&segment)?;
+            }
             self.sync_up_to(self.log_end_offset())?;
             segment.close_index()?;
             let state = self.state.load();

@@ -4,6 +4,7 @@ mod appends;
 mod changes;
 mod concurrent;
 pub(super) mod moves;
+mod padding;
 mod reads;
 mod recovery;
 

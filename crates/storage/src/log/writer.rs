@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use runtime::{Disk, File};
+use runtime::{Clock, File};
 use types::{NO_TIMESTAMP, Offset, TimestampMs};
 
 use super::group::Group;
+use super::headroom::Headroom;
 use super::replay::load_producers;
 use super::state::{LogState, Place, Recent};
 use super::{Log, LogOptions, Origin};
@@ -38,8 +39,7 @@ pub(crate) struct Active {
     pub segment: Arc<Segment>,
     pub file: File,
     pub size: u64,
-    /// Up to here the file system has put blocks aside.
-    reserved: u64,
+    pub headroom: Headroom,
     pub created_ms: TimestampMs,
     /// Highest timestamp of the first batch: the segment's age counts from there.
     pub first_timestamp: Option<TimestampMs>,
@@ -148,12 +148,19 @@ impl Log {
         if length < size {
             return Err(segment.damaged(length, format!("{size} bytes should be there")));
         }
-        // What lies behind the last batch was never part of the log: an append that was not finished.
+        // What lies behind the last batch was never part of the log: padding, or an append that was not finished.
         if length > size {
             file.set_len(size).map_err(|error| segment.failed("truncate", error))?;
         }
         let first_timestamp = first_timestamp(&segment, &file, size)?;
-        Ok(Active { segment, file, size, reserved: 0, created_ms: self.clock.now_ms(), first_timestamp })
+        Ok(Active {
+            segment,
+            file,
+            size,
+            headroom: Headroom::default(),
+            created_ms: self.clock.now_ms(),
+            first_timestamp,
+        })
     }
 
     /// Makes an empty segment and publishes it as the active one, in a list that `place` changes.
@@ -172,19 +179,26 @@ impl Log {
             state.recent = Recent::default();
             state.recent.push(state.end.offset, 0, None);
         });
-        Ok(Active { segment, file, size: 0, reserved: 0, created_ms: self.clock.now_ms(), first_timestamp: None })
+        Ok(Active {
+            segment,
+            file,
+            size: 0,
+            headroom: Headroom::default(),
+            created_ms: self.clock.now_ms(),
+            first_timestamp: None,
+        })
     }
 
     /// Closes the active segment and begins the next one, at this offset.
     pub(super) fn roll_at(&self, open: &mut OpenLog, base_offset: Offset) -> Result<(), StorageError> {
         let old = open.active.segment.clone();
+        open.active.give_back()?;
         // A recovery that begins at a snapshot trusts what lies before it, if it was promised that much earlier: also that the file
-        // ends there, and not in a write that failed and was cut off. A gap must be the leader's, and never that of a lost end.
+        // ends there, and not in padding or a write that failed. A gap must be the leader's, and never that of a lost end.
         let has_gap = base_offset > self.log_end_offset();
         if has_gap || base_offset <= self.promised.load(Ordering::Acquire) {
             old.sync()?;
         }
-        open.active.give_back()?;
         self.write_epochs(false)?;
         open.producers.set_end(base_offset);
         self.write_snapshot(open)?;
@@ -235,66 +249,17 @@ fn jitter(options: &LogOptions, base_offset: Offset, partition: i32) -> i64 {
     (spread % options.segment_jitter_ms as u64) as i64
 }
 
-/// From this size on, a segment's blocks are put aside before they are written. A write into them costs up to half of one that must
-/// find its blocks itself.
-const RESERVE_FROM: u64 = 1024 * 1024;
-/// At most so many bytes are put aside, and never more than a quarter of the segment.
-const RESERVE_MOST: u64 = 16 * 1024 * 1024;
-/// Nothing is put aside where less than this is left: others need it more.
-const RESERVE_LEAVES: u64 = 2 * 1024 * 1024 * 1024;
-
-impl Log {
-    /// The active segment will grow to `end`: puts blocks aside for that and for some of what comes then. The file's length stays.
-    pub(super) fn reserve(&self, open: &mut OpenLog, end: u64) {
-        let active = &mut open.active;
-        if end < RESERVE_FROM || end <= active.reserved {
-            return;
-        }
-        let has_room =
-            |disk: &Disk| disk.free_space(&self.home.path()).is_ok_and(|space| space.available > RESERVE_LEAVES);
-        if !has_room(&self.home.disk) {
-            return;
-        }
-        let limit = u64::from(self.options.load().segment_bytes);
-        let until = (end + (end / 4).min(RESERVE_MOST)).min(limit).max(end);
-        let from = active.reserved.max(active.size);
-        active.reserved = match active.file.reserve(from, until - from) {
-            Ok(()) => until,
-            // A file system that cannot is not asked again for this segment. What it may have put aside in part goes back; that it is
-            // full is said by the write, if it matters.
-            Err(_) => {
-                let _ = active.file.set_len(active.size);
-                u64::MAX
-            }
-        };
-        self.has_reserve.store(true, Ordering::Release);
-    }
-
-    /// The log has not grown for a while: what was put aside for it is free for others.
-    pub(super) fn give_back_reserve(&self) -> Result<(), StorageError> {
-        if self.has_reserve.swap(false, Ordering::AcqRel) {
-            let mut writer = self.writer.lock();
-            if let Some(open) = writer.opened() {
-                open.active.give_back()?;
-            }
-        }
-        Ok(())
-    }
-}
-
 impl Active {
-    /// Nothing more is written to this segment: what was put aside and not used goes back, also what an earlier process put aside.
-    pub(super) fn give_back(&mut self) -> Result<(), StorageError> {
-        if self.size >= RESERVE_FROM {
-            self.file.set_len(self.size).map_err(|error| self.segment.failed("truncate", error))?;
-        }
-        self.reserved = 0;
-        Ok(())
-    }
-
     /// The segment ends here now: it was cut, and with it what was put aside.
     pub(super) fn cut(&mut self, segment: Arc<Segment>, file: File, size: u64, created_ms: TimestampMs) {
-        *self = Active { segment, file, size, reserved: 0, created_ms, first_timestamp: self.first_timestamp };
+        *self = Active {
+            segment,
+            file,
+            size,
+            headroom: Headroom::default(),
+            created_ms,
+            first_timestamp: self.first_timestamp,
+        };
     }
 
     /// Must a new segment begin before a batch like this?
@@ -302,7 +267,7 @@ impl Active {
         &self,
         options: &LogOptions,
         batch: &batch::Header,
-        now: TimestampMs,
+        clock: &Clock,
         partition: i32,
         size: u64,
     ) -> bool {
@@ -313,7 +278,7 @@ impl Active {
         // The age counts in the records' own time where they have one, so that old records do not make a segment each.
         let age = match self.first_timestamp {
             Some(first) => batch.max_timestamp().saturating_sub(first),
-            None => now.saturating_sub(self.created_ms),
+            None => clock.now_ms().saturating_sub(self.created_ms),
         };
         let jitter = jitter(options, self.segment.base_offset, partition);
         beyond_reach

@@ -48,6 +48,7 @@ impl Room {
 /// knows what the disk holds, and a second try may succeed without the data.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
+    has_padding: AtomicBool,
     failed: AtomicBool,
     /// A [`Room`].
     room: AtomicU8,
@@ -70,6 +71,16 @@ impl fmt::Debug for SyncWatch {
 }
 
 impl Health {
+    /// One of its logs has padding.
+    pub(crate) fn note_padding(&self) {
+        self.has_padding.store(true, Ordering::Release);
+    }
+
+    /// Was that said since this was asked last?
+    pub(crate) fn take_note_of_padding(&self) -> bool {
+        self.has_padding.swap(false, Ordering::AcqRel)
+    }
+
     /// An error where the directory is offline.
     pub(crate) fn check(&self) -> Result<(), StorageError> {
         if !self.failed.load(Ordering::Acquire) {

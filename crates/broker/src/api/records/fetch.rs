@@ -8,10 +8,10 @@
 //! Authorization: Read on each topic; ClusterAction on the cluster for replicas.
 //! Skipped: reading from followers; this node is every partition's leader.
 
-use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use foldhash::{HashMap, HashMapExt, HashSet, HashSetExt};
 use metadata::image::QuotaKey;
 use observe::Seldom;
 use runtime::FileSlice;

@@ -27,6 +27,9 @@ const ADMIN_CLIENT_ID: &str = "__admin_client";
 /// zstd came with this version.
 const ZSTD_SINCE: i16 = 7;
 
+/// Room for so many batches of a topic is made at once, before they have shown to be any.
+const USUAL_PARTITIONS: usize = 256;
+
 /// Records that are queued, and the place of their answer.
 struct Placed {
     topic: usize,
@@ -58,7 +61,8 @@ pub(crate) async fn handle(context: Context, request: ProduceRequest) -> Outcome
     let mut doors: Vec<Door> = request.topic_data.iter().map(|topic| door(&context, topic, acks)).collect();
     let mut verified = Verified::default();
     if produce_transaction::is_transactional(&request) {
-        match produce_transaction::verify(&context, &request, &doors).await {
+        // Waits are boxed: their state would be allocated and copied for every request that has none.
+        match Box::pin(produce_transaction::verify(&context, &request, &doors)).await {
             Ok(found) => verified = found,
             Err(code) => doors.iter_mut().for_each(|door| *door = Err(code)),
         }
@@ -78,7 +82,9 @@ pub(crate) async fn handle(context: Context, request: ProduceRequest) -> Outcome
     if acks == 0 {
         return if failed { Outcome::Close } else { Outcome::Nothing };
     }
-    wait_until_safe(&context, waiting, timeout_ms, &mut responses).await;
+    if !waiting.is_empty() {
+        Box::pin(wait_until_safe(&context, waiting, timeout_ms, &mut responses)).await;
+    }
     Outcome::Respond(ProduceResponse { responses, ..ProduceResponse::default() })
 }
 
@@ -104,6 +110,7 @@ impl Queue {
         let mut queue = Queue { topics, responses, placed: Vec::new(), failed: false };
         for (topic_index, (topic, door)) in request.topic_data.into_iter().zip(doors).enumerate() {
             let mut answers = Vec::with_capacity(topic.partition_data.len());
+            queue.placed.reserve(topic.partition_data.len().min(USUAL_PARTITIONS));
             let counts = door.as_ref().map_or(context.node.partitions.elsewhere(), |topic| topic.counts());
             counts.produce_requests.add(topic.partition_data.len() as u64);
             for data in topic.partition_data {
@@ -271,7 +278,7 @@ fn failure(context: &Context, number: i32, partition: &Partition, error: &Append
 async fn wait_until_safe(context: &Context, waiting: Vec<Waiting>, timeout_ms: i32, responses: &mut [Response]) {
     let deadline = context.node.deadline_in(timeout_ms);
     let delayed = &context.node.metrics.produces;
-    let _held = (!waiting.is_empty()).then(|| delayed.hold());
+    let _held = delayed.hold();
     // All syncs run beside each other; only then each is waited for.
     waiting.iter().filter(|waiting| waiting.disk).for_each(|waiting| waiting.on.begin_sync_up_to(waiting.end));
     for Waiting { topic, partition, on, end, replicas, disk } in waiting {

@@ -80,6 +80,7 @@ impl World {
         }
         let options = LogOptions {
             segment_bytes: 2500,
+            padding_writes_per_second: seed.is_multiple_of(2).then_some(2),
             index_interval_bytes: 200,
             transaction_verification: false,
             retention_ms: -1,

@@ -172,3 +172,30 @@ fn an_aborted_transaction_does_not_hide_that_another_was_open_when_their_markers
     aborted.sort_unstable();
     assert_eq!(aborted, [(1, 0), (2, 1)]);
 }
+
+/// Ten batches with an entry in the index for each, one byte of the sixth changed; and the size of a batch.
+fn rotten_at(byte: usize) -> (Bench, u32) {
+    let mut bench = Bench::new(LogOptions { index_interval_bytes: 1, ..LogOptions::default() });
+    (0..10).for_each(|_| _ = bench.append(1, 100));
+    let size = bench.log().size() as usize / 10;
+    bench.restart();
+    bench.tamper("00000000000000000000.log", |content| content[5 * size + byte] ^= 0x40);
+    (bench, size as u32)
+}
+
+#[test]
+fn broken_header_at_the_far_end_of_a_read_does_not_hide_what_lies_before_it() {
+    const MAGIC: usize = 16;
+    let (bench, size) = rotten_at(MAGIC);
+    let read = |from| bench.log().read(from, 5 * size + 1, true, Isolation::LogEnd);
+    assert_eq!(read(0).unwrap().next_offset, 5);
+    assert_eq!(read(5).unwrap_err().code(), ErrorCode::CorruptMessage);
+}
+
+#[test]
+fn wrong_checksum_is_told_to_who_begins_there_or_asks_again() {
+    let (bench, size) = rotten_at(100);
+    let read = |from| bench.log().read(from, size, true, Isolation::LogEnd).map(drop).map_err(|error| error.code());
+    let corrupt = Err(ErrorCode::CorruptMessage);
+    assert_eq!([5, 4, 5, 5, 6].map(read), [corrupt, Ok(()), Ok(()), corrupt, Ok(())]);
+}

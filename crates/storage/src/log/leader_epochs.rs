@@ -1,0 +1,99 @@
+//! The leader epochs of a log, and when their file is read and written.
+
+use types::{LeaderEpoch, Offset};
+
+use super::{Log, recovery};
+use crate::epochs::{EpochEnd, EpochStart, Epochs};
+use crate::error::StorageError;
+use crate::names;
+
+/// Leader epochs, read from their file when somebody asks.
+#[derive(Debug)]
+pub(super) enum EpochsOnDemand {
+    /// Only the latest is known.
+    Latest(Option<LeaderEpoch>),
+    /// All are known.
+    Loaded {
+        epochs: Box<Epochs>,
+        /// The file does not have them.
+        changed: bool,
+        /// The file has them, as long as the machine runs.
+        unsynced: bool,
+    },
+}
+
+impl Log {
+    /// The latest leader epoch of the log's batches.
+    pub fn latest_epoch(&self) -> Option<LeaderEpoch> {
+        match &*self.epochs.read() {
+            EpochsOnDemand::Latest(latest) => *latest,
+            EpochsOnDemand::Loaded { epochs, .. } => epochs.latest(),
+        }
+    }
+
+    /// This node leads from here on: the epoch begins at the log's end, before it has any record. Reaches the file together with
+    /// the first records; without any, it is forgotten at a restart.
+    pub fn begin_epoch(&self, epoch: LeaderEpoch) -> Result<(), StorageError> {
+        let log_end = self.log_end_offset();
+        self.change_epochs(|epochs| ((), epochs.assign(epoch, log_end)))
+    }
+
+    /// Where the largest epoch ends that is not above this one.
+    pub fn epoch_end_offset(&self, epoch: LeaderEpoch) -> Result<EpochEnd, StorageError> {
+        let log_end = self.log_end_offset();
+        self.with_epochs(|epochs| epochs.end_of(epoch, log_end))
+    }
+
+    /// The epoch of the record at this offset.
+    pub fn epoch_of(&self, offset: Offset) -> Result<Option<LeaderEpoch>, StorageError> {
+        self.with_epochs(|epochs| epochs.epoch_of(offset))
+    }
+
+    /// All epochs, in order.
+    pub fn epoch_starts(&self) -> Result<Vec<EpochStart>, StorageError> {
+        self.with_epochs(|epochs| epochs.entries().to_vec())
+    }
+
+    pub(super) fn with_epochs<T>(&self, ask: impl FnOnce(&Epochs) -> T) -> Result<T, StorageError> {
+        if let EpochsOnDemand::Loaded { epochs, .. } = &*self.epochs.read() {
+            return Ok(ask(epochs));
+        }
+        self.change_epochs(|epochs| (ask(epochs), false))
+    }
+
+    /// Works on the epochs; the second value says whether that changed them.
+    pub(super) fn change_epochs<T>(&self, work: impl FnOnce(&mut Epochs) -> (T, bool)) -> Result<T, StorageError> {
+        let mut slot = self.epochs.write();
+        if let EpochsOnDemand::Latest(_) = *slot {
+            let epochs = Box::new(recovery::load_epochs(&self.home, &self.state.load())?);
+            *slot = EpochsOnDemand::Loaded { epochs, changed: false, unsynced: false };
+        }
+        let EpochsOnDemand::Loaded { epochs, changed, .. } = &mut *slot else { unreachable!("loaded above") };
+        let (result, news) = work(epochs);
+        *changed |= news;
+        Ok(result)
+    }
+
+    /// Writes the epochs' file where it does not have them; where it has, syncs it if that was not done and is asked for.
+    pub(super) fn write_epochs(&self, durably: bool) -> Result<(), StorageError> {
+        let mut slot = self.epochs.write();
+        let EpochsOnDemand::Loaded { epochs, changed, unsynced } = &mut *slot else { return Ok(()) };
+        if *changed {
+            self.home.write(names::EPOCHS, &epochs.encode(), durably)?;
+            (*changed, *unsynced) = (false, !durably);
+        } else if durably && *unsynced {
+            self.home.sync_file(names::EPOCHS)?;
+            *unsynced = false;
+        }
+        Ok(())
+    }
+
+    /// The same where a full disk is no reason to stop: recovery finds the epochs in the batches, and the file is tried again at
+    /// the next occasion.
+    pub(super) fn write_epochs_if_room(&self) -> Result<(), StorageError> {
+        match self.write_epochs(false) {
+            Err(StorageError::DiskFull { .. }) => Ok(()),
+            written => written,
+        }
+    }
+}
