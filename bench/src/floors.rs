@@ -1,4 +1,4 @@
-//! What the machine itself takes for the least that any server has to do. Measured in the leg that it is compared with.
+//! What the machine itself takes for the system calls of a load, with plain appends to a file. Measured in the leg that it is compared with.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};

@@ -6,6 +6,7 @@
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::failure::{Failure, Within};
 use crate::machine;
@@ -31,7 +32,7 @@ pub fn back(directory: &Path, bytes: u64) -> Result<(), Failure> {
 pub struct Ballast {
     file: File,
     bytes: u64,
-    dropped: u64,
+    written: AtomicU64,
 }
 
 impl Ballast {
@@ -47,16 +48,17 @@ impl Ballast {
         file.set_len(bytes)?;
         let mut chunk = vec![0; CHUNK];
         while file.read(&mut chunk)? > 0 {}
-        Ok(Ballast { file, bytes, dropped: 0 })
+        Ok(Ballast { file, bytes, written: AtomicU64::new(0) })
     }
 
-    /// Frees the pages for so many bytes in all, and for a little more.
-    pub fn make_room_for(&mut self, written: u64) -> std::io::Result<()> {
-        if self.dropped >= written + Self::PIECE {
+    /// Frees the pages for so many more bytes, a piece ahead.
+    pub fn make_room_for(&self, bytes: u64) -> std::io::Result<()> {
+        let before = self.written.fetch_add(bytes, Ordering::Relaxed);
+        let needed = (before + bytes).next_multiple_of(Self::PIECE);
+        if needed == before.next_multiple_of(Self::PIECE) {
             return Ok(());
         }
-        self.dropped += Self::PIECE;
-        self.file.set_len(self.bytes.saturating_sub(self.dropped))
+        self.file.set_len(self.bytes.saturating_sub(needed + Self::PIECE))
     }
 }
 

@@ -41,8 +41,10 @@ OFFSETS, CONSUMER_GROUP = "__consumer_offsets", 3
 # Clients with the version of transactions that they speak.
 VERSIONS = {"librdkafka": 0, "java": 2}
 # How kafka-dump-log says that something is wrong. Gaps between offsets are left out: compaction makes them.
-COMPLAINTS = ["Mismatches in", "isvalid: false", "Exception", "corrupt", "timestamp mismatch", "out of order timestamp",
+COMPLAINTS = ["Mismatches in", "isvalid: false", "Exception", "corrupt", "log timestamp:", "out of order timestamp",
               "offsets are not found", "invalid bytes"]
+# A batch that compaction has emptied keeps its time in the index, in Apache Kafka too; the tool looks for that time among its records.
+EMPTIED = "log timestamp: -1"
 
 failures = 0
 
@@ -132,9 +134,9 @@ class Journey:
         self.records.setdefault(topic, []).extend(values)
 
     def numbered(self, name):
-        """One idempotent producer outlives all turns: it repeats what it has sent, and goes on."""
-        servers, sequences = self.node.settings["bootstrap.servers"], range(self.turn)
-        step(f"{name}: repeated batches keep their offsets, the next follows", [(0, offset) for offset in sequences],
+        """One idempotent producer outlives all turns: it repeats its last batch, which is what snapshots keep, and goes on."""
+        servers, sequences = self.node.settings["bootstrap.servers"], range(self.turn)[-2:]
+        step(f"{name}: a repeated batch keeps its offset, the next follows", [(0, offset) for offset in sequences],
              [write_by_hand(servers, NUMBERED, int(time.time() * 1000), sequence=sequence) for sequence in sequences])
         self.records[NUMBERED] = [""] * self.turn
 
@@ -346,7 +348,7 @@ def dumped(folder, killed):
         done = subprocess.run([*JAVA, "org.apache.kafka.tools.DumpLogSegments", "--deep-iteration", "--files", ",".join(some)],
                               capture_output=True, text=True, timeout=180)
         suspicious = [line for line in (done.stdout + done.stderr).splitlines()
-                      if any(word in line for word in COMPLAINTS)]
+                      if any(word in line for word in COMPLAINTS) and not line.endswith(EMPTIED)]
         if done.returncode != 0 or suspicious:
             wrong.append((done.returncode, suspicious[:5] or done.stderr[-500:]))
     return wrong

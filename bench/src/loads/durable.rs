@@ -11,6 +11,7 @@ use crate::failure::{Failure, Within};
 use crate::floors::{self, quantile};
 use crate::leg::{Latency, Leg, Measurement};
 use crate::meter::Meter;
+use crate::pages::Ballast;
 use crate::raw::connection::Connection;
 use crate::raw::produce::{Acks, ProduceFrames, batch};
 use crate::raw::topics;
@@ -33,9 +34,10 @@ pub fn run(leg: &Leg<'_>, connections: usize) -> Result<Measurement, Failure> {
     let server = Server::start_with(leg.program, place, settings)?;
     let mut connection = Connection::open(server.address())?;
     topics::create(&mut connection, "durable", 1)?;
-    let warm = load(&server, connections, WARM_UP.min(leg.duration * 2))?;
+    let ballast = Ballast::take_on(leg.scratch.directory()).within("holding pages")?;
+    let warm = load(&server, &ballast, connections, WARM_UP.min(leg.duration * 2))?;
     let meter = Meter::start(server.pid(), Some(leg.server.pid()))?;
-    let mut times = load(&server, connections, leg.duration)?;
+    let mut times = load(&server, &ballast, connections, leg.duration)?;
     let usage = meter.stop()?;
     let records = (warm.len() + times.len()) as u64 * records_per_batch()?;
     verify::partition(&mut connection, "durable", 0, records).within("verification")?;
@@ -56,7 +58,7 @@ pub fn run(leg: &Leg<'_>, connections: usize) -> Result<Measurement, Failure> {
 }
 
 /// The time of every acknowledgement.
-fn load(server: &Server, connections: usize, duration: Duration) -> Result<Vec<Duration>, Failure> {
+fn load(server: &Server, ballast: &Ballast, connections: usize, duration: Duration) -> Result<Vec<Duration>, Failure> {
     let deadline = Instant::now() + duration;
     let produce = || {
         let mut connection = Connection::open(server.address())?;
@@ -64,6 +66,7 @@ fn load(server: &Server, connections: usize, duration: Duration) -> Result<Vec<D
         let mut frames = ProduceFrames::to("durable", 0..1, &batch, Acks::All, 1)?;
         let mut times = Vec::new();
         while Instant::now() < deadline {
+            ballast.make_room_for(BATCH_BYTES as u64).within("freeing pages")?;
             let sent = Instant::now();
             frames.send(&mut connection, 1)?;
             frames.take_answer(&mut connection)?;

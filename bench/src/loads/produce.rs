@@ -112,8 +112,8 @@ impl Load {
         loop {
             if sent < most && Instant::now() < deadline {
                 let room = (self.depth as u64 - (sent - answered)).min(most - sent);
-                if let Some(ballast) = &mut self.ballast {
-                    ballast.make_room_for(sent * self.request_bytes).within("freeing pages")?;
+                if let Some(ballast) = &self.ballast {
+                    ballast.make_room_for(room * self.request_bytes).within("freeing pages")?;
                 }
                 self.frames.send(connection, room as usize)?;
                 sent += room;

@@ -141,7 +141,7 @@ async fn groups_are_there_again_when_their_log_has_been_set_right() {
     let mut client = Client::connect(broker.address()).await;
     let find = FindCoordinatorRequest { coordinator_keys: vec!["g".into()], ..Default::default() };
     let mut committed = 0;
-    // Several batches: after a clean stop the last ones are looked at, and the damage is in the first.
+    // Several batches: after a clean stop the last ones are looked at, and the damage is in the second, where only its checksum shows it.
     while committed < 3 {
         client.ask(4, &find).await;
         committed += i64::from(commit(&mut client, committed).await.is_none());
@@ -153,9 +153,9 @@ async fn groups_are_there_again_when_their_log_has_been_set_right() {
     // In its place, so that who has the file open sees it.
     let turn_over = || {
         let file = disk.open(&log, Open::ReadWrite).expect("the file is there");
-        let mut magic = [0];
-        file.read_exact_at(&mut magic, MAGIC as u64).expect("it can be read");
-        file.write_all_at(&[IoSlice::new(&[magic[0] ^ 0x40])], MAGIC as u64).expect("it can be written");
+        let (mut byte, place) = ([0], file.len().expect("it has a length") / 3 + MAGIC as u64 + 1);
+        file.read_exact_at(&mut byte, place).expect("it can be read");
+        file.write_all_at(&[IoSlice::new(&[byte[0] ^ 0x40])], place).expect("it can be written");
     };
     turn_over();
     let broker = TestBroker::on(disk.clone(), &CHECKPOINTS).await;

@@ -182,6 +182,7 @@ impl<L: Hosted> Host<L> {
             let mut position = 0;
             for batch in Batches::new(&bytes) {
                 let batch = batch.map_err(|error| error.to_string())?;
+                batch.check_crc().map_err(|error| error.to_string())?;
                 let size = batch.bytes().len();
                 let next = batch.header().next_offset();
                 let whole = bytes.slice(position..position + size);

@@ -11,8 +11,6 @@ use crate::cluster::CoordinatorKind;
 /// The first version of ListTransactions that filters by duration, and the first that filters by a pattern.
 const DURATION_SINCE: i16 = 1;
 const PATTERN_SINCE: i16 = 2;
-/// A time that every coordinator allows; who fences begins no transaction.
-const FENCING_TIMEOUT_MS: i32 = 1;
 
 /// A producer that has written to a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -154,7 +152,8 @@ impl Admin {
         let build = |ids: &[String], _| {
             Ok(InitProducerIdRequest {
                 transactional_id: ids.first().map(Into::into),
-                transaction_timeout_ms: FENCING_TIMEOUT_MS,
+                // No transaction follows, but Kafka gives the coordinator's own write this long (KAFKA-16047).
+                transaction_timeout_ms: self.cluster().config().request_timeout.as_millis() as i32,
                 ..InitProducerIdRequest::default()
             })
         };

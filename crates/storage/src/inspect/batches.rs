@@ -194,7 +194,8 @@ impl BatchFile {
 }
 
 fn is_last_segment(disk: &Disk, path: &Path) -> bool {
-    let beside = disk.list(&path.with_file_name("")).unwrap_or_default();
+    let directory = path.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
+    let Ok(beside) = disk.list(directory) else { return false };
     let is_segment = |name: &str| matches!(names::parse_file_name(name), Some((_, names::LOG)));
     !beside.iter().any(|entry| is_segment(&entry.name) && Some(entry.name.as_ref()) > path.file_name())
 }

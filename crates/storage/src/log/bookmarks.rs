@@ -11,17 +11,31 @@ use types::Offset;
 /// With more readers of a log than this, some have a batch checked without need.
 const READERS: usize = 64;
 
-/// The offsets at which reads ended that nobody has continued yet.
+/// The reads that nobody has continued yet.
 #[derive(Debug, Default)]
-pub(super) struct Bookmarks(Mutex<VecDeque<Offset>>);
+pub(super) struct Bookmarks(Mutex<VecDeque<Bookmark>>);
+
+#[derive(Debug)]
+struct Bookmark {
+    from: Offset,
+    to: Offset,
+    is_checked: bool,
+}
 
 impl Bookmarks {
-    /// Notes a read. Does it continue another one?
-    pub(super) fn advance(&self, from: Offset, to: Offset) -> bool {
+    /// Notes a read. Unless it continues another one, or repeats one that was checked, as a waiting fetch does, `check` comes first; that says
+    /// whether it could look at the batch.
+    pub(super) fn note<E>(&self, from: Offset, to: Offset, check: impl FnOnce() -> Result<bool, E>) -> Result<(), E> {
+        let continues = self.take(|mark| mark.to == from).is_some();
+        let is_checked = !continues && (self.take(|mark| mark.from == from && mark.is_checked).is_some() || check()?);
         let mut marks = self.0.lock();
-        let continued = marks.iter().position(|&mark| mark == from).and_then(|place| marks.remove(place));
         marks.truncate(READERS - 1);
-        marks.push_front(to);
-        continued.is_some()
+        marks.push_front(Bookmark { from, to, is_checked });
+        Ok(())
+    }
+
+    fn take(&self, is_meant: impl Fn(&Bookmark) -> bool) -> Option<Bookmark> {
+        let mut marks = self.0.lock();
+        marks.iter().position(is_meant).and_then(|place| marks.remove(place))
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use batch::Header;
-use runtime::FileSlice;
+use runtime::{FileSlice, socket};
 use types::Offset;
 
 use super::Log;
@@ -141,12 +141,17 @@ impl Log {
             let reason = format!("what follows offset {from} leads back to {next_offset}");
             return Err(segment.damaged(found.start, reason));
         }
-        if from < self.recovery_point() && !self.bookmarks.advance(from, next_offset) {
-            found.check_first_batch(segment)?;
-        }
         let is_active = found.index + 1 == state.segments.len();
         let bytes = if is_active { state.recent.bytes_of(found.start, length) } else { None };
-        result.slice = Some(FileSlice { file: segment.file()?, position: found.start, length, bytes });
+        let slice = FileSlice { file: segment.file()?, position: found.start, length, bytes };
+        if from < self.recovery_point() {
+            // Nobody waits for the disk here. Who asks again has just brought the batch into memory.
+            self.bookmarks.note(from, next_offset, || match socket::is_cached(&slice) {
+                true => found.check_first_batch(segment).map(|()| true),
+                false => Ok(false),
+            })?;
+        }
+        result.slice = Some(slice);
         result.next_offset = next_offset;
         if isolation == Isolation::LastStable {
             result.aborted = state.aborted(found.index, from, next_offset)?;
