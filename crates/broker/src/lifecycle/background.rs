@@ -185,6 +185,7 @@ fn flush(node: &Node) {
 }
 
 fn trim(node: &Node) {
+    // Counted, so that the note of every directory is taken.
     if node.directories.with_metadata().filter(|directory| directory.take_note_of_padding()).count() == 0 {
         return;
     }

@@ -63,5 +63,6 @@ mod tests {
         assert_eq!((turns.end(0, None), turns.end(0, None)), (Some(100), Some(101)));
         assert_eq!(turns.end(0, None), None);
         assert!(turns.take(0, || 103) && !turns.take(0, || 104));
+        assert_eq!((turns.end(0, Some(103)), turns.end(0, None)), (Some(104), Some(103)), "a busy log queues up, too");
     }
 }

@@ -131,10 +131,10 @@ impl Log {
         if self.place_snapshot(end, &snapshot, &is_valid)? {
             self.with_writer(|open| {
                 if is_valid() {
-                    self.remove_stray_snapshots(open)?;
+                    // Appends wait for these two, which have work only where the log has just rolled or been compacted.
                     self.seal_before(end)?;
-                    // Or compaction has just replaced that segment.
                     self.home.sync_names()?;
+                    self.remove_stray_snapshots(open)?;
                     self.promise(end);
                 }
                 Ok(())
