@@ -557,7 +557,11 @@ def files(it):
     offsets = [path for path in sorted(Path(data).resolve().glob("__consumer_offsets-*/*.log")) if path.stat().st_size > 0]
     for path in offsets:
         it.same("kafka-dump-log", "--files", str(path), "--offsets-decoder", servers=False)
-    metadata = sorted(Path(data).resolve().glob("__cluster_metadata-0/*.log"))[0]
+    # A copy: Apache Kafka appends to this log twice a second, also between the two who read it.
+    growing = sorted(Path(data).resolve().glob("__cluster_metadata-0/*.log"))[0]
+    metadata = Path(it.folder.name, growing.parent.name, growing.name)
+    metadata.parent.mkdir()
+    metadata.write_bytes(growing.read_bytes())
     it.same("kafka-dump-log", "--files", str(metadata), "--cluster-metadata-decoder", servers=False)
     it.same("kafka-dump-log", "--files", f"{metadata},{segment}", "--deep-iteration", servers=False)
     for path in sorted(Path(data).resolve().glob("**/*.checkpoint")):
