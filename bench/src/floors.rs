@@ -92,6 +92,16 @@ pub fn appends_per_second(directory: &Path, files: usize, piece: &[u8]) -> io::R
     fs::remove_dir_all(directory).map(|()| rate)
 }
 
+/// How long it takes to open so many connections, one after the other, each of which is accepted at once.
+pub fn connect_seconds(count: usize) -> io::Result<f64> {
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let address = listener.local_addr()?;
+    let begin = Instant::now();
+    let pairs = (0..count).map(|_| Ok((TcpStream::connect(address)?, listener.accept()?)));
+    let _open = pairs.collect::<io::Result<Vec<_>>>()?;
+    Ok(begin.elapsed().as_secs_f64())
+}
+
 /// Both ends of a connection.
 fn connected() -> io::Result<(TcpStream, TcpStream)> {
     let listener = TcpListener::bind("127.0.0.1:0")?;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::failure::{Failure, Within};
 use crate::meter::{Meter, Usage};
+use crate::pages::Ballast;
 use crate::raw::connection::Connection;
 use crate::raw::{login, topics};
 use crate::scratch::Scratch;
@@ -66,6 +67,8 @@ pub struct Measurement {
     pub latency: Latency,
     /// The same while nobody else was there.
     pub latency_alone: Latency,
+    /// From the intended moment until the sender, who never waits for the server, was let run: a part of every latency.
+    pub lateness: Latency,
     /// From exec to the first answer.
     pub start_seconds: f64,
     /// CPU time that the broker's process uses in a second without any request.
@@ -76,6 +79,8 @@ pub struct Measurement {
     pub memory_limit_bytes: u64,
     /// Until all connections were open.
     pub opened_seconds: f64,
+    /// The same at a port where a thread accepts and does nothing else.
+    pub bare_opened_seconds: f64,
     /// Until each had its first answer, counted from when all were open.
     pub answered_seconds: f64,
     /// Until every partition of a new topic could be read.
@@ -140,6 +145,11 @@ impl Leg<'_> {
                 Ok(connection)
             }
         }
+    }
+
+    /// Holds so many bytes of pages.
+    pub fn ballast(&self, bytes: u64) -> Result<Ballast, Failure> {
+        Ballast::take_on(self.scratch.directory(), bytes).within("holding pages")
     }
 
     /// Begins to measure the server under test.

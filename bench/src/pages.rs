@@ -2,6 +2,7 @@
 //!
 //! On a virtual machine, the first touch of a page can cost ten times the write itself, and freed memory goes back to the host
 //! within seconds. Without this, whoever comes first pays for it. A leg that writes fast for seconds holds them as [`Ballast`] until it needs them.
+//! So does one that measures latency: while the host takes gigabytes back, it may stop the whole machine for tens of milliseconds at a time.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -39,12 +40,12 @@ impl Ballast {
     /// So much is dropped at once.
     const PIECE: u64 = 32 << 20;
 
-    /// As much as any leg writes; never more than half of the free memory.
-    pub fn take_on(directory: &Path) -> std::io::Result<Ballast> {
+    /// So many bytes; never more than half of the free memory.
+    pub fn take_on(directory: &Path, bytes: u64) -> std::io::Result<Ballast> {
         let path = directory.join("ballast");
         let mut file = File::create_new(&path)?;
         fs::remove_file(&path)?;
-        let bytes = MOST.min(machine::available_bytes() / 2);
+        let bytes = bytes.min(machine::available_bytes() / 2);
         file.set_len(bytes)?;
         let mut chunk = vec![0; CHUNK];
         while file.read(&mut chunk)? > 0 {}

@@ -5,10 +5,12 @@ use std::time::Instant;
 use crate::failure::{Failure, Within};
 use crate::leg::{Leg, Measurement};
 use crate::raw::connection::Connection;
-use crate::{machine, meter};
+use crate::{floors, machine, meter};
 
 /// Opens so many connections and asks ApiVersions on each, for as long as the leg lasts.
 pub fn run(leg: &Leg<'_>, count: usize) -> Result<Measurement, Failure> {
+    // First, because it also makes this process's table of files grow, which is slow and no server's affair.
+    let bare_opened_seconds = floors::connect_seconds(count).within("measuring a bare port")?;
     let mut connections = Vec::with_capacity(count);
     let begin = Instant::now();
     for number in 0..count {
@@ -29,6 +31,7 @@ pub fn run(leg: &Leg<'_>, count: usize) -> Result<Measurement, Failure> {
     Ok(Measurement {
         requests: rounds * count as u64,
         opened_seconds: opened.as_secs_f64(),
+        bare_opened_seconds,
         answered_seconds: answered.as_secs_f64(),
         idle_cpu_seconds: meter::idle_cpu_seconds(leg.server.pid())?,
         resident_bytes: machine::resident_bytes(leg.server.pid())?,

@@ -11,7 +11,7 @@ use crate::failure::{Failure, Within};
 use crate::floors::{self, quantile};
 use crate::leg::{Latency, Leg, Measurement};
 use crate::meter::Meter;
-use crate::pages::Ballast;
+use crate::pages::{self, Ballast};
 use crate::raw::connection::Connection;
 use crate::raw::produce::{Acks, ProduceFrames, batch};
 use crate::raw::topics;
@@ -34,7 +34,7 @@ pub fn run(leg: &Leg<'_>, connections: usize) -> Result<Measurement, Failure> {
     let server = Server::start_with(leg.program, place, settings)?;
     let mut connection = Connection::open(server.address())?;
     topics::create(&mut connection, "durable", 1)?;
-    let ballast = Ballast::take_on(leg.scratch.directory()).within("holding pages")?;
+    let ballast = leg.ballast(pages::MOST)?;
     let warm = load(&server, &ballast, connections, WARM_UP.min(leg.duration * 2))?;
     let meter = Meter::start(server.pid(), Some(leg.server.pid()))?;
     let mut times = load(&server, &ballast, connections, leg.duration)?;

@@ -17,7 +17,7 @@ use crate::raw::connection::Connection;
 use crate::raw::fetch::FetchFrame;
 use crate::raw::produce::{ProduceFrames, batch};
 use crate::verify;
-use crate::{floors, machine};
+use crate::{floors, machine, pages};
 
 /// Latencies need more time than throughput: the leg lasts so many times longer.
 const LONGER: u32 = 3;
@@ -50,6 +50,7 @@ pub fn run_beside_writer(leg: &Leg<'_>, records_per_second: u64, value_bytes: us
         let mut load = Load::prepare(topic, &BESIDE)?;
         let primed = load.prime(&mut connection)?;
         let limit = Limit { duration: BESIDE_FIRST + HEAD_START + leg.duration * LONGER, bytes: BESIDE_BYTES };
+        load.hold_pages(leg, limit)?;
         thread::scope(|scope| {
             let writer = scope.spawn(|| load.run(&mut connection, limit));
             thread::sleep(BESIDE_FIRST);
@@ -65,6 +66,8 @@ pub fn run_beside_writer(leg: &Leg<'_>, records_per_second: u64, value_bytes: us
 
 /// One record a request, this many a second: one connection produces with acks=1, another waits in Fetch.
 pub fn run(leg: &Leg<'_>, records_per_second: u64, value_bytes: usize) -> Result<Measurement, Failure> {
+    let ballast = leg.ballast(pages::LEAST)?;
+    ballast.make_room_for(records(leg, records_per_second) * value_bytes as u64).within("freeing pages")?;
     run_while(leg, records_per_second, value_bytes, &|| true)
 }
 
@@ -74,6 +77,11 @@ pub fn run_beside_floor(leg: &Leg<'_>, records_per_second: u64, value_bytes: usi
     let period = Duration::from_nanos(1_000_000_000 / records_per_second);
     let relayed = floors::relay_us(&leg.scratch.directory().join("relay"), value_bytes, period, AWAKE);
     Ok(Measurement { bare_server_us: relayed.within("measuring a bare relay")?, ..measured })
+}
+
+/// How many a leg sends.
+fn records(leg: &Leg<'_>, per_second: u64) -> u64 {
+    (leg.duration * LONGER).as_millis() as u64 * per_second / 1000
 }
 
 /// Does a record count that arrives now?
@@ -91,7 +99,7 @@ fn run_while(
         let mut producer = leg.connect()?;
         let mut consumer = leg.connect()?;
         let primed = prime(&mut producer, &mut frames)?;
-        let total = (leg.duration * LONGER).as_millis() as u64 * records_per_second / 1000;
+        let total = records(leg, records_per_second);
         let meter = leg.meter()?;
         let schedule = Schedule {
             begin: Instant::now() + HEAD_START,
@@ -105,7 +113,7 @@ fn run_while(
             (sent, reader.join())
         });
         let usage = meter.stop()?;
-        sent.within("the producer")?;
+        let lateness = quantiles(&sent.within("the producer")?);
         let histogram = received.map_err(|_| Failure::new("the consumer panicked"))?.within("the consumer")?;
         verify::partition(&mut producer, topic, 0, primed + total).within("verification")?;
         let bytes = total * batch.len() as u64;
@@ -115,6 +123,7 @@ fn run_while(
             bytes,
             written_bytes: bytes + primed * batch.len() as u64,
             latency: quantiles(&histogram),
+            lateness,
             ..Measurement::of(usage)
         })
     })
@@ -153,8 +162,13 @@ impl Schedule {
 }
 
 /// Never waits for the server, only for the clock: answers are taken when they happen to be there. That is done before a record's
-/// moment and not after it, when the server wants the processor.
-fn send(connection: &mut Connection, frames: &mut ProduceFrames, schedule: &Schedule) -> Result<(), Failure> {
+/// moment and not after it, when the server wants the processor. Returns how late the machine let it come to each record.
+fn send(
+    connection: &mut Connection,
+    frames: &mut ProduceFrames,
+    schedule: &Schedule,
+) -> Result<Histogram<u64>, Failure> {
+    let mut lateness = histogram()?;
     machine::sharpen_timer();
     connection.set_nonblocking(true)?;
     let mut waiting = Vec::new();
@@ -168,17 +182,19 @@ fn send(connection: &mut Connection, frames: &mut ProduceFrames, schedule: &Sche
         while Instant::now() < next {
             std::hint::spin_loop();
         }
-        let due = schedule.due(Instant::now());
+        let now = Instant::now();
+        let due = schedule.due(now);
         frames.write_to(&mut waiting, (due - sent) as usize);
-        sent = due;
         let taken = connection.try_send(&waiting)?;
         waiting.drain(..taken);
+        (sent..due).for_each(|number| lateness.saturating_record((now - schedule.moment(number)).as_nanos() as u64));
+        sent = due;
     }
     connection.set_nonblocking(false)?;
     while answered < schedule.total {
         answered += frames.take_answers(connection)?;
     }
-    Ok(())
+    Ok(lateness)
 }
 
 fn receive(
@@ -187,8 +203,7 @@ fn receive(
     schedule: &Schedule,
     counts: Counts<'_>,
 ) -> Result<Histogram<u64>, Failure> {
-    let mut histogram =
-        Histogram::new_with_bounds(1, LONGEST_NS, 3).map_err(|error| Failure::new(error.to_string()))?;
+    let mut histogram = histogram()?;
     let mut fetch = FetchFrame::new(topic, 0, FETCH_BYTES)?;
     let deadline = schedule.moment(schedule.total) + PATIENCE;
     let mut next = 0;
@@ -208,6 +223,10 @@ fn receive(
         }
     }
     if histogram.is_empty() { Err(Failure::new("no record came while it counted")) } else { Ok(histogram) }
+}
+
+fn histogram() -> Result<Histogram<u64>, Failure> {
+    Histogram::new_with_bounds(1, LONGEST_NS, 3).map_err(|error| Failure::new(error.to_string()))
 }
 
 fn quantiles(histogram: &Histogram<u64>) -> Latency {

@@ -54,7 +54,7 @@ pub fn run(leg: &Leg<'_>, shape: &Shape) -> Result<Measurement, Failure> {
         let mut load = Load::prepare(topic, shape)?;
         let primed = load.prime(&mut connection)?;
         if shape.batch_bytes > 0 {
-            load.ballast = Some(pages::Ballast::take_on(leg.scratch.directory()).within("holding pages")?);
+            load.hold_pages(leg, limit)?;
         }
         let meter = leg.meter()?;
         let sent = load.run(&mut connection, limit)?;
@@ -95,6 +95,12 @@ impl Load {
             records_per_batch: records as u64,
             ballast: None,
         })
+    }
+
+    /// Keeps the pages backed that the server will need up to this limit.
+    pub fn hold_pages(&mut self, leg: &Leg<'_>, limit: Limit) -> Result<(), Failure> {
+        self.ballast = Some(leg.ballast(limit.bytes)?);
+        Ok(())
     }
 
     /// Fills the pipe twice, so that the topic's files are made and mapped before the clock runs: a leg lasts seconds, a

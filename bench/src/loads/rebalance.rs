@@ -1,6 +1,6 @@
 //! A group of consumers over one topic: how long until every partition has a member again, when all come, one more comes, one goes.
 
-use std::sync::Arc;
+use std::sync::{Arc, Barrier};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -25,17 +25,13 @@ pub fn run(leg: &Leg<'_>, members: usize, protocol: Protocol) -> Result<Measurem
     leg.with_topic(PARTITIONS, |topic| {
         let group = Arc::new(Group::new(format!("group-{topic}"), topic.to_owned(), PARTITIONS as usize));
         let meter = leg.meter()?;
-        let mut running = Vec::with_capacity(members + 1);
-        let begin = Instant::now();
-        for _ in 0..members {
-            running.push(start(leg, &group, protocol)?);
-        }
+        let (begin, mut running) = start(leg, &group, protocol, members)?;
         group.settle(members, LIMIT)?;
         let joined = begin.elapsed();
 
         thread::sleep(QUIET);
-        let begin = Instant::now();
-        running.push(start(leg, &group, protocol)?);
+        let (begin, more) = start(leg, &group, protocol, 1)?;
+        running.extend(more);
         group.settle(members + 1, LIMIT)?;
         let grown = begin.elapsed();
 
@@ -64,10 +60,27 @@ pub fn run(leg: &Leg<'_>, members: usize, protocol: Protocol) -> Result<Measurem
     })
 }
 
-fn start(leg: &Leg<'_>, group: &Arc<Group>, protocol: Protocol) -> Result<Running, Failure> {
-    let connection = leg.connect()?;
-    let (group, farewell, seat) = (group.clone(), Arc::new(Farewell::default()), group.seat());
-    let heard = farewell.clone();
-    let thread = thread::spawn(move || member::serve(connection, &group, seat, protocol, &heard));
-    Ok(Running { seat, farewell, thread })
+/// So many members that know their coordinator, and the moment at which they all ask to join.
+fn start(
+    leg: &Leg<'_>,
+    group: &Arc<Group>,
+    protocol: Protocol,
+    count: usize,
+) -> Result<(Instant, Vec<Running>), Failure> {
+    let mut connections = (0..count).map(|_| leg.connect()).collect::<Result<Vec<_>, _>>()?;
+    connections.iter_mut().try_for_each(|connection| member::arrive(connection, group))?;
+    let line = Arc::new(Barrier::new(count + 1));
+    let spawn = |connection| {
+        let (group, farewell, seat) = (group.clone(), Arc::new(Farewell::default()), group.seat());
+        let (heard, line) = (farewell.clone(), line.clone());
+        let thread = thread::spawn(move || {
+            line.wait();
+            member::serve(connection, &group, seat, protocol, &heard)
+        });
+        Running { seat, farewell, thread }
+    };
+    let running = connections.into_iter().map(spawn).collect();
+    let begin = Instant::now();
+    line.wait();
+    Ok((begin, running))
 }

@@ -126,6 +126,12 @@ impl Group {
     }
 }
 
+/// What a client does before it asks to join.
+pub fn arrive(connection: &mut Connection, group: &Group) -> Result<(), Failure> {
+    connection.introduce(SOFTWARE)?;
+    find_coordinator(connection, &group.id)
+}
+
 /// Is a member until [`Group::dismiss`] has said that it is none.
 pub fn serve(
     mut connection: Connection,
@@ -134,8 +140,6 @@ pub fn serve(
     protocol: Protocol,
     farewell: &Farewell,
 ) -> Result<(), Failure> {
-    connection.introduce(SOFTWARE)?;
-    find_coordinator(&mut connection, &group.id)?;
     let served = match protocol {
         Protocol::Classic => classic::serve(&mut connection, group, seat, farewell),
         Protocol::Consumer => consumer::serve(&mut connection, group, seat, farewell),

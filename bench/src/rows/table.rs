@@ -139,6 +139,7 @@ pub const ROWS: &[Row] = &[
         what: "5,000 connections opened one after the other, then one request on each at once, again and again, then none",
         figures: &[
             lower("all open", "ms", Times(100.0), |leg| leg.opened_seconds * 1e3),
+            lower("the same at a bare port", "ms", Nothing, |leg| leg.bare_opened_seconds * 1e3),
             higher("throughput", "requests/s", Times(2.0), requests_per_second),
             lower("all answered for the first time", "ms", Nothing, |leg| leg.answered_seconds * 1e3),
             lower("broker CPU", "µs/request", Nothing, broker_cpu_per_request),
@@ -184,6 +185,7 @@ pub const ROWS: &[Row] = &[
         what: "500 records of 1 KiB a second, as in end-to-end, beside a producer that keeps the disk busy with 1 MB batches",
         figures: &[
             lower("p99", "µs", Times(3.0), |leg| leg.latency.p99_us),
+            lower("p99 until the sender is let run", "µs", Nothing, |leg| leg.lateness.p99_us),
             lower("p50", "µs", Nothing, |leg| leg.latency.p50_us),
         ],
         most_rounds: 3,
