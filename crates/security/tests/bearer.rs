@@ -167,3 +167,10 @@ proptest::proptest! {
         proptest::prop_assert!(rules().judge(&token, &KeySet::default(), NOW_MS).is_err());
     }
 }
+
+#[test]
+fn a_modulus_may_begin_with_zeros() {
+    let key = SigningKey::rsa("a");
+    let set = jwk_set(&[&key]).replace(r#""n":""#, r#""n":"AAAA"#);
+    assert!(rules().judge(&key.sign(CLAIMS), &KeySet::parse(set.as_bytes()).expect("keys"), NOW_MS).is_ok());
+}

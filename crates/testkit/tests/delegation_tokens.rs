@@ -91,7 +91,7 @@ async fn tokens_for_others_need_a_right_and_are_seen_with_one() {
     let token = create(&mut alice, Some("carol")).await;
     assert_eq!((token.error_code, token.principal_name.as_str()), (0, "carol"));
     assert_eq!(token.token_requester_principal_name, "alice");
-    assert!(described(&mut alice).await.is_empty());
+    assert_eq!(described(&mut alice).await.len(), 1, "who has asked for it sees it");
     broker.allow("alice", Operation::DescribeTokens, ResourceType::User, "User:carol").await;
     assert_eq!(described(&mut alice).await, [(token.token_id.to_string(), "carol".to_owned())]);
     let broker = broker.restart().await;

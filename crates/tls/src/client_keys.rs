@@ -29,7 +29,9 @@ where
         usual: impl FnOnce() -> Option<Roots>,
     ) -> Result<Arc<ClientConfig>, String> {
         let identification = (self.value)("ssl.endpoint.identification.algorithm");
-        let checks_name = identification.is_none_or(|algorithm| algorithm.eq_ignore_ascii_case("https"));
+        // Off only by Java's word for it, which is no word, or by librdkafka's.
+        let checks_name =
+            identification.is_none_or(|algorithm| !algorithm.is_empty() && !algorithm.eq_ignore_ascii_case("none"));
         let roots = match self.roots()? {
             Some(roots) => roots,
             None => {

@@ -83,6 +83,11 @@ fn rule(text: &str) -> Option<(Rule, &str)> {
     // Checked alone first: `a)|(b` would fit within what is put around it, and apply to names that only begin or end so.
     build(pattern)?;
     let pattern = build(&format!("^(?:{pattern})$"))?;
+    // A misspelt name would give everybody the same principal.
+    for named in replacement.split("${").skip(1) {
+        let (name, _) = named.split_once('}')?;
+        pattern.capture_names().flatten().find(|known| *known == name)?;
+    }
     Some((Rule::Pattern { pattern, replacement: replacement.to_owned(), case }, rest))
 }
 
@@ -99,13 +104,17 @@ fn up_to_slash(text: &str) -> Option<(&str, &str)> {
     None
 }
 
-/// The replacement with its groups filled in: `$` and the longest number that is a group, and a backslash before what is meant as it is.
+/// The replacement with its groups filled in: `$` and the longest number that is a group, `${name}`, and a backslash before what is meant as it is.
 fn expand(replacement: &str, groups: &Captures<'_>) -> String {
     let mut result = String::new();
     let mut characters = replacement.chars().peekable();
     while let Some(character) = characters.next() {
         match character {
             '\\' => result.extend(characters.next()),
+            '$' if characters.next_if_eq(&'{').is_some() => {
+                let name: String = characters.by_ref().take_while(|next| *next != '}').collect();
+                result.push_str(groups.name(&name).map_or("", |group| group.as_str()));
+            }
             '$' => {
                 let mut number: Option<usize> = None;
                 while let Some(digit) = characters.peek().and_then(|next| next.to_digit(10)) {
@@ -133,6 +142,12 @@ mod tests {
 
     fn map(rules: &str, name: &str) -> Option<String> {
         MappingRules::parse(rules).unwrap().apply(name)
+    }
+
+    #[test]
+    fn groups_may_have_names() {
+        assert_eq!(map("RULE:CN=(?<cn>[^,]+).*/${cn}@x/", "CN=a,O=b").as_deref(), Some("a@x"));
+        assert!(MappingRules::parse("RULE:CN=(?<cn>.*)/${other}/").is_err());
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Whose certificate is believed: those that a trusted certificate has signed, and trusted certificates themselves.
+//! Whose certificate is believed: those that a trusted authority has signed, and trusted certificates themselves.
 //!
 //! Java believes a certificate that stands in the trust store even where it is nobody's authority; people put the self-signed
 //! certificate of a client or a broker there. The usual verifier wants an authority, so such a certificate is looked for first.
@@ -21,7 +21,14 @@ fn root_store(roots: &Roots) -> Result<Arc<RootCertStore>, TlsError> {
     let mut store = RootCertStore::empty();
     let mut last = None;
     for root in roots {
-        last = store.add(root.clone()).err().or(last);
+        if let Err(error) = store.add(root.clone()) {
+            last = Some(error);
+        } else if !is_authority(root)
+            && let Some(anchor) = store.roots.last_mut()
+        {
+            // Its name stays, for clients choose their certificates by it. Without a key it vouches for nobody.
+            anchor.subject_public_key_info = Vec::new().into();
+        }
     }
     match (store.is_empty(), last) {
         (true, Some(error)) => Err(TlsError::Root(error)),
@@ -84,9 +91,7 @@ impl ClientCertVerifier for Clients {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         match self.usual.verify_client_cert(own, others, now) {
-            Err(error) if may_be_trusted_itself(&error) && is_valid_now(own, &self.trusted, now) => {
-                Ok(ClientCertVerified::assertion())
-            }
+            Err(_) if is_trusted_itself(own, &self.trusted, now) => Ok(ClientCertVerified::assertion()),
             verdict => verdict,
         }
     }
@@ -135,10 +140,7 @@ impl ServerCertVerifier for Servers {
         let forgiven = match &error {
             // The chain was good, and nobody asks for the name (an empty ssl.endpoint.identification.algorithm).
             error if is_about_name(error) => !self.names,
-            error if may_be_trusted_itself(error) => {
-                is_valid_now(own, &self.trusted, now) && (!self.names || is_named(own, name))
-            }
-            _ => false,
+            _ => is_trusted_itself(own, &self.trusted, now) && (!self.names || is_named(own, name)),
         };
         if forgiven { Ok(ServerCertVerified::assertion()) } else { Err(error) }
     }
@@ -171,13 +173,15 @@ fn is_about_name(error: &Error) -> bool {
     matches!(error, Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. }))
 }
 
-/// Could the verdict come from a certificate that is trusted without being an authority? What has expired is not forgiven.
-fn may_be_trusted_itself(error: &Error) -> bool {
-    use rustls::CertificateError::{Other, UnknownIssuer};
-    matches!(error, Error::InvalidCertificate(UnknownIssuer | Other(_)))
+/// One of version 1 cannot say so and counts as one, as in Java.
+fn is_authority(root: &CertificateDer<'_>) -> bool {
+    let Ok((_, root)) = x509_parser::parse_x509_certificate(root) else { return false };
+    let signs = root.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()));
+    root.version() == x509_parser::x509::X509Version::V1 || (root.is_ca() && signs)
 }
 
-fn is_valid_now(own: &CertificateDer<'_>, trusted: &Roots, now: UnixTime) -> bool {
+/// Does this very certificate stand in the trust store, and has it not expired?
+fn is_trusted_itself(own: &CertificateDer<'_>, trusted: &Roots, now: UnixTime) -> bool {
     if !trusted.iter().any(|root| root.as_ref() == own.as_ref()) {
         return false;
     }

@@ -187,3 +187,29 @@ fn key_and_certificate_must_belong_together() {
     assert!(server_config(server(mixed, Vec::new(), ClientAuth::None)).is_err());
     assert!(server_config(server(self_signed("a"), Vec::new(), ClientAuth::Required)).is_err());
 }
+
+#[test]
+fn who_is_trusted_without_being_an_authority_vouches_for_nobody() {
+    let params = CertificateParams::new(vec!["alice".to_owned()]).expect("it fits");
+    let key = KeyPair::generate().expect("it fits");
+    let alice = Authority(CertifiedIssuer::self_signed(params, key).expect("it fits"));
+    let authority = Authority::new();
+    let offer = server(authority.issue("localhost"), alice.roots(), ClientAuth::Required);
+    assert!(shake_hands(offer, client(Some(alice.issue("admin")), authority.roots(), true), "localhost").is_err());
+    let offer = server(alice.issue("localhost"), Vec::new(), ClientAuth::None);
+    assert!(shake_hands(offer, client(None, alice.roots(), true), "localhost").is_err());
+}
+
+#[test]
+fn a_slip_of_the_pen_does_not_end_the_check_of_names() {
+    let authority = Authority::new();
+    let offer = server_config(server(authority.issue("localhost"), Vec::new(), ClientAuth::None)).expect("it fits");
+    for (algorithm, passes) in [("https", false), ("htps", false), ("LDAPS", false), ("", true), ("none", true)] {
+        let keys = tls::ClientKeys {
+            value: |key: &str| (key == "ssl.endpoint.identification.algorithm").then_some(algorithm),
+            read: |_: &str| Err::<Vec<u8>, _>(String::new()),
+        };
+        let asks = keys.client_config(Choice::all(), || Some(authority.roots())).expect("it fits");
+        assert_eq!(connected(&offer, &asks, "example.org").is_ok(), passes, "{algorithm}");
+    }
+}

@@ -125,7 +125,11 @@ impl Key {
             return None;
         }
         let public = match text("kty")? {
-            "RSA" => Public::Rsa { modulus: bytes("n")?, exponent: bytes("e")? },
+            "RSA" => Public::Rsa {
+                // Some providers leave the sign of Java's numbers in (RFC 7518, 6.3.1.1).
+                modulus: bytes("n")?.into_iter().skip_while(|byte| *byte == 0).collect(),
+                exponent: bytes("e")?,
+            },
             // Uncompressed, as SEC 1 writes it.
             "EC" => {
                 Public::Point { curve: text("crv")?.to_owned(), point: [vec![4], bytes("x")?, bytes("y")?].concat() }

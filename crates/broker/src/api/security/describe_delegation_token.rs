@@ -1,7 +1,7 @@
 //! DescribeDelegationToken (41), versions 1–3: tokens with their secrets (KIP-48).
 //!
 //! Behaviour: null owners mean all, an empty list means none. Version notes: 3+ who asked for each (KIP-373).
-//! Authorization: everybody sees the tokens that he owns or may renew; others with Describe on the token, or DescribeTokens on its owner.
+//! Authorization: everybody sees the tokens that he owns, has asked for or may renew; others with Describe on the token, or DescribeTokens on its owner.
 
 use std::collections::HashSet;
 
@@ -36,24 +36,21 @@ pub(crate) async fn handle(
     });
     let image = context.node.cluster.image();
     let records = image.delegation_tokens().values().map(|token| &token.0);
-    let asked = records.filter(|record| {
-        owners.as_ref().is_none_or(|owners| {
-            owners.contains(record.owner.as_str()) || record.renewers.iter().any(|it| owners.contains(it.as_str()))
-        })
-    });
+    let asked =
+        records.filter(|record| owners.as_ref().is_none_or(|owners| holders(record).any(|it| owners.contains(it))));
     let seen = asked.filter(|record| may_see(&context, record));
     told(ErrorCode::None, seen.map(|record| token(&context, record)).collect())
 }
 
-fn is_owner_or_renewer(record: &DelegationTokenRecord, principal: &str) -> bool {
-    record.owner == *principal || record.renewers.iter().any(|renewer| *renewer == *principal)
+fn holders(record: &DelegationTokenRecord) -> impl Iterator<Item = &str> {
+    [&record.owner, &record.requester].into_iter().chain(&record.renewers).map(|principal| principal.as_str())
 }
 
 fn may_see(context: &Context, record: &DelegationTokenRecord) -> bool {
     let own = context.principal().map(ToString::to_string).unwrap_or_default();
     let token = Resource { kind: ResourceType::DelegationToken, name: &record.token_id };
     let owner = Resource { kind: ResourceType::User, name: &record.owner };
-    is_owner_or_renewer(record, &own)
+    holders(record).any(|it| it == own)
         || context.would_allow(Operation::Describe, token)
         || context.would_allow(Operation::DescribeTokens, owner)
 }
