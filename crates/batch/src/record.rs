@@ -252,7 +252,7 @@ pub struct Records {
 impl Records {
     /// The records of the batch at the beginning of these bytes.
     pub fn new(batch: &Bytes) -> Result<Records, BatchError> {
-        Records::with_limit(batch, DecompressionLimit::for_packed(batch.len()))
+        Records::with_limit(batch, DecompressionLimit::for_stored(batch.len()))
     }
 
     /// The records of the batch at the beginning of these bytes, unpacked within this limit.

@@ -96,7 +96,8 @@ impl Compression {
     /// the LZ4 encoder has one only, so that `compression.lz4.level` is accepted and has no effect.
     pub fn with_level(codec: Codec, level: i32) -> Compression {
         let level = match codec {
-            Codec::Gzip => Some(level.clamp(1, 9)),
+            // -1 is zlib's word for its default.
+            Codec::Gzip => (level != -1).then(|| level.clamp(1, 9)),
             Codec::Zstd => Some(level.clamp(-131_072, 22)),
             Codec::None | Codec::Snappy | Codec::Lz4 => None,
         };
@@ -122,6 +123,11 @@ impl DecompressionLimit {
     /// Exactly so many bytes.
     pub const fn bytes(bytes: u64) -> DecompressionLimit {
         DecompressionLimit(bytes)
+    }
+
+    /// The limit for a batch in a log. Compaction may have left little of what was a megabyte when it was let in.
+    pub fn for_stored(packed: usize) -> DecompressionLimit {
+        DecompressionLimit::for_packed(packed.max(1024 * 1024))
     }
 
     /// The usual limit for so many packed bytes: the larger of 64 MiB and 200 times the packed size.
@@ -291,6 +297,7 @@ mod tests {
 
     #[test]
     fn levels_are_brought_into_range() {
+        assert_eq!(Compression::with_level(Codec::Gzip, -1), Compression::new(Codec::Gzip));
         let text = b"the same again and again ".repeat(1000);
         for (codec, level) in
             [(Codec::Gzip, 100), (Codec::Gzip, -5), (Codec::Zstd, 99), (Codec::Zstd, i32::MIN), (Codec::Lz4, 17)]

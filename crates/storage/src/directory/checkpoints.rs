@@ -177,7 +177,11 @@ impl LogDirectory {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Offsets::new()),
             Err(error) => return Err(self.failed("read", &path, error)),
         };
-        offset_checkpoint::decode(&content).map_err(|reason| StorageError::Damaged { path, position: 0, reason })
+        match offset_checkpoint::decode(&content) {
+            // It only saves work, and the next run writes it anew.
+            Err(_) if name == names::CLEANED_TO => Ok(Offsets::new()),
+            decoded => decoded.map_err(|reason| StorageError::Damaged { path, position: 0, reason }),
+        }
     }
 
     /// What the files say about logs that cannot be used stays, for the day when they can.

@@ -11,15 +11,27 @@ use crate::error::StorageError;
 use crate::producers::{ProducerEntry, Producers};
 use crate::segment::{Headers, Step};
 
-/// So much of the log is looked at: five batches of the usual size of a dozen producers.
-const LOOK_BACK: u64 = 1024 * 1024;
+/// So many batches are looked at: five of each of a dozen producers.
+const BATCHES: usize = 60;
+/// So much of the log is looked at for them: the larger they are, the more.
+const LOOK_BACK: [u64; 3] = [1 << 20, 8 << 20, 64 << 20];
 
 /// Adds to producers that come from a snapshot what the log says of their last batches.
 pub(super) fn recall(state: &LogState, producers: &mut Producers) -> Result<(), StorageError> {
+    for bytes in LOOK_BACK {
+        if look_back(state, producers, bytes)? {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// The same from so many bytes. True: that was far enough.
+fn look_back(state: &LogState, producers: &mut Producers, bytes: u64) -> Result<bool, StorageError> {
     let end = producers.end();
-    let Some(last) = state.floor(end - 1).filter(|_| !producers.is_empty()) else { return Ok(()) };
+    let Some(last) = state.floor(end - 1).filter(|_| !producers.is_empty()) else { return Ok(true) };
     let mut walks = Vec::new();
-    let mut left = LOOK_BACK;
+    let mut left = bytes;
     for index in (0..=last).rev() {
         let segment = &state.segments[index];
         let size = if index == last { segment.position_before(end)? } else { state.size_of(index) };
@@ -31,6 +43,7 @@ pub(super) fn recall(state: &LogState, producers: &mut Producers) -> Result<(), 
         }
     }
     let mut known: HashMap<i64, ProducerEntry> = HashMap::new();
+    let mut seen = 0;
     for (index, start) in walks.into_iter().rev() {
         let segment = &state.segments[index];
         let mut headers = Headers::new(segment.file()?, start, state.size_of(index));
@@ -39,11 +52,12 @@ pub(super) fn recall(state: &LogState, producers: &mut Producers) -> Result<(), 
             if header.base_offset() >= end {
                 break;
             }
+            seen += 1;
             if header.has_producer_id() && !header.is_control() {
                 known.entry(header.producer_id()).or_default().note_batch(&header);
             }
         }
     }
     producers.recall(&known);
-    Ok(())
+    Ok(left > 0 || seen >= BATCHES)
 }

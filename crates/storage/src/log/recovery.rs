@@ -319,7 +319,7 @@ impl Recovery<'_> {
             segment.replace_index(index)?;
             segment.set_aborted(aborted)?;
             // The next checkpoint promises that they are there.
-            segment.sync_beside(true)?;
+            segment.sync_beside()?;
         }
         Ok(SegmentEnd { position, broken })
     }

@@ -118,9 +118,10 @@ impl Log {
             Ok((open.producers.end(), open.producers.to_snapshot()))
         })?;
         self.sync_up_to(end)?;
-        let first = state.floor(recovery_point).unwrap_or(0);
-        for (index, segment) in state.segments.iter().enumerate().skip(first) {
-            segment.sync_beside(index + 1 < state.segments.len())?;
+        // The active segment's, too: where the log rolls right here, nobody comes back to them.
+        let state = self.state.load();
+        for segment in state.segments.iter().skip(state.floor(recovery_point).unwrap_or(0)) {
+            segment.sync_beside()?;
             if segment.base_offset > recovery_point {
                 self.home.sync_file(&segment.name(names::SNAPSHOT))?;
             }
@@ -212,7 +213,7 @@ impl Log {
             segment.close_index()?;
             let state = self.state.load();
             let first = state.floor(self.recovery_point()).unwrap_or(0);
-            state.segments[first..].iter().try_for_each(|segment| segment.sync_beside(true))?;
+            state.segments[first..].iter().try_for_each(|segment| segment.sync_beside())?;
             self.remove_stray_snapshots(open)?;
             self.write_epochs(true)?;
             self.home.sync_names()?;
@@ -221,7 +222,7 @@ impl Log {
             self.sync_up_to(self.log_end_offset())?;
             let state = self.state.load();
             let first = state.floor(self.recovery_point()).unwrap_or(0);
-            state.segments[first..].iter().try_for_each(|segment| segment.sync_beside(true))?;
+            state.segments[first..].iter().try_for_each(|segment| segment.sync_beside())?;
             self.promise(self.log_end_offset());
         }
         self.close_seams()?;

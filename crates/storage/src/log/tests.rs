@@ -1,6 +1,7 @@
 //! What a log promises, one promise a test; the bench they all work on is here.
 
 mod appends;
+mod beside;
 mod changes;
 mod concurrent;
 pub(super) mod moves;

@@ -97,7 +97,7 @@ fn search_batch(
         return Ok(None);
     };
     let mut found = None;
-    walk_records(&batch, DecompressionLimit::for_packed(batch.body().len()), |_, record, _| {
+    walk_records(&batch, DecompressionLimit::for_stored(batch.body().len()), |_, record, _| {
         let offset = batch.base_offset() + i64::from(record.offset_delta);
         let time = record.timestamp(&batch);
         if time >= timestamp && offset >= log_start {

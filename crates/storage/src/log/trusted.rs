@@ -39,7 +39,7 @@ impl Files {
     }
 }
 
-/// The indexes and aborted transactions of a segment up to this offset; nothing where the index does not lead to a batch.
+/// The indexes and aborted transactions of a segment up to this offset; no indexes where they do not lead to a batch.
 pub(super) fn trusted_part(segment: &Segment, from: Offset) -> Result<Trusted, StorageError> {
     if from < segment.base_offset {
         return Ok(Trusted::default());
@@ -53,7 +53,7 @@ pub(super) fn trusted_part(segment: &Segment, from: Offset) -> Result<Trusted, S
         Step::End | Step::Broken(..) => false,
     };
     if !leads_to_a_batch {
-        return Ok(Trusted::default());
+        trusted = Trusted::default();
     }
     // Those that end before `from` were synced; what was torn is an entry behind them.
     let (aborted, whole) = segment.readable_aborted()?;

@@ -431,12 +431,11 @@ impl Segment {
         ALL_FILES.into_iter().try_for_each(|kind| self.home.remove(&self.name(kind)))
     }
 
-    /// Syncs the files beside the batches that recovery will believe: the aborted transactions, and the indexes where they are complete.
-    pub(crate) fn sync_beside(&self, indexes: bool) -> Result<(), StorageError> {
+    /// Syncs the files beside the batches that recovery will believe: the aborted transactions and the indexes.
+    pub(crate) fn sync_beside(&self) -> Result<(), StorageError> {
         let (aborted, indexes) = {
             let mut parts = self.parts.write();
-            let indexes = indexes && std::mem::take(&mut parts.indexes_unsynced);
-            (std::mem::take(&mut parts.aborted_unsynced), indexes)
+            (std::mem::take(&mut parts.aborted_unsynced), std::mem::take(&mut parts.indexes_unsynced))
         };
         if aborted {
             self.write_missing_aborted().inspect_err(|_| self.parts.write().aborted_unsynced = true)?;

@@ -13,6 +13,8 @@ use super::retain::{Kept, Rules, Scratch};
 use super::transactions::SeenTransactions;
 use crate::error::StorageError;
 use crate::format::txn_index::AbortedTransaction;
+use crate::names;
+use crate::producers::Producers;
 use crate::segment::{CleanedSegment, Segment, Step, WholeBatches};
 
 /// What a run may use.
@@ -185,7 +187,7 @@ impl Run<'_> {
                 map.covers(if batch.last_offset() >= start { batch.last_offset() } else { -1 });
                 continue;
             }
-            let records = scratch.unpacked.of(&batch, DecompressionLimit::for_packed(batch.bytes().len()))?;
+            let records = scratch.unpacked.of(&batch, DecompressionLimit::for_stored(batch.bytes().len()))?;
             scratch.probes.clear();
             walk_keys(&batch, records, |record, _| {
                 let key = record.key.filter(|_| record.offset >= start);
@@ -238,6 +240,11 @@ impl Run<'_> {
         rules: &Rules<'_>,
         transactions: &mut SeenTransactions,
     ) -> Result<(), Halt> {
+        let snapshot = self.log.home.read_if_there(&group[0].name(names::SNAPSHOT))?;
+        if let Some(Ok(producers)) = snapshot.map(|it| Producers::from_snapshot(&it, group[0].base_offset, usize::MAX))
+        {
+            transactions.meet_snapshot(&producers);
+        }
         let interval = self.log.options.load().index_interval_bytes;
         let mut output = CleanedSegment::create(&self.log.home, group[0].base_offset, interval)?;
         let copied = self.copy_group(group, rules, transactions, &mut output);

@@ -62,7 +62,7 @@ impl Rules<'_> {
             return self.empty(batch, is_needed, &mut scratch.output);
         }
         let Scratch { unpacked, probes, output, last, retained } = scratch;
-        let records = unpacked.of(batch, DecompressionLimit::for_packed(batch.bytes().len()))?;
+        let records = unpacked.of(batch, DecompressionLimit::for_stored(batch.bytes().len()))?;
         let superseded = self.map.superseded();
         if batch.is_control() {
             retained.filter(batch, records, |_| true)?;
@@ -85,7 +85,9 @@ impl Rules<'_> {
         if retained.kept == 0 {
             return self.empty(batch, is_needed, output);
         }
-        let sets_horizon = horizon.is_none() && (retained.has_tombstones || (discardable && batch.is_control()));
+        // Behind the end of a full table, what a tombstone deletes is still there to be read.
+        let has_deleted = retained.has_tombstones && batch.last_offset() <= self.map.latest();
+        let sets_horizon = horizon.is_none() && (has_deleted || (discardable && batch.is_control()));
         if retained.dropped == 0 && !sets_horizon {
             return Ok(Kept::Untouched);
         }

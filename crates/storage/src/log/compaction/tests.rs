@@ -468,3 +468,40 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn old_snapshot_does_not_reopen_a_transaction() {
+    let mut bench = Bench::new(LogOptions { delete_retention_ms: DAY, ..options() });
+    append(&bench, trusted(keyed(&[(7, Some(1800))], Codec::None)));
+    append(&bench, trusted(keyed(&[(1, Some(10))], Codec::None).producer(10, 0, 0).transactional()));
+    bench.log().roll().unwrap();
+    crate::log::tests::end_transaction(bench.log(), 10, 1, false).unwrap();
+    append(&bench, trusted(keyed(&[(8, Some(300))], Codec::None)));
+    let end = (0..4).fold(0, |end, round| clean_again(&bench, end, round * 2 * DAY));
+    bench.checkpoint();
+    bench.log().roll().unwrap();
+    clean_again(&bench, end, 10 * DAY);
+    assert!(bench.crash().is_empty());
+    bench.log().advance_high_watermark(i64::MAX);
+    assert_eq!(bench.log().last_stable_offset(), bench.log().log_end_offset());
+}
+
+#[test]
+fn batch_that_was_packed_tighter_is_cleaned() {
+    let bench = Bench::new(LogOptions { segment_bytes: 1 << 20, ..options() });
+    append(&bench, trusted(keyed(&[(1, Some(65 << 20))], Codec::Zstd)));
+    assert_eq!(clean_again(&bench, 0, 0), 2);
+}
+
+#[test]
+fn the_time_of_a_tombstone_does_not_run_while_its_value_is_there() {
+    let bench = Bench::new(LogOptions { segment_bytes: 1 << 20, delete_retention_ms: DAY, ..options() });
+    (0..100).for_each(|key| append(&bench, trusted(keyed(&[(key, Some(10))], Codec::None))));
+    append(&bench, trusted(keyed(&[(0, None)], Codec::None)));
+    bench.log().roll().unwrap();
+    let end = clean(&bench, None, 0, &CleanerOptions { dedupe_bytes: 24 * 30, ..OPTIONS }).unwrap().end;
+    assert!(end < 100, "the table was full");
+    clean_again(&bench, end, 2 * DAY);
+    let mut records = batches(&bench).into_iter().flat_map(|batch| Records::new(&batch).unwrap().map(Result::unwrap));
+    assert!(records.any(|record| record.value.is_none()), "somebody may have read the value a moment ago");
+}

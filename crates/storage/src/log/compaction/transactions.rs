@@ -7,6 +7,7 @@ use batch::{BatchView, ControlRecordType, control_record_type, first_record};
 
 use crate::error::StorageError;
 use crate::format::txn_index::AbortedTransaction;
+use crate::producers::Producers;
 
 /// The state of transactions at one place of a log.
 #[derive(Debug, Default)]
@@ -19,6 +20,8 @@ pub(super) struct SeenTransactions {
     committed: HashSet<i64>,
     /// Aborted transactions of which something is left: the new index.
     left: Vec<AbortedTransaction>,
+    /// Producers whose next marker stays.
+    held: HashSet<i64>,
 }
 
 impl SeenTransactions {
@@ -28,11 +31,17 @@ impl SeenTransactions {
         SeenTransactions { ahead: aborted.into(), ..SeenTransactions::default() }
     }
 
+    /// The walk has come to a snapshot that stays. A recovery from there needs the markers of what is open in it.
+    pub(super) fn meet_snapshot(&mut self, producers: &Producers) {
+        self.held.extend(producers.open_transactions().map(|(_, id)| id));
+    }
+
     /// The walk has come to this batch. True: as far as transactions are concerned, all of it may go.
     pub(super) fn meet(&mut self, batch: &BatchView<'_>) -> Result<bool, StorageError> {
         self.begin_up_to(batch.last_offset());
         if batch.is_control() {
-            return self.meet_control(batch);
+            let is_held = self.held.remove(&batch.producer_id());
+            return Ok(self.meet_control(batch)? && !is_held);
         }
         if !batch.is_transactional() {
             return Ok(false);

@@ -67,7 +67,9 @@ pub(super) fn with_retention(seed: u64, length: usize) -> Vec<Step> {
         let retain = Step::Retain { bytes: below(1000) as i64, committed: below(256) as u8 };
         vec![step, Step::Append { count: 2, bytes: 300 }, Step::Roll, retain]
     };
-    script(seed, length).into_iter().flat_map(retains).collect()
+    // Whatever the seed, once nothing is committed and everything is too much.
+    let first = [Step::Append { count: 2, bytes: 300 }, Step::Roll, Step::Retain { bytes: 0, committed: 0 }];
+    first.into_iter().chain(script(seed, length).into_iter().flat_map(retains)).collect()
 }
 
 pub(super) fn script(seed: u64, length: usize) -> Vec<Step> {

@@ -467,3 +467,16 @@ fn recovery_of_a_whole_log_syncs_none_of_its_files() {
         assert_eq!(format!("{:?}", everything(bench.log())), before);
     }
 }
+
+#[test]
+fn five_large_batches_that_come_again_after_a_crash_are_known() {
+    let mut bench = Bench::new(LogOptions { segment_bytes: 1 << 24, ..unverified() });
+    let send = |bench: &Bench, sequence| {
+        let mut builder = BatchBuilder::new(0).producer(7, 0, sequence);
+        builder.append(1000, None, Some(&vec![b'v'; 900_000]), &[]);
+        bench.log().append(Append::from_client(trusted(builder), 0)).unwrap()
+    };
+    assert!((0..5).all(|sequence| !send(&bench, sequence).duplicate));
+    assert!(bench.crash().is_empty());
+    assert!((0..5).all(|sequence| send(&bench, sequence).duplicate));
+}

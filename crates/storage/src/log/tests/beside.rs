@@ -1,0 +1,42 @@
+//! The files beside the batches: what is lost of them, or damaged, takes nothing else with it.
+
+use runtime::SimulatedDisk;
+
+use super::*;
+
+#[test]
+fn segment_that_ends_at_a_checkpoint_keeps_its_times() {
+    for seed in 0..32 {
+        let simulated = SimulatedDisk::new(seed);
+        let mut bench = Bench::on(simulated.disk(), unverified());
+        bench.append(1, 10);
+        bench.checkpoint();
+        bench.log().roll().unwrap();
+        bench.append(1, 10);
+        bench.checkpoint();
+        simulated.restore_power();
+        assert!(bench.crash().is_empty());
+        assert_eq!(bench.log().offset_for_timestamp(1000).unwrap().map(|it| it.offset), Some(0), "seed {seed}");
+    }
+}
+
+#[test]
+fn index_that_leads_nowhere_takes_no_aborted_transaction() {
+    let mut bench = Bench::new(unverified());
+    bench.log().append(Append::from_client(from_producer(1, 0, 0, 2, true), 0)).unwrap();
+    end_transaction(bench.log(), 1, 0, false).unwrap();
+    bench.checkpoint();
+    bench.tamper("00000000000000000000.index", |content| *content = vec![0, 0, 0, 1, 0, 0, 0, 7]);
+    assert!(bench.crash().is_empty());
+    bench.log().advance_high_watermark(3);
+    assert_eq!(bench.log().read(0, 10_000, true, Isolation::LastStable).unwrap().aborted, [(1, 0)]);
+}
+
+#[test]
+fn damaged_checkpoint_of_the_cleaner_is_written_anew() {
+    let bench = Bench::new(unverified());
+    bench.disk.write_durably(Path::new("/logs/cleaner-offset-checkpoint"), b"garbage").unwrap();
+    let directory = bench.directory.as_ref().unwrap();
+    directory.set_cleaned_to(bench.log(), 5).unwrap();
+    assert_eq!(directory.cleaned_to().unwrap().get(&partition()), Some(&5));
+}
