@@ -100,6 +100,12 @@ impl Answer {
     pub(crate) fn refused(self, code: ErrorCode) -> Answer {
         let told = told_code(code);
         match self {
+            // Heartbeats that a producer's commit has released have nothing to do with that producer.
+            held @ (Answer::Heartbeat(_) | Answer::ConsumerHeartbeat(_))
+                if matches!(code, ErrorCode::InvalidProducerEpoch | ErrorCode::InvalidTxnState) =>
+            {
+                held
+            }
             Answer::Join(answer) => Answer::Join(JoinAnswer::refused(told, answer.member_id)),
             Answer::Sync(_) => Answer::Sync(SyncAnswer::refused(told)),
             // A member of a group that is still being loaded has nothing to fear: its session begins after the load.
@@ -164,6 +170,12 @@ mod tests {
         assert_eq!(told, Answer::Heartbeat(ErrorCode::NotCoordinator));
         let told = Answer::Done(ErrorCode::None).refused(ErrorCode::NotEnoughReplicas);
         assert_eq!(told, Answer::Done(ErrorCode::CoordinatorNotAvailable));
+    }
+
+    #[test]
+    fn members_do_not_hear_what_is_wrong_with_a_producer() {
+        let held = || Answer::Heartbeat(ErrorCode::None);
+        assert_eq!(held().refused(ErrorCode::InvalidTxnState), held());
     }
 
     #[test]

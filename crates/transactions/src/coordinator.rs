@@ -31,7 +31,8 @@ impl TransactionCoordinator {
             if transaction.state.is_prepared() {
                 soft.timers.schedule(Timer::Markers(id.clone()), now.monotonic);
             }
-            if transaction.state.is_complete() && transaction.client_version >= 2 {
+            let has_ended = transaction.state.is_prepared() || transaction.state.is_complete();
+            if has_ended && transaction.client_version >= 2 {
                 soft.remember_last_epoch(id, transaction);
             }
         }
@@ -77,7 +78,7 @@ impl Soft {
 
     /// The epoch that the client of a transaction that ended had before.
     fn remember_last_epoch(&mut self, id: &Str, transaction: &Transaction) {
-        match transaction.producer.epoch {
+        match transaction.successor().epoch {
             // Kept back for fencing: no client had the one before it in good order.
             i16::MAX => {}
             0 => {

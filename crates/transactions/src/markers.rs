@@ -40,6 +40,15 @@ pub struct MarkerOrder {
     pub ending: Ending,
 }
 
+impl MarkerOrder {
+    /// Does the transaction still wait for just these markers? An order that was given twice may come when the next one is open.
+    pub fn is_due(&self, coordinator: &crate::TransactionCoordinator) -> bool {
+        let state = if self.committed { TransactionState::PrepareCommit } else { TransactionState::PrepareAbort };
+        let found = coordinator.transaction(&self.transactional_id);
+        found.is_some_and(|it| it.state == state && it.producer == self.producer && it.partitions == self.partitions)
+    }
+}
+
 /// The markers of an order are in all logs, and safe there.
 #[derive(Clone, Debug, PartialEq)]
 pub struct MarkersWritten {

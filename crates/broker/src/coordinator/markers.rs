@@ -198,7 +198,8 @@ impl MarkerWriter {
             tracing::info!(transactional_id = %id, producer, "a transaction was open for too long and is aborted");
         }
         let name = (host.number(), epoch, order.transactional_id.clone());
-        let is_marked = self.mark(host, epoch, &order).await;
+        // A coordinator that pauses shows nothing, and orders again when it goes on.
+        let is_marked = host.look(|ledger, _| order.is_due(ledger)) && self.mark(host, epoch, &order).await;
         if is_marked {
             self.report(host, &order).await;
         }

@@ -11,8 +11,8 @@ use storage::{LogDirectory, LogOptions};
 use tokio::time::{Duration, sleep};
 use tokio_util::sync::CancellationToken;
 use transactions::{
-    AddPartitions, Answer, Command, EndTransaction, InitProducerId, Partitions as Included, Producer,
-    TransactionOptions, TransactionState,
+    AddPartitions, Answer, Command, EndTransaction, Ending, InitProducerId, MarkerOrder, Partitions as Included,
+    Producer, TransactionOptions, TransactionState,
 };
 use types::{CONSUMER_OFFSETS, ErrorCode, Str, TRANSACTION_STATE, TopicPartition, Uuid};
 
@@ -171,4 +171,31 @@ async fn offsets_go_with_their_topic_though_the_disk_was_full() {
     simulated.set_full(false);
     sleep(3 * PAUSES).await;
     assert_eq!(committed(), Some(None));
+}
+
+/// Before version 2 of transactions the next one has the same epoch.
+#[tokio::test(start_paused = true)]
+async fn a_late_order_for_markers_does_not_end_the_next_transaction() {
+    let world = World::on(&Disk::memory());
+    let (state, written) = (world.partition(TRANSACTION_STATE), world.partition("t"));
+    lead(&state, 1);
+    lead(&written, 1);
+    world.transactions.lead(state);
+    let (transactional_id, producer) = (Str::from("id"), Producer { id: 7, epoch: 0 });
+    world.begin(&transactional_id, producer.id).await;
+    let partitions = Included::from([(Str::from("t"), [0].into())]);
+    let late = MarkerOrder {
+        transactional_id: transactional_id.clone(),
+        producer,
+        committed: true,
+        partitions: partitions.clone(),
+        transaction_version: 0,
+        ending: Ending::Resumed,
+    };
+    world
+        .ask(Command::AddPartitions(AddPartitions { transactional_id, producer, client_version: 0, partitions }))
+        .await;
+    world.markers.accept(&world.transactions.all()[0], late);
+    sleep(PAUSES).await;
+    assert_eq!((written.log_end(), world.markers.in_work()), (0, 0));
 }

@@ -171,7 +171,7 @@ impl Turn<'_> {
             Ok(()) => {
                 let members = command.members.into_iter().zip(found).map(|(leaving, found)| LeftMember {
                     error: found.as_ref().err().copied().unwrap_or(ErrorCode::None),
-                    member_id: found.unwrap_or(leaving.member_id),
+                    member_id: leaving.member_id,
                     instance_id: leaving.instance_id,
                 });
                 LeaveAnswer { error: ErrorCode::None, members: members.collect() }
@@ -291,10 +291,7 @@ fn leaving_member(group: &ConsumerGroup, leaving: &LeavingMember) -> Result<Str,
             current
         }
     };
-    match group.member(id) {
-        Some(member) if member.is_classic() => Ok(id.clone()),
-        _ => Err(ErrorCode::UnknownMemberId),
-    }
+    Ok(id.clone())
 }
 
 /// An assignment as classic members know it: by name. Topics that are gone are left out.

@@ -57,12 +57,14 @@ impl Turn<'_> {
         if !has_changed {
             self.reconcile(&mut draft, change, false, Some(owned))?;
         }
+        // Targets become assignments, and may not be reached yet.
+        let is_settled = draft.group().state() == super::state::ConsumerGroupState::Stable;
         self.become_classic(draft, None)?;
         if let Some(replaced) = &change.replaced {
             self.forget_consumer(&group_id, replaced, ErrorCode::FencedInstanceId);
         }
         let mut group = self.open_group(&group_id);
-        if has_changed {
+        if has_changed || !is_settled {
             group.prepare_rebalance();
         }
         let answer = group.group.join_answer(&change.id);

@@ -212,7 +212,7 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// Writes what the member says now; says whether the topics it names and its pattern are others than before.
+    /// Writes what the member says now; says whether the topics it names, and its pattern or what that matches, are others than before.
     pub(super) fn note_subscription(
         &mut self,
         draft: &mut Draft<'_>,
@@ -228,6 +228,7 @@ impl Turn<'_> {
         if let Some(old) = old.filter(|old| Some(*old) != new && draft.group().subscribers_of(old) == 0) {
             draft.write(ConsumerEntry::Regex(old.clone(), None));
         }
+        let mut matches_others = false;
         if let Some(pattern) = new {
             let resolved_ms = draft.group().regex(pattern).map(|resolved| resolved.timestamp);
             if resolved_ms.is_none() {
@@ -238,19 +239,24 @@ impl Turn<'_> {
                 })?;
             }
             let refresh_ms = i64::from(options.regex_refresh_interval_ms);
-            if resolved_ms.is_none_or(|at| self.now.wall_ms.saturating_sub(at) >= refresh_ms) {
-                self.resolve_pattern(draft, pattern, viewer);
+            let is_old = resolved_ms.is_none_or(|at| self.now.wall_ms.saturating_sub(at) >= refresh_ms);
+            // Since the coordinator started, nobody may have been there for whom new topics could be looked at.
+            let living = self.soft.consumers.get(draft.id.as_str()).and_then(|all| all.get(change.id.as_str()));
+            if is_old || (!is_new && !change.after.is_classic() && living.is_none_or(|it| it.viewer.is_none())) {
+                matches_others = self.resolve_pattern(draft, pattern, viewer);
             }
         }
-        Ok((change.before.topics != change.after.topics, old != new))
+        Ok((change.before.topics != change.after.topics, old != new || matches_others))
     }
 
-    /// Looks which topics a pattern stands for now, and writes it.
-    pub(super) fn resolve_pattern(&self, draft: &mut Draft<'_>, pattern: &Str, viewer: &Viewer) {
+    /// Looks which topics a pattern stands for now, and writes it; true where they are others than before.
+    pub(super) fn resolve_pattern(&self, draft: &mut Draft<'_>, pattern: &Str, viewer: &Viewer) -> bool {
         let topics = resolve(pattern, &self.soft.topics, viewer);
+        let are_others = draft.group().regex(pattern).is_none_or(|resolved| resolved.topics != topics);
         let version = draft.group().regexes().map(|(_, resolved)| resolved.version).max().unwrap_or(0) + 1;
         let resolved = ResolvedRegex { topics, version, timestamp: self.now.wall_ms };
         draft.write(ConsumerEntry::regex(pattern, &resolved));
+        are_others
     }
 
     fn after_heartbeat(&mut self, group_id: &Str, change: &Change, after: &ConsumerMember, options: &ConsumerOptions) {

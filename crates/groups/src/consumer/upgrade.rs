@@ -45,7 +45,9 @@ impl Turn<'_> {
             draft.write(ConsumerEntry::member(id, member));
         }
         let hash = self.soft.topics.hash_of(&draft.group().subscribed_topics());
-        draft.write(ConsumerEntry::epoch(living.generation, hash));
+        // A rebalance that was under way is still owed: a new target follows.
+        let epoch = living.generation.saturating_add(i32::from(living.state() != GroupState::Stable));
+        draft.write(ConsumerEntry::epoch(epoch, hash));
         for (id, member) in &members {
             draft.write(ConsumerEntry::target(id, &partitions_of(&member.assigned)));
         }

@@ -35,6 +35,13 @@ pub struct CommitOffsets {
     pub topics: Vec<CommitTopic>,
 }
 
+impl CommitOffsets {
+    /// What an old member epoch is answered. Producers take STALE_MEMBER_EPOCH for fatal, and abort at the classic code.
+    fn stale_epoch(&self) -> ErrorCode {
+        if self.transaction.is_some() { ErrorCode::IllegalGeneration } else { ErrorCode::StaleMemberEpoch }
+    }
+}
+
 /// The offsets of one topic.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CommitTopic {
@@ -94,6 +101,7 @@ impl Turn<'_> {
             Ok(_) if size > self.soft.options.max_record_bytes => Some(ErrorCode::UnknownServerError),
             Ok(_) if !self.has_memory_for(&command, &records, size) => Some(ErrorCode::PolicyViolation),
             Ok(_) => None,
+            Err(ErrorCode::StaleMemberEpoch) => Some(command.stale_epoch()),
             Err(code) => Some(code),
         };
         match refusal {
@@ -196,7 +204,7 @@ impl Turn<'_> {
         for partition in &topic.partitions {
             let mut error = ErrorCode::None;
             if held.is_some_and(|held| !held.admits(topic_id, partition.partition)) {
-                error = ErrorCode::StaleMemberEpoch;
+                error = command.stale_epoch();
             } else if is_longer_than(partition.metadata.as_deref(), self.soft.options.offset_metadata_max_bytes) {
                 error = ErrorCode::OffsetMetadataTooLarge;
             } else {

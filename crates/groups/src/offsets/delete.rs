@@ -1,5 +1,7 @@
 //! OffsetDelete (47), version 0: an administrator removes committed offsets of topics that the group does not read.
 
+use std::collections::BTreeSet;
+
 use machine::Ticket;
 use types::{ErrorCode, Str};
 
@@ -39,10 +41,10 @@ impl Turn<'_> {
     pub(crate) fn delete_offsets(&mut self, ticket: Ticket, command: DeleteOffsets) {
         let answer = match self.check_delete_offsets(&command.group_id) {
             Ok(()) => {
-                let topics = command
-                    .topics
-                    .iter()
-                    .map(|(name, partitions)| self.delete_topic_offsets(&command.group_id, name, partitions));
+                let mut gone = BTreeSet::new();
+                let topics = command.topics.iter().map(|(name, partitions)| {
+                    self.delete_topic_offsets(&command.group_id, name, partitions, &mut gone)
+                });
                 DeleteOffsetsAnswer { error: ErrorCode::None, topics: topics.collect() }
             }
             Err(error) => DeleteOffsetsAnswer { error, topics: Vec::new() },
@@ -65,7 +67,14 @@ impl Turn<'_> {
         }
     }
 
-    fn delete_topic_offsets(&mut self, group_id: &Str, name: &Str, partitions: &[i32]) -> DeletedOffsets {
+    /// `gone` has what this request has removed: one tombstone for each, however often it is named.
+    fn delete_topic_offsets(
+        &mut self,
+        group_id: &Str,
+        name: &Str,
+        partitions: &[i32],
+        gone: &mut BTreeSet<(Str, i32)>,
+    ) -> DeletedOffsets {
         let is_read = self.soft.groups.get(group_id.as_str()).is_some_and(|group| group.is_subscribed_to(name))
             || self.consumer_group(group_id).is_some_and(|group| group.is_subscribed_to(name));
         let mut results = Vec::with_capacity(partitions.len());
@@ -73,8 +82,9 @@ impl Turn<'_> {
             let mut error = ErrorCode::None;
             if is_read {
                 error = ErrorCode::GroupSubscribedToTopic;
-            } else if self.durable.offsets.get(group_id, name, partition).is_some()
-                || self.durable.pending.is_open(group_id, name, partition)
+            } else if (self.durable.offsets.get(group_id, name, partition).is_some()
+                || self.durable.pending.is_open(group_id, name, partition))
+                && gone.insert((name.clone(), partition))
             {
                 self.out.records.push(GroupRecord::offset_tombstone(group_id, name, partition));
             }

@@ -358,3 +358,37 @@ fn the_place_of_a_static_consumer_is_taken_by_a_classic_one_and_the_group_is_cla
     assert_eq!(stored.members[0].member_id.as_str(), "b");
     assert_eq!(numbers(&stored.members[0].assignment), [0, 1, 2, 3]);
 }
+
+#[test]
+fn a_group_that_is_downgraded_before_it_has_settled_rebalances() {
+    let mut on = Coordinated::with_topics(&[("t", 4)]);
+    classic_pair(&mut on);
+    Client::static_one("c", "one", &["t"]).beat(&mut on);
+    let mut d = Classic { instance_id: Some(Str::from("one")), ..Classic::new("d") };
+    let Answer::Join(told) = on.told(Command::Join(d.join())) else { panic!("not a join") };
+    d.take_join(&told);
+    assert_eq!(d.beat(&mut on), ErrorCode::RebalanceInProgress, "its target is still another's");
+}
+
+#[test]
+fn an_upgrade_by_a_static_member_finishes_the_rebalance() {
+    let mut on = Coordinated::with_topics(&[("t", 4)]);
+    let (_, b) = classic_pair(&mut on);
+    let s = Classic { instance_id: Some(Str::from("one")), ..Classic::new("s") };
+    on.ask(Command::Join(s.join()));
+    b.leave(&mut on);
+    let mut c = Client::static_one("c", "one", &["t"]);
+    c.beat(&mut on);
+    assert_eq!(owned(&c, &on), [2, 3]);
+}
+
+#[test]
+fn an_administrator_removes_a_member_of_the_consumer_protocol() {
+    let mut on = Coordinated::with_topics(&[("t", 4)]);
+    Client::static_one("a", "one", &["t"]).beat(&mut on);
+    let members = vec![LeavingMember { member_id: Str::EMPTY, instance_id: Some(Str::from("one")) }];
+    let command = Command::Leave(LeaveGroup { group_id: Str::from("g"), members });
+    let Answer::Leave(told) = on.told(command) else { panic!("not a leave") };
+    assert_eq!((told.members[0].error, told.members[0].member_id.as_str()), (ErrorCode::None, ""));
+    assert_eq!(on.group().members().count(), 0);
+}

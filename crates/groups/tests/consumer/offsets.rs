@@ -1,7 +1,8 @@
 //! Which members may commit and fetch.
 
 use groups::{
-    Answer, Command, CommitOffsets, CommitPartition, CommitTopic, FetchGroup, FetchOffsets, FetchTopic, GroupOptions,
+    Answer, Command, CommitOffsets, CommitPartition, CommitTopic, DeleteOffsets, FetchGroup, FetchOffsets, FetchTopic,
+    GroupOptions, Producer,
 };
 use types::{ErrorCode, Str, Uuid};
 
@@ -9,17 +10,24 @@ use super::client::{Client, settle};
 use super::coordinator::{Coordinated, at_once};
 
 fn committed(on: &mut Coordinated, member: &str, epoch: i32, partition: i32, offset: i64, new: bool) -> ErrorCode {
+    outcome(on, CommitOffsets { reports_missing_group: new, ..command(member, epoch, partition, offset) })
+}
+
+fn command(member: &str, epoch: i32, partition: i32, offset: i64) -> CommitOffsets {
     let partitions = vec![CommitPartition { partition, offset, leader_epoch: -1, metadata: None }];
-    let command = CommitOffsets {
+    CommitOffsets {
         group_id: Str::from("g"),
         generation: epoch,
         member_id: Str::from(member),
         instance_id: None,
         retention_ms: None,
-        reports_missing_group: new,
+        reports_missing_group: true,
         transaction: None,
         topics: vec![CommitTopic { name: Str::from("t"), topic_id: Uuid::ZERO, partitions }],
-    };
+    }
+}
+
+fn outcome(on: &mut Coordinated, command: CommitOffsets) -> ErrorCode {
     let Answer::CommitOffsets(topics) = on.told(Command::CommitOffsets(command)) else { panic!("not answered") };
     topics[0].partitions[0].error
 }
@@ -44,6 +52,11 @@ fn a_member_commits_in_its_epoch_and_in_those_since_it_holds_the_partition() {
     commit(&mut on, "a", 1, mine[0], 2);
     assert_eq!(committed(&mut on, "a", 1, others[0], 3, true), ErrorCode::StaleMemberEpoch);
     assert_eq!(committed(&mut on, "b", 1, others[0], 3, true), ErrorCode::StaleMemberEpoch, "b got it later");
+    for stale in [1, epoch + 1] {
+        let transaction = Some(Producer { id: 7, epoch: 0 });
+        let told = outcome(&mut on, CommitOffsets { transaction, ..command("a", stale, others[0], 3) });
+        assert_eq!(told, ErrorCode::IllegalGeneration, "the word that producers know");
+    }
     assert_eq!(committed(&mut on, "a", epoch + 1, mine[0], 3, true), ErrorCode::StaleMemberEpoch);
     assert_eq!(committed(&mut on, "x", epoch, mine[0], 3, true), ErrorCode::UnknownMemberId);
     assert_eq!(committed(&mut on, "", -1, mine[0], 3, true), ErrorCode::UnknownMemberId);
@@ -134,4 +147,14 @@ fn offsets_of_a_topic_whose_deletion_was_never_heard_of_are_not_those_of_the_nex
     on.set_topic("t", 0);
     on.set_topic("t", 1);
     assert_eq!(by_name_and_all(&mut on), [Some(-1), None]);
+}
+
+#[test]
+fn an_offset_that_is_named_again_and_again_gets_one_tombstone() {
+    let mut on = Coordinated::with_topics(&[("t", 1)]);
+    commit(&mut on, "", -1, 0, 7);
+    let before = on.log.len();
+    let topics = vec![(Str::from("t"), vec![0; 10]); 10];
+    on.told(Command::DeleteOffsets(DeleteOffsets { group_id: Str::from("g"), topics }));
+    assert_eq!(on.log.len(), before + 1);
 }

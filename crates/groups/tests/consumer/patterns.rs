@@ -59,3 +59,15 @@ fn a_pattern_that_nobody_subscribes_to_any_more_is_forgotten() {
     b.leave(&mut on);
     assert!(on.group().regex("t|u").is_none());
 }
+
+#[test]
+fn a_topic_is_assigned_that_was_made_before_the_first_heartbeat_after_a_restart() {
+    let mut on = Coordinated::with_topics(&[("logs-a", 2)]);
+    let mut a = reader("a", "logs-.*");
+    settle(&mut on, &mut [&mut a]);
+    on.fail_over();
+    on.set_topic("logs-c", 4);
+    on.pass(1);
+    settle(&mut on, &mut [&mut a]);
+    assert_eq!(a.count(), 6);
+}

@@ -190,3 +190,15 @@ fn the_last_epoch_leaves_room_for_fencing() {
     // Nobody hears of the epoch that was kept back.
     expect(&mut play, &["60000 a aborts: PRODUCER_FENCED", "60000 log: x Empty 8/0", "60000 a recovers: 8/0"]);
 }
+
+#[test]
+fn a_producer_that_was_timed_out_recovers_when_the_coordinator_moves_before_the_markers() {
+    let mut play = open(2);
+    play.until(60_000);
+    play.fail_over();
+    play.until(60_000);
+    play.mark();
+    play.said();
+    play.ask("a", Command::InitProducerId(recover(producer(7, 0), None)));
+    expect(&mut play, &["60000 log: x Empty 7/1", "60000 a: 7/1"]);
+}
