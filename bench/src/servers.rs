@@ -222,7 +222,7 @@ fn settings(place: &Place) -> String {
          log.dirs={}\n\
          auto.create.topics.enable=false\n\
          log.segment.delete.delay.ms=1000\n\
-         group.initial.rebalance.delay.ms=0\n\
+         group.initial.rebalance.delay.ms=3\n\
          group.consumer.assignment.interval.ms=0\n\
          offsets.topic.replication.factor=1\n\
          transaction.state.log.replication.factor=1\n\

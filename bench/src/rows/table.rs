@@ -16,6 +16,9 @@ const LARGE_BATCH: usize = 1_000_000;
 /// `batch.size` of Kafka's producer.
 const USUAL_BATCH: usize = 16_384;
 
+/// What no server can answer sooner than.
+const LATENESS: Figure = lower("p99 until the sender is let run", "µs", Nothing, |leg| leg.lateness.p99_us);
+
 /// All rows, in the order in which they are run and reported.
 pub const ROWS: &[Row] = &[
     Row {
@@ -174,6 +177,7 @@ pub const ROWS: &[Row] = &[
         what: "7,000 records of 1 KiB a second, some 70 % of what Kafka can do with two processors, as in end-to-end",
         figures: &[
             lower("p99", "µs", Times(20.0), |leg| leg.latency.p99_us),
+            LATENESS,
             lower("p50", "µs", Nothing, |leg| leg.latency.p50_us),
             lower("p99.9", "µs", Nothing, |leg| leg.latency.p999_us),
         ],
@@ -185,7 +189,7 @@ pub const ROWS: &[Row] = &[
         what: "500 records of 1 KiB a second, as in end-to-end, beside a producer that keeps the disk busy with 1 MB batches",
         figures: &[
             lower("p99", "µs", Times(3.0), |leg| leg.latency.p99_us),
-            lower("p99 until the sender is let run", "µs", Nothing, |leg| leg.lateness.p99_us),
+            LATENESS,
             lower("p50", "µs", Nothing, |leg| leg.latency.p50_us),
         ],
         most_rounds: 3,

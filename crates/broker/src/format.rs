@@ -141,28 +141,27 @@ impl Format {
 
     /// The features that the cluster begins with: those that this program serves, unless others are asked for.
     pub(crate) fn bootstrap(&self) -> Result<Bootstrap, FormatError> {
-        let version = match self.release_version.as_deref() {
+        let mut version = match self.release_version.as_deref() {
             None => MetadataVersion::LATEST,
             Some(name) => metadata_version(name).ok_or_else(|| {
                 argument(format!("{name} is not a metadata version; the latest is {}", MetadataVersion::LATEST.name()))
             })?,
         };
-        let mut bootstrap = Bootstrap::of_version(version);
-        let served = [ELIGIBLE_LEADER_REPLICAS_VERSION, GROUP_VERSION, TRANSACTION_VERSION];
-        bootstrap.features.retain(|(name, _)| served.contains(&name.as_str()));
+        let mut asked = Vec::new();
         for text in &self.features {
             let (name, level) =
                 text.split_once('=').ok_or_else(|| argument(format!("'{text}' is not FEATURE=LEVEL")))?;
             let level: i16 = level.trim().parse().map_err(|_| argument(format!("'{level}' is not a level")))?;
             match name.trim() {
                 METADATA_VERSION => {
-                    bootstrap.metadata_version = MetadataVersion::from_level(level)
+                    version = MetadataVersion::from_level(level)
                         .ok_or_else(|| argument(format!("metadata.version has no level {level}")))?;
                 }
                 KRAFT_VERSION if level == i16::from(self.standalone || self.initial_controllers.is_some()) => {}
+                KRAFT_VERSION if level == 1 && self.no_initial_controllers => {}
                 KRAFT_VERSION => {
                     return Err(argument(
-                        "kraft.version follows from how the voters are named: 1 with --standalone or --initial-controllers, 0 with controller.quorum.voters",
+                        "kraft.version follows from how the voters are named: 1 with --standalone, --initial-controllers or --no-initial-controllers, 0 with controller.quorum.voters",
                     ));
                 }
                 name => {
@@ -171,11 +170,17 @@ impl Format {
                     if !(0..=feature.maximum).contains(&level) {
                         return Err(argument(format!("{name} has levels 0 to {}", feature.maximum)));
                     }
-                    bootstrap.features.retain(|(other, _)| *other != name);
-                    if level > 0 {
-                        bootstrap.features.push((Str::from(name), level));
-                    }
+                    asked.push((name, level));
                 }
+            }
+        }
+        let mut bootstrap = Bootstrap::of_version(version);
+        let served = [ELIGIBLE_LEADER_REPLICAS_VERSION, GROUP_VERSION, TRANSACTION_VERSION];
+        bootstrap.features.retain(|(name, _)| served.contains(&name.as_str()));
+        for (name, level) in asked {
+            bootstrap.features.retain(|(other, _)| *other != name);
+            if level > 0 {
+                bootstrap.features.push((Str::from(name), level));
             }
         }
         bootstrap.records.extend(self.scram.iter().cloned());
@@ -309,6 +314,19 @@ mod tests {
     use runtime::{Fault, SimulatedDisk};
 
     use super::*;
+
+    #[test]
+    fn features_follow_the_metadata_version_however_it_is_named() {
+        let by_level = Format { features: vec!["metadata.version=21".to_owned()], ..Format::default() };
+        let by_name = Format { release_version: Some("3.9".to_owned()), ..Format::default() };
+        assert_eq!(by_level.bootstrap().unwrap().features, by_name.bootstrap().unwrap().features);
+    }
+
+    #[test]
+    fn who_joins_voters_that_can_change_may_name_their_kraft_version() {
+        let features = vec!["kraft.version=1".to_owned()];
+        assert!(Format { no_initial_controllers: true, features, ..Format::default() }.bootstrap().is_ok());
+    }
 
     #[test]
     fn formatted_directory_has_all_that_a_cluster_begins_with_wherever_the_power_is_cut() {

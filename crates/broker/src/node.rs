@@ -107,12 +107,16 @@ impl Node {
     }
 }
 
+/// Members that start together belong in the first generation: who has its partitions already hears of the others only seconds later, at
+/// its first heartbeat.
+const LEAST_INITIAL_DELAY_MS: i32 = 3;
+
 /// The settings of group coordinators, with what was set for single groups.
 pub(crate) fn group_options(settings: &Settings, live: &LiveConfig, image: &ClusterImage) -> GroupOptions {
     GroupOptions {
         min_session_timeout_ms: settings.get_int("group.min.session.timeout.ms"),
         max_session_timeout_ms: settings.get_int("group.max.session.timeout.ms"),
-        initial_rebalance_delay_ms: settings.get_int("group.initial.rebalance.delay.ms"),
+        initial_rebalance_delay_ms: settings.get_int("group.initial.rebalance.delay.ms").max(LEAST_INITIAL_DELAY_MS),
         max_group_size: settings.get_int("group.max.size").min(settings.get_int("vltava.max.group.members")) as usize,
         consumer: consumer_options(settings, &live.group_options(settings, None)),
         consumer_of_group: Arc::new(

@@ -153,3 +153,15 @@ fn a_node_that_was_down_while_min_in_sync_replicas_changed_comes_back_as_well() 
         expect_all_led(&cluster, LeaderRecoveryState::Recovered, "it was only cut off");
     }
 }
+
+#[test]
+fn a_killed_node_starts_again_without_a_known_directory() {
+    for name in ["3.3-IV3", "4.3"] {
+        let mut cluster = Cluster::with_options(version(name), |options| options.node_id = 1);
+        cluster.start(1);
+        cluster.fail_over();
+        let again = RegisterBroker { log_dirs: vec![directory(7, 0)], ..cluster.registration(1, 200) };
+        let answer = cluster.ask(Command::RegisterBroker(again));
+        assert!(matches!(answer, Answer::RegisterBroker(Ok(_))), "{name}: {answer:?}");
+    }
+}

@@ -222,6 +222,10 @@ impl<S: Service> Connection<S> {
         let left = self.outbox.bytes();
         if left < before {
             self.service.sent(before - left);
+            // Who takes an answer is not idle.
+            if self.ending.is_none() {
+                self.last_heard = Instant::now();
+            }
         }
         self.unsent.sent(left, Instant::now, |kind, after| self.service.sent_late(kind, after));
         sent

@@ -292,3 +292,20 @@ async fn failed_directory_does_not_stop_the_others_and_the_last_one_stops_the_no
     let reason = tokio::time::timeout(Duration::from_secs(30), broker.server().failed()).await;
     assert_eq!(reason.expect("the node ends"), "every log directory is offline");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_of_an_old_metadata_version_starts() {
+    for release in ["3.3", "3.6", "3.7"] {
+        let disk = Disk::memory();
+        let mut pairs = config::Settings::zero_configuration_properties();
+        pairs.push(("log.dirs".to_owned(), "/vltava-data".to_owned()));
+        let (settings, _) = config::Settings::from_properties(&pairs).expect("they are valid");
+        let release_version = Some(release.to_owned());
+        let format =
+            broker::Format { cluster_id: "c".to_owned(), standalone: true, release_version, ..Default::default() };
+        format.run(&disk, &settings, &runtime::Clock::system()).expect("it can be formatted");
+        let broker = broker_with_records(disk).await.restart().await;
+        let mut client = Client::connect(broker.address()).await;
+        assert_eq!(read(&mut client, 0, 0).await.1, ["a", "b", "c"]);
+    }
+}

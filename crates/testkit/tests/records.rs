@@ -249,3 +249,27 @@ async fn a_partition_whose_disk_is_busy_keeps_nobody_else_waiting() {
     let seen = client.receive::<FetchRequest>(11, asked).await.expect("an answer");
     assert_eq!(values(&seen), ["first", "second", "third", "fourth"]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reader_that_is_behind_does_not_wait_for_more_than_fits() {
+    let broker = TestBroker::in_memory().await;
+    let mut client = Client::connect(broker.address()).await;
+    create(&mut client, "t", 1).await;
+    for _ in 0..2 {
+        client.ask(9, &produce_request("t", 0, &[&"x".repeat(600_000)])).await;
+    }
+    let greedy = FetchRequest { min_bytes: 1 << 20, ..fetch("t", 0, 0, i32::MAX) };
+    let answer = tokio::time::timeout(Duration::from_secs(20), client.ask(11, &greedy)).await.expect("not held");
+    assert_eq!(values(&answer).len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_has_just_been_answered_is_not_idle() {
+    let broker = TestBroker::in_memory_with(&[("connections.max.idle.ms", "3000")]).await;
+    let mut client = Client::connect(broker.address()).await;
+    create(&mut client, "t", 1).await;
+    client.ask(11, &fetch("t", 0, 0, 3_100)).await;
+    // Long enough for the node to look at the connection, and far below its limit.
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    create(&mut client, "u", 1).await;
+}

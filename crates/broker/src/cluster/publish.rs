@@ -233,9 +233,11 @@ impl Publisher {
         let layers = live.layers(&self.settings);
         let set: BTreeMap<String, String> = set_for(image, &ConfigResource::topic(topic));
         let options = TopicOptions::resolve(&set, |name| layers.value(name));
+        // As the table of keys has checked them.
+        let plain = |name| layers.value(name).map(|value| value.trim().to_ascii_lowercase());
         let producers = ProducerRules {
-            expiration_ms: layers.value("producer.id.expiration.ms").and_then(|value| value.parse().ok()),
-            verifies: layers.value("transaction.partition.verification.enable").and_then(|value| value.parse().ok()),
+            expiration_ms: plain("producer.id.expiration.ms").and_then(|value| value.parse().ok()),
+            verifies: plain("transaction.partition.verification.enable").and_then(|value| value.parse().ok()),
         };
         let options_of_log = log_options(&options, &producers, &self.settings);
         TopicConfig { options: Arc::new(options_of_log), rules: Arc::new(rules(&options)) }

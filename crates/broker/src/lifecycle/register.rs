@@ -43,6 +43,8 @@ pub(crate) async fn register(
     };
     match node.cluster.ask(Command::RegisterController(controller)).await {
         Ok(Answer::RegisterController(Ok(()))) => {}
+        // Before metadata.version 3.7 controllers do not register.
+        Ok(Answer::RegisterController(Err(refusal))) if refusal.code == ErrorCode::UnsupportedVersion => {}
         answer => return Err(refused("register the controller", &answer)),
     }
     let endpoints = advertised(&node.settings, addresses).into_iter().map(|(listener, host, port)| Endpoint {

@@ -33,6 +33,8 @@ pub(crate) struct ReadRequest {
 #[derive(Debug)]
 pub(crate) struct Read {
     pub(crate) slice: Option<FileSlice>,
+    /// The slice ends with its segment or with the reader's limit, and more follows: waiting would not make it longer.
+    pub(crate) is_cut: bool,
     pub(crate) high_watermark: Offset,
     pub(crate) last_stable_offset: Offset,
     pub(crate) log_start_offset: Offset,
@@ -52,7 +54,9 @@ impl Partition {
         let read = self.log.read(request.offset, request.max_bytes, request.at_least_one, isolation);
         let read = read.inspect_err(|error| self.note_damage(error))?;
         let committed = request.isolation == Isolation::Committed;
+        let end = if committed { read.last_stable_offset } else { read.high_watermark };
         Ok(Read {
+            is_cut: read.slice.is_some() && read.next_offset < end,
             slice: read.slice,
             high_watermark: read.high_watermark,
             last_stable_offset: read.last_stable_offset,

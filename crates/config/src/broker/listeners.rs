@@ -5,7 +5,7 @@ use crate::key::row::*;
 pub(crate) const KEYS: &[Key] = rows! { Broker;
     "listeners" List = Is("PLAINTEXT://:9092"), Any, High, PerBroker, Yes;
         "Where the node listens, as `NAME://host:port`, comma separated. An empty host means every interface's \
-        default address."
+        default address. Only the value in the file counts."
     "advertised.listeners" List = Null, Any, High, ReadOnly, Yes;
         "The addresses that clients are told to use. Unset: the same as `listeners`."
     "listener.security.protocol.map" Str =

@@ -69,5 +69,5 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "log.message.timestamp.after.max.ms" Long = Is("3600000"), AtLeast(0), Medium, ClusterWide, Yes;
         "How far a record's time may lie in the future, in milliseconds."
     "num.recovery.threads.per.data.dir" Int = Is("2"), AtLeast(1), High, ClusterWide, Yes;
-        "How many logs of one directory are recovered at a time when starting."
+        "How many logs of one directory are recovered at a time when starting. Only the value in the file counts."
 };

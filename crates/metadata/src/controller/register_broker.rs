@@ -54,7 +54,9 @@ pub(super) fn register(
     let earlier = draft.image().broker(command.broker_id).cloned();
     let same_incarnation = earlier.as_ref().filter(|earlier| earlier.incarnation_id == command.incarnation_id);
     if let (Some(earlier), None) = (&earlier, same_incarnation) {
-        let restarted = earlier.log_dirs.iter().any(|dir| command.log_dirs.contains(dir));
+        // This controller's own broker lives in its process: the earlier one has ended, whatever its directories were.
+        let restarted = command.broker_id == draft.options().node_id
+            || earlier.log_dirs.iter().any(|dir| command.log_dirs.contains(dir));
         if !restarted && soft.is_alive(earlier, draft.options(), now) {
             return Err(Refusal::new(
                 ErrorCode::DuplicateBrokerRegistration,

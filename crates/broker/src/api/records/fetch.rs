@@ -1,6 +1,6 @@
 //! Fetch (1), versions 4–18: reads record batches, waiting for new ones if need be.
 //!
-//! Behaviour: the answer leaves when `min_bytes` are there, when a partition has an error, or when `max_wait_ms` are over, five
+//! Behaviour: the answer leaves when `min_bytes` are there, when a partition has an error or more than fits, or when `max_wait_ms` are over, five
 //! minutes at the most. A batch is never cut: the first one found is sent even when it is larger than asked for, and one that
 //! begins before the wanted offset is sent whole. Record data goes from the file to the socket; only small pieces are copied.
 //! What exceeds the client's quota is withheld: the answer is empty, and the client pauses.
@@ -299,6 +299,7 @@ impl Reader {
                     let length = read.slice.as_ref().map_or(0, |slice| slice.length);
                     room = room.saturating_sub(length);
                     bytes += length as usize;
+                    urgent |= read.is_cut;
                 }
                 Found::Failed(..) | Found::Diverging(..) => urgent = true,
             }

@@ -187,7 +187,8 @@ impl FetchSessions {
 
     /// Begins a session for partitions that were just answered in full. 0: there is no place for it.
     pub(crate) fn begin(&self, uses_ids: bool, partitions: Vec<(PartitionRef, Wanted, Told)>, now: Duration) -> i32 {
-        if partitions.is_empty() || partitions.len() > MAX_PARTITIONS {
+        if partitions.is_empty() || partitions.len() > MAX_PARTITIONS || partitions.iter().any(|it| is_too_long(&it.0))
+        {
             return 0;
         }
         let size = partitions.len();
@@ -242,6 +243,7 @@ impl FetchSession {
             match state.partitions.get_mut(&partition) {
                 Some((old, _)) => *old = wanted,
                 None if full => return Err(ErrorCode::InvalidRequest),
+                None if is_too_long(&partition) => return Err(ErrorCode::FetchSessionIdNotFound),
                 None if !self.all.has_room_for(1) => return Err(ErrorCode::FetchSessionIdNotFound),
                 None => {
                     state.line.push(partition.clone());
@@ -298,6 +300,11 @@ impl FetchSession {
         first.extend(last);
         state.line = first;
     }
+}
+
+/// Sessions are bounded by their partitions, so none keeps a name that no topic can have.
+fn is_too_long((topic, _): &PartitionRef) -> bool {
+    matches!(topic, TopicRef::Name(name) if name.len() > types::MAX_TOPIC_NAME_LENGTH)
 }
 
 #[cfg(test)]
@@ -406,5 +413,15 @@ mod tests {
         let late = EVICTABLE_AFTER + Duration::from_secs(1);
         assert_ne!(sessions.begin(false, vec![(partition(0), wanted(0), TOLD)], late), 0);
         assert_eq!((sessions.sessions.lock().len(), sessions.evictions.value()), (1, 1));
+    }
+
+    #[test]
+    fn names_that_no_topic_can_have_are_not_kept() {
+        let sessions = FetchSessions::new(10, 100, Random::seeded(1));
+        let long = (TopicRef::Name("x".repeat(250).into()), 0);
+        assert_eq!(sessions.begin(false, vec![(long.clone(), wanted(0), TOLD)], Duration::ZERO), 0);
+        let id = begun(&sessions, &[0]);
+        let more = SessionRequest { partitions: vec![(long, wanted(0))], ..request(id, 1, &[], &[]) };
+        assert_eq!(sessions.place(more, Duration::ZERO).unwrap_err(), ErrorCode::FetchSessionIdNotFound);
     }
 }
