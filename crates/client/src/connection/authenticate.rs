@@ -103,7 +103,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Ask for Newcomer<'_, S> {
             .map_err(|error| ConnectFailure::Unreachable(error.to_string()))?;
         let frame = self.exchange(&bytes).await.map_err(|error| match error.kind() {
             io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => {
-                ConnectFailure::Authentication("the server closed the connection".to_owned())
+                ConnectFailure::Unreachable("it closed the connection during the login".to_owned())
             }
             _ => ConnectFailure::Unreachable(error.to_string()),
         })?;
@@ -126,5 +126,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Newcomer<'_, S> {
         let mut frame = BytesMut::zeroed(length);
         self.stream.read_exact(&mut frame).await?;
         Ok(frame.freeze())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_connection_that_ends_is_no_refusal() {
+        let (mut ours, theirs) = tokio::io::duplex(64);
+        drop(theirs);
+        let request = SaslHandshakeRequest { mechanism: "PLAIN".into() };
+        let asked = Newcomer::new(&mut ours, "test").ask(1, &request).await;
+        assert!(asked.is_err_and(|failure| !failure.is_final()));
     }
 }

@@ -27,11 +27,6 @@ impl Outbox {
         }));
     }
 
-    /// Nothing to send?
-    pub(super) fn is_empty(&self) -> bool {
-        self.pieces.is_empty()
-    }
-
     /// Sends until everything is gone or the socket is full.
     pub(super) fn poll_flush<S: AsyncWrite + Unpin>(
         &mut self,
@@ -50,7 +45,8 @@ impl Outbox {
             }
             self.advance(written);
         }
-        Poll::Ready(Ok(()))
+        // TLS takes more than the socket does, and keeps the rest.
+        Pin::new(stream).poll_flush(context)
     }
 
     fn advance(&mut self, mut written: usize) {

@@ -68,6 +68,8 @@ pub(super) struct Task<S> {
     outbox: Outbox,
     inbox: Inbox,
     waiting: VecDeque<Waiting>,
+    /// Requests that get no answer, until the socket has taken them.
+    unsent: Vec<Waiting>,
     in_flight: Arc<AtomicUsize>,
     patience: Arc<Patience>,
     /// Rings at the earliest deadline, or when the connection has been idle for long.
@@ -109,6 +111,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
             outbox: Outbox::default(),
             inbox: Inbox::default(),
             waiting: VecDeque::new(),
+            unsent: Vec::new(),
             in_flight,
             patience,
             timer: Box::pin(tokio::time::sleep(limits.idle)),
@@ -143,11 +146,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
                 }
             }
             progress |= self.renew(context);
-            if !open && self.waiting.is_empty() && self.outbox.is_empty() {
-                return Poll::Ready(Ending::Unused);
+            match self.outbox.poll_flush(&mut self.stream, context) {
+                Poll::Ready(Ok(())) => self.unsent.drain(..).for_each(|sent| sent.reply.send(Ok(Bytes::new()))),
+                Poll::Ready(Err(error)) => return Poll::Ready(Ending::Broken(error.to_string())),
+                Poll::Pending => {}
             }
-            if let Poll::Ready(Err(error)) = self.outbox.poll_flush(&mut self.stream, context) {
-                return Poll::Ready(Ending::Broken(error.to_string()));
+            if !open && self.waiting.is_empty() && self.unsent.is_empty() {
+                return Poll::Ready(Ending::Unused);
             }
             match self.receive(context) {
                 Ok(received) => progress |= received,
@@ -190,14 +195,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
         let Command { api, correlation, frame, timeout, deadline, reply } = command;
         self.outbox.push(frame);
         self.last_use = Instant::now();
-        if let Reply::Unanswered(..) = reply {
-            reply.send(Ok(Bytes::new()));
-            return;
-        }
         if deadline < self.timer.deadline() {
             self.timer.as_mut().reset(deadline);
         }
-        self.waiting.push_back(Waiting { api, correlation, timeout, deadline, reply });
+        let request = Waiting { api, correlation, timeout, deadline, reply };
+        match request.reply {
+            Reply::Unanswered(..) => self.unsent.push(request),
+            Reply::One(_) | Reply::Tagged(..) => self.waiting.push_back(request),
+        }
         self.in_flight.store(self.waiting.len(), Ordering::Relaxed);
     }
 
@@ -234,7 +239,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
     /// The timer rang: is somebody's time over, or is the connection idle?
     fn ring(&mut self) -> Option<Ending> {
         let now = Instant::now();
-        let earliest = self.waiting.iter().map(|waiting| self.late_at(waiting)).min();
+        let earliest = self.waiting.iter().chain(&self.unsent).map(|waiting| self.late_at(waiting)).min();
         let next = match earliest {
             Some(deadline) if deadline <= now => return Some(Ending::Late),
             Some(deadline) => deadline,
@@ -259,7 +264,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
             Ending::Late => "an answer before it is late".to_owned(),
         };
         let disconnected = |api| RequestError::Disconnected { api, peer: peer.clone(), reason: reason.clone() };
-        for waiting in std::mem::take(&mut self.waiting) {
+        for waiting in std::mem::take(&mut self.waiting).into_iter().chain(std::mem::take(&mut self.unsent)) {
             let late = matches!(ending, Ending::Late) && self.late_at(&waiting) <= now;
             let Waiting { api, timeout, reply, .. } = waiting;
             let timed_out = RequestError::TimedOut { api, peer: peer.clone(), after: timeout };
@@ -293,7 +298,8 @@ mod tests {
         };
         let versions = Versions::new(&ApiVersionsResponse { api_keys: vec![row], ..Default::default() });
         let peer = Peer { node: Some(1), address: "test:1".to_owned() };
-        (Connection::start(ours, peer, versions, config, None), theirs)
+        // Like TLS, it keeps what is written until it is flushed.
+        (Connection::start(tokio::io::BufWriter::new(ours), peer, versions, config, None), theirs)
     }
 
     async fn next_correlation(stream: &mut DuplexStream) -> i32 {
@@ -372,6 +378,18 @@ mod tests {
             assert!(matches!(third, Err(RequestError::TimedOut { .. })), "the pause is over: {third:?}");
         };
         tokio::join!(throttled, asks);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_without_an_answer_is_done_when_it_has_left() {
+        let (connection, mut server) = connection(&ClientConfig::default());
+        let topic = wire::metadata_request::Topic { name: Some("t".repeat(200).into()), ..Default::default() };
+        let long = MetadataRequest { topics: Some(vec![topic; 1_000]), ..MetadataRequest::default() };
+        let (sender, mut done) = mpsc::unbounded_channel();
+        connection.send(12, &long, ASKED, Reply::Unanswered(7, sender)).await.expect("queued");
+        assert!(tokio::time::timeout(ASKED / 2, done.recv()).await.is_err(), "the other side has not taken it");
+        next_correlation(&mut server).await;
+        assert!(matches!(done.recv().await, Some((7, Ok(_)))));
     }
 
     #[tokio::test(start_paused = true)]

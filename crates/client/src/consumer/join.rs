@@ -155,7 +155,8 @@ impl ClassicMember {
         let topics: Vec<Arc<str>> = topics.into_iter().map(Arc::from).collect();
         let counts = self.counts(&topics).await.map_err(|error| self.lost(&error))?;
         let assigned = if joined.skip_assignment { Default::default() } else { strategy.assign(&members, &counts) };
-        *self.membership.shared.divided.lock() = Some(counts);
+        let watched = topics.iter().map(|topic| (topic.clone(), counts.get(topic).copied().unwrap_or(0)));
+        *self.membership.shared.divided.lock() = Some(watched.collect());
         let assignments = assigned.into_iter().map(|(member, partitions)| Assignment {
             member_id: member.into(),
             assignment: assignment_to_bytes(&partitions),

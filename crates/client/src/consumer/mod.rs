@@ -284,7 +284,7 @@ impl Consumer {
 
     /// Reads exactly these partitions, without sharing them. Where a group is configured, its offsets are used.
     pub fn assign(&mut self, partitions: impl IntoIterator<Item = TopicPartition>) -> Result<(), ConsumerError> {
-        if matches!(self.subscribed, Subscribed::Topics(_) | Subscribed::Pattern { .. }) {
+        if self.is_subscribed() {
             let text = "a consumer that has subscribed gets its partitions from the group: unsubscribe first";
             return Err(ConsumerError::WrongUse(text.to_owned()));
         }
@@ -304,7 +304,7 @@ impl Consumer {
 
     /// Reads nothing any more; leaves the group.
     pub async fn unsubscribe(&mut self) -> Result<(), ConsumerError> {
-        let was_member = matches!(self.subscribed, Subscribed::Topics(_) | Subscribed::Pattern { .. });
+        let was_member = self.is_subscribed();
         let committed = self.give_up_all().await;
         self.subscribed = Subscribed::Nothing;
         if was_member {

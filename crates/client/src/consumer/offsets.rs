@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::task::Poll;
 
-use types::{Offset, TopicPartition};
+use types::{ErrorCode, Offset, TopicPartition};
 
 use super::Consumer;
 use super::commit::{Committer, Offsets};
@@ -153,6 +153,11 @@ impl Consumer {
 
     pub(super) fn commit(&self, offsets: Offsets) -> Result<PendingCommit, CommitError> {
         let group = self.group.as_ref().ok_or(CommitError::NoGroup)?;
-        group.commits.push(offsets, group.committer.tenure(), self.config.api_timeout)
+        let tenure = group.committer.tenure();
+        // An empty group takes commits from anybody, also from one whose partitions others have read on.
+        if tenure.is_none() && self.is_subscribed() && !offsets.is_empty() {
+            return Err(CommitError::Fenced(ErrorCode::UnknownMemberId));
+        }
+        group.commits.push(offsets, tenure, self.config.api_timeout)
     }
 }

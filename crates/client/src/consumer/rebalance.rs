@@ -165,9 +165,14 @@ impl Consumer {
         }
     }
 
+    /// Does a group say what it reads?
+    pub(super) fn is_subscribed(&self) -> bool {
+        matches!(self.subscribed, Subscribed::Topics(_) | Subscribed::Pattern { .. })
+    }
+
     /// What is to be done about the assignment.
     pub(super) fn noticed(&mut self, notice: Notice) {
-        if !matches!(self.subscribed, Subscribed::Topics(_) | Subscribed::Pattern { .. }) {
+        if !self.is_subscribed() {
             return;
         }
         match notice {
@@ -238,10 +243,14 @@ impl Consumer {
         }
         let divided = self.group.as_ref().and_then(|group| group.shared.divided.lock().clone());
         let changed = divided.is_some_and(|divided| {
-            let topics = self.subscription();
-            topics.iter().any(|topic| {
+            // The topics of other members stay known for as long as this one leads.
+            self.cluster.want_topics(
+                divided.keys().filter(|it| metadata.topic(it).is_some()),
+                Some(self.cluster.config().metadata_max_age * 2),
+            );
+            divided.iter().any(|(topic, count)| {
                 let info = metadata.topic(topic).filter(|info| info.error.is_none());
-                info.is_some_and(|info| divided.get(topic.as_str()) != Some(&info.partitions.len()))
+                info.is_some_and(|info| info.partitions.len() != *count)
             })
         });
         if changed {
@@ -256,9 +265,10 @@ impl Consumer {
         self.readings.clear();
         self.phase = Phase::Settled;
         self.rejoin = false;
-        if offsets.is_empty() {
+        if self.group.is_none() {
             return Ok(());
         }
+        // Without offsets it still waits for the commits before it.
         self.commit(offsets)?.await
     }
 

@@ -363,9 +363,9 @@ impl TopicQueue {
         self.count.load(Ordering::Acquire)
     }
 
-    /// The topic has so many partitions now.
+    /// The topic has so many partitions now. Metadata with an error names none: keys go where they went meanwhile.
     pub(super) fn resize(self: &Arc<TopicQueue>, count: usize) {
-        if self.count() == count {
+        if count == 0 || self.count() == count {
             return;
         }
         let mut partitions = self.partitions.write();

@@ -10,7 +10,7 @@ use crate::connection::RequestError;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SendError {
     /// The topic is not known, or is refused; the cluster was asked until `max.block.ms` was over.
-    #[error("the topic {topic} cannot be written to: {code} (asked for {after:?})")]
+    #[error("the topic {topic} cannot be written to: {code}{}", if after.is_zero() { String::new() } else { format!(" (asked for {after:?})") })]
     Topic {
         /// The topic.
         topic: String,

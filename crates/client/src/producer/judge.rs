@@ -127,6 +127,16 @@ impl Sender {
         self.shared.accumulator.complete(serial, BatchOutcome::Failed(error));
     }
 
+    /// A batch that is in no window fails, and its transaction with it.
+    fn abandon(&self, place: usize, serial: u64, reason: &str) {
+        let failed =
+            SendError::Batch { partition: self.windows[place].queue.partition.clone(), reason: reason.to_owned() };
+        if let Some(transactions) = &self.shared.transactions {
+            transactions.failed(None, &failed.to_string());
+        }
+        self.shared.accumulator.complete(serial, BatchOutcome::Failed(failed));
+    }
+
     /// Cuts a batch that is too large for the broker into two, which are sent in its place.
     fn split(&mut self, place: usize, serial: u64) {
         let Some(at) = self.windows[place].batches.iter().position(|batch| batch.serial == serial) else { return };
@@ -134,9 +144,7 @@ impl Sender {
         let partition = self.windows[place].queue.partition.clone();
         let parts = self.cut(&whole).unwrap_or_default();
         if parts.is_empty() {
-            let reason = "it is too large for the broker and cannot be cut".to_owned();
-            self.shared.accumulator.complete(serial, BatchOutcome::Failed(SendError::Batch { partition, reason }));
-            return;
+            return self.abandon(place, serial, "it is too large for the broker and cannot be cut");
         }
         tracing::debug!(%partition, records = whole.count, "a batch is too large for the broker: cut in two");
         let mut ends: Vec<(i32, Arc<Completion>)> = Vec::new();
@@ -148,8 +156,7 @@ impl Sender {
             let base_sequence = if identity == Identity::NONE { batch::NO_SEQUENCE } else { sequence };
             let built = builder.producer(identity.id, identity.epoch, base_sequence).build();
             let Ok(bytes) = built else {
-                let failed = SendError::Batch { partition: partition.clone(), reason: "it cannot be built".to_owned() };
-                self.shared.accumulator.complete(serial, BatchOutcome::Failed(failed));
+                self.abandon(place, serial, "it cannot be built");
                 continue;
             };
             let part = SentBatch {

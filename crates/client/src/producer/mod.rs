@@ -116,19 +116,23 @@ impl Producer {
     /// full. The [`Delivery`] says what becomes of the record; dropping it changes nothing.
     pub async fn send(&self, record: ProducerRecord<'_>) -> Result<Delivery, SendError> {
         let shared = self.shared();
-        if let Some(transactions) = &shared.transactions {
-            transactions.check_send()?;
-        }
+        let transaction = self.open_transaction()?;
         let topic = match shared.accumulator.topic(record.topic) {
             Some(topic) if record.partition.is_none_or(|it| (it as usize) < topic.count()) => topic,
-            _ => self.learn_topic(&record).await?,
+            _ => {
+                let topic = self.learn_topic(&record).await?;
+                self.check_still_open(transaction)?;
+                topic
+            }
         };
         let timestamp_ms = record.timestamp_ms.unwrap_or_else(|| shared.clock.now_ms());
         let (queue, sticky) = self.place(&topic, &record)?;
         let appended = shared.accumulator.append(&queue, &record, timestamp_ms, &mut None);
         let appended = match appended {
             Appended::Done { .. } => appended,
-            Appended::NeedsRoom(bytes) => self.append_in_new_batch(&queue, &record, timestamp_ms, bytes).await?,
+            Appended::NeedsRoom(bytes) => {
+                self.append_in_new_batch(&queue, &record, timestamp_ms, bytes, transaction).await?
+            }
         };
         match appended {
             Appended::Done { delivery, bytes, between_batches } => {
@@ -143,6 +147,16 @@ impl Producer {
                 Err(SendError::TooLarge { size, limit: shared.config.buffer_memory, key: "buffer.memory" })
             }
         }
+    }
+
+    /// The number of the transaction that takes records; none for a producer without transactions.
+    fn open_transaction(&self) -> Result<Option<u64>, TransactionError> {
+        self.shared().transactions.as_ref().map(|transactions| transactions.check_send()).transpose()
+    }
+
+    /// A record that had to wait must not land in the next transaction.
+    fn check_still_open(&self, transaction: Option<u64>) -> Result<(), SendError> {
+        if self.open_transaction()? == transaction { Ok(()) } else { Err(SendError::Aborted) }
     }
 
     /// The queue of the record's partition; was it chosen for a record without a key?
@@ -174,6 +188,7 @@ impl Producer {
         record: &ProducerRecord<'_>,
         timestamp_ms: i64,
         bytes: usize,
+        transaction: Option<u64>,
     ) -> Result<Appended, SendError> {
         let shared = self.shared();
         let size = size_alone(record, timestamp_ms);
@@ -194,6 +209,7 @@ impl Producer {
                 Some(waited.map_err(|_| SendError::BufferFull(shared.config.max_block))?)
             }
         };
+        self.check_still_open(transaction)?;
         Ok(shared.accumulator.append(queue, record, timestamp_ms, &mut permit))
     }
 

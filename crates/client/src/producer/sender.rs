@@ -161,14 +161,22 @@ impl Sender {
         }
     }
 
-    /// Sends everything that can be sent; when is the next thing due?
-    async fn turn(&mut self) -> Instant {
-        let now = Instant::now();
+    /// Partitions that have got records get a window, and a place with their leader.
+    fn take_up_awakened(&mut self) {
         for queue in self.shared.accumulator.take_awakened() {
             let place = self.place(queue);
             self.list(place);
         }
-        if let Some(failure) = self.shared.transactions.as_ref().and_then(|transactions| transactions.failure()) {
+    }
+
+    /// Sends everything that can be sent; when is the next thing due?
+    async fn turn(&mut self) -> Instant {
+        let now = Instant::now();
+        self.take_up_awakened();
+        // Once an abort is obeyed, the next transaction may begin at any moment.
+        if !self.aborting
+            && let Some(failure) = self.shared.transactions.as_ref().and_then(|transactions| transactions.failure())
+        {
             self.fail_waiting(&|_| failure.clone().into());
         }
         self.expire(now);

@@ -3,14 +3,13 @@
 //!
 //! ```text
 //!  Uninitialized ─init─▶ Ready ─begin─▶ Open ─commit─▶ Ending ──▶ Ready
-//!                          ▲             │ something failed
-//!                          │             ▼
+//!                          ▲             ├─abort──▶ Aborting ──▶ Ready
+//!                          │             ▼ something failed
 //!                          └──abort── Abortable            any: fenced, refused ──▶ Fatal
 //! ```
 //!
 //! With `transaction.version` 2 a partition joins the transaction with the first batch for it, and each transaction ends with a new
-//! epoch. Before that the coordinator is told of each partition first, and the epoch is bumped by this client after an abort that
-//! followed a failure.
+//! epoch. Before that the coordinator is told of each partition first, and the epoch is bumped by this client after an abort.
 
 use std::time::Duration;
 
@@ -46,6 +45,7 @@ enum Phase {
     Ready,
     Open,
     Ending,
+    Aborting,
     Abortable(String),
     Fatal(ErrorCode, Option<String>),
 }
@@ -116,10 +116,11 @@ impl Transactions {
         self.state.lock().implicit
     }
 
-    /// May a record be sent?
-    pub(super) fn check_send(&self) -> Result<(), TransactionError> {
-        match &self.state.lock().phase {
-            Phase::Open => Ok(()),
+    /// May a record be sent? The number of the transaction that it belongs to.
+    pub(super) fn check_send(&self) -> Result<u64, TransactionError> {
+        let state = self.state.lock();
+        match &state.phase {
+            Phase::Open => Ok(state.number),
             phase => Err(phase.refuse("send")),
         }
     }
@@ -215,11 +216,15 @@ impl Transactions {
             Phase::Open => {}
             // A commit that had run out of time is made again. It may have succeeded, so that nothing else is possible.
             Phase::Ending if commit => {}
-            Phase::Abortable(_) if !commit => {}
+            Phase::Aborting | Phase::Abortable(_) if !commit => {}
             phase => return Err(phase.refuse(call)),
         }
         if commit {
             state.phase = Phase::Ending;
+        } else if state.phase == Phase::Open {
+            // Batches that waited to be sent again leave a gap in the sequences, which only a new epoch closes.
+            state.bump |= state.begun && !state.implicit;
+            state.phase = Phase::Aborting;
         }
         Ok(())
     }
@@ -248,6 +253,8 @@ impl Transactions {
             }
         }
         if !committed && bump && !implicit {
+            // It has ended: a second EndTxn could come with an epoch that is over.
+            self.state.lock().begun = false;
             next = self.init_producer_id(call, identity).await?;
         }
         let mut state = self.state.lock();
@@ -403,7 +410,7 @@ impl Transactions {
             let level = connection.versions().features().finalized.get(FEATURE).copied().unwrap_or(0);
             let mut state = self.state.lock();
             // The protocol does not change in the middle of a transaction.
-            if !matches!(state.phase, Phase::Open | Phase::Ending) {
+            if !matches!(state.phase, Phase::Open | Phase::Ending | Phase::Aborting) {
                 state.implicit = level >= IMPLICIT_SINCE;
             }
         }
@@ -437,6 +444,7 @@ impl Phase {
             Phase::Ready => "no transaction is open",
             Phase::Open => "a transaction is open",
             Phase::Ending => "a transaction is being committed: call commit_transaction again",
+            Phase::Aborting => "a transaction is being aborted: call abort_transaction again",
         };
         TransactionError::WrongState { call, state }
     }

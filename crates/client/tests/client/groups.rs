@@ -334,3 +334,46 @@ async fn a_subscription_may_change() {
     assert!(consumer.assignment().is_empty());
     consumer.assign([TopicPartition::new(first.as_str(), 0)]).expect("no subscription any more");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_has_lost_its_place_does_not_rewind_an_empty_group() {
+    let subject = Subject::start().await;
+    let (topic, group) = (subject.topic(1).await, unique("group"));
+    let mut lazy = member(config(&subject, &group).max_poll_interval(Duration::from_secs(2)), &[&topic]);
+    settle("it has all", &mut [&mut lazy], |assigned| sizes(assigned) == [1]).await;
+    let mut heir = member(config(&subject, &group), &[&topic]);
+    settle("another has all", &mut [&mut heir], |assigned| sizes(assigned) == [1]).await;
+    heir.close().await.expect("left");
+    let late = lazy.commit_offsets([(TopicPartition::new(topic.as_str(), 0), CommittedOffset::new(0))]).await;
+    assert!(matches!(late, Err(CommitError::Fenced(_))), "{late:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commits_that_wait_are_made_before_a_member_leaves() {
+    let subject = Subject::start().await;
+    let topic = subject.topic(1).await;
+    let partition = TopicPartition::new(topic.as_str(), 0);
+    let mut one = member(config(&subject, &unique("group")).auto_commit(false), &[&topic]);
+    settle("it has all", &mut [&mut one], |assigned| sizes(assigned) == [1]).await;
+    for offset in 1..=50 {
+        one.seek(&partition, offset).expect("its own");
+        drop(one.commit_async().expect("queued"));
+    }
+    one.unsubscribe().await.expect("left");
+    assert_eq!(one.committed(std::slice::from_ref(&partition)).await.expect("known")[&partition].offset, 50);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_leader_notices_that_a_topic_of_another_member_grows() {
+    let subject = Subject::start().await;
+    let (own, other) = (subject.topic(1).await, subject.topic(1).await);
+    let mut config = config(&subject, &unique("group"));
+    config.client = config.client.metadata_max_age(Duration::from_millis(300));
+    let mut leader = member(config.clone(), &[&own]);
+    settle("it leads", &mut [&mut leader], |assigned| sizes(assigned) == [1]).await;
+    let mut follower = member(config, &[&other]);
+    settle("each has its own", &mut [&mut leader, &mut follower], |assigned| sizes(assigned) == [1, 1]).await;
+    let grow = BTreeMap::from([(other, NewPartitions { total: 3, assignments: None })]);
+    assert!(subject.admin().create_partitions(grow, Execution::Apply).await.values().all(Result::is_ok));
+    settle("the new partitions", &mut [&mut leader, &mut follower], |assigned| sizes(assigned) == [1, 3]).await;
+}

@@ -166,3 +166,38 @@ async fn a_stream_goes_on_after_an_answer_with_nothing_but_a_marker() {
     eventually("all three are read", async || reader.is_finished()).await;
     reader.await.expect("in their order");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_abort_that_was_not_waited_for_cannot_become_a_commit() {
+    let subject = Subject::start().await;
+    let topic = subject.topic(1).await;
+    let producer = producer(&subject, &unique("id"));
+    producer.init_transactions().await.expect("nobody else has the id");
+    producer.begin_transaction().expect("ready");
+    producer.send(ProducerRecord::to(&topic).value("half")).await.expect("taken").await.expect("written");
+    tokio::select! {
+        biased;
+        _ = producer.abort_transaction() => return,
+        () = std::future::ready(()) => {}
+    }
+    assert!(matches!(producer.commit_transaction().await, Err(TransactionError::WrongState { .. })));
+    producer.abort_transaction().await.expect("aborted");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_record_that_the_sender_has_not_seen_yet_is_aborted_too() {
+    let subject = Subject::start().await;
+    let topic = subject.topic(1).await;
+    let producer = producer(&subject, &unique("id"));
+    producer.init_transactions().await.expect("nobody else has the id");
+    producer.begin_transaction().expect("ready");
+    // On the sender's own thread, so that it cannot come in between.
+    let aborted = tokio::spawn(async move {
+        let waiting = producer.send(ProducerRecord::to(&topic).value("no")).await.expect("taken");
+        producer.abort_transaction().await.expect("aborted");
+        waiting.await
+    });
+    let outcome =
+        tokio::time::timeout(Duration::from_secs(20), aborted).await.expect("it does not wait for the record");
+    assert_eq!(outcome.expect("no panic"), Err(SendError::Aborted));
+}

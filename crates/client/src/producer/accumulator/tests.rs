@@ -142,3 +142,10 @@ async fn many_threads_lose_nothing() {
     }
     assert_eq!((appended, taken), (4_000, 4_000));
 }
+
+#[test]
+fn keys_keep_their_partitions_while_the_metadata_names_none() {
+    let topic = accumulator(Compression::NONE).topic_with("t", 4);
+    topic.resize(0);
+    assert_eq!(topic.count(), 4);
+}

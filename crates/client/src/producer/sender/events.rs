@@ -84,6 +84,7 @@ impl Sender {
             Command::Abort(done) => {
                 self.aborting = true;
                 self.to_tell.clear();
+                self.take_up_awakened();
                 self.fail_waiting(&|_| SendError::Aborted);
                 // Who asked and has stopped waiting does not need the answer.
                 let _ = done.send(());

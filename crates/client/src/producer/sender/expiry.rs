@@ -49,7 +49,12 @@ impl Sender {
         };
         let late: Vec<u64> =
             window.batches.iter().filter(|batch| batch.created <= begun_by).map(|batch| batch.serial).collect();
-        let mut failed = !late.is_empty();
+        // Before the batches are complete: a commit that waits for them must find that they have failed.
+        if let Some(transactions) = &self.shared.transactions
+            && window.oldest().is_some_and(|at| at <= begun_by)
+        {
+            transactions.failed(None, "records were not delivered in time");
+        }
         for serial in late {
             if let Some(batch) = window.remove(serial) {
                 // The broker may have it or not: what follows waits until that is known.
@@ -60,11 +65,7 @@ impl Sender {
             }
         }
         for open in window.queue.take_older(begun_by) {
-            failed = true;
             self.shared.accumulator.complete(open.serial, timed_out(None));
-        }
-        if failed && let Some(transactions) = &self.shared.transactions {
-            transactions.failed(None, "records were not delivered in time");
         }
     }
 
