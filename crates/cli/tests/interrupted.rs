@@ -209,3 +209,13 @@ async fn a_reader_whose_pipe_is_full_can_be_stopped() {
     reader.signal("-INT");
     assert_eq!(reader.ended().await, Some(0));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_record_that_is_waited_for_and_lost_is_a_failure() {
+    let (broker, _client) = broker().await;
+    let mut command = command(&broker, &["kafka-console-producer", "--topic", "orders", "--sync"]);
+    command.stdin(Stdio::piped());
+    let mut writer = Printing::start(command, usize::MAX);
+    writer.child.stdin.take().expect("a pipe").write_all(&vec![b'x'; 2_000_000]).expect("it reads");
+    assert_eq!(writer.ended().await, Some(1));
+}

@@ -127,3 +127,33 @@ fn a_path_without_files_of_kafkas_is_named() {
         assert!(output.status.code() == Some(1) && words.contains(says), "{path}: {words}");
     }
 }
+
+#[test]
+fn a_snapshot_without_its_footer_is_damaged() {
+    let partition = Partition::new();
+    let name = "00000000000000000003-0000000001.checkpoint";
+    let control = |offset, kind: batch::ControlRecordType, value: &[u8]| {
+        let mut builder = BatchBuilder::new(offset).control();
+        builder.append(0, Some(&kind.key()), Some(value), &[]);
+        builder.build().expect("a batch of one record")
+    };
+    let header = control(0, batch::ControlRecordType::SnapshotHeader, &[0; 11]);
+    let whole = [header.clone(), control(1, batch::ControlRecordType::SnapshotFooter, &[0; 3])].concat();
+    for length in [0, header.len(), whole.len()] {
+        partition.write(name, &whole[..length]);
+        assert_eq!(partition.run("verify", &[]).status.success(), length == whole.len(), "{length} bytes");
+    }
+}
+
+#[test]
+fn texts_that_look_like_json_are_dumped_as_they_are() {
+    let partition = Partition::new();
+    let key = "123456789012345678901234";
+    let mut builder = BatchBuilder::new(0);
+    builder.append(0, Some(key.as_bytes()), Some(b"null"), &[]);
+    partition.write("00000000000000000000.log", &builder.build().expect("a batch of one record"));
+    let output = partition.run("dump", &["--records", "--json"]);
+    let document: Value = serde_json::from_slice(&output.stdout).expect("one document");
+    let record = &document["files"][0]["entries"][1];
+    assert_eq!((record["key"].as_str(), record["value"].as_str()), (Some(key), Some("null")));
+}

@@ -218,6 +218,9 @@ impl ResetOffsets {
         report: &mut Report,
     ) -> Result<BTreeMap<TopicPartition, OffsetTarget>, Failure> {
         let Some(target) = self.target.shared(Clock::system().now_ms()) else {
+            if !self.scope.topics.is_empty() {
+                return Err(Failure::usage("--from-file says which partitions are meant: leave out --topic"));
+            }
             let rows = lines.iter().filter(|(of, ..)| of.as_ref().is_none_or(|of| of == group));
             return Ok(rows.map(|(_, key, offset)| (key.clone(), OffsetTarget::Offset(*offset))).collect());
         };

@@ -198,7 +198,7 @@ impl Acls {
             names.iter().map(about).collect::<Vec<_>>()
         };
         let mut all = of(AclResourceType::Topic, &self.topic);
-        if self.resource_pattern_type == Pattern::Literal && (self.cluster || self.idempotent) {
+        if self.resource_pattern_type == Pattern::Literal && self.cluster {
             all.push(the_cluster());
         }
         all.extend(of(AclResourceType::Group, &self.group));
@@ -258,7 +258,6 @@ impl Acls {
         let producer: &[(AclResourceType, &[AclOperation])] = &[
             (AclResourceType::Topic, &[Write, Describe, Create]),
             (AclResourceType::TransactionalId, &[Write, Describe]),
-            (AclResourceType::Cluster, &[IdempotentWrite]),
         ];
         let consumer: &[(AclResourceType, &[AclOperation])] =
             &[(AclResourceType::Topic, &[Read, Describe]), (AclResourceType::Group, &[Read])];
@@ -269,6 +268,9 @@ impl Acls {
                     wanted.entry(about.clone()).or_default().extend(self.entries(&granted)?);
                 }
             }
+        }
+        if self.idempotent {
+            wanted.insert(the_cluster(), self.entries(&[Granted::One(IdempotentWrite)])?);
         }
         for (about, entries) in &mut wanted {
             entries.sort();
@@ -434,4 +436,20 @@ fn confirmed(question: &str, printed: &mut Printed) -> Result<bool, Failure> {
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer)?;
     Ok(answer.trim().eq_ignore_ascii_case("y"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_producer_concerns_the_cluster_only_and_always_when_it_is_idempotent() {
+        let of_cluster = |more: &str| {
+            let acls = Acls::parse_from(format!("kafka-acls --producer --topic t {more}").split(' '));
+            acls.wanted().expect("valid").get(&the_cluster()).map(Vec::len)
+        };
+        assert_eq!(of_cluster("--remove --cluster"), None, "no entries would mean all of them");
+        assert_eq!(of_cluster("--add --allow-principal User:a --idempotent"), Some(1));
+        assert_eq!(of_cluster("--add --allow-principal User:a --idempotent --resource-pattern-type prefixed"), Some(1));
+    }
 }

@@ -115,13 +115,15 @@ impl ConsoleProducer {
                 Ok(record) => sending.send(&record, &mut stop).await,
                 Err(words) => break Some(Failure::new(words)),
             };
-            // A record that cannot be sent does not keep the others from it, as in Kafka's tool.
+            // Without --sync a record that cannot be sent does not keep the others from it, as in Kafka's tool.
             let settled = match (sent, self.sync) {
                 (Ok(()), true) => sending.settle(&mut stop).await,
                 (outcome, _) => outcome,
             };
-            if let Err(failure) = settled {
-                terminal::error(&failure.to_string());
+            match settled {
+                Ok(()) => {}
+                Err(failure) if self.sync => break Some(failure),
+                Err(failure) => terminal::error(&failure.to_string()),
             }
         };
         let (_, settled) = sending.end(&mut stop).await;

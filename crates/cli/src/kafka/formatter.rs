@@ -3,6 +3,7 @@
 use records::describe::CoordinatorLog;
 use vltava_client::{ConsumerRecord, TimestampType};
 
+use super::java;
 use crate::log::described::document;
 use crate::output::terminal;
 
@@ -264,7 +265,11 @@ impl Deserializer {
             Deserializer::Integer => i32::from_be_bytes(exactly(bytes).ok_or_else(|| wrong(4))?).to_string(),
             Deserializer::Short => i16::from_be_bytes(exactly(bytes).ok_or_else(|| wrong(2))?).to_string(),
             Deserializer::Long => i64::from_be_bytes(exactly(bytes).ok_or_else(|| wrong(8))?).to_string(),
-            Deserializer::Float => decimal(f64::from(f32::from_be_bytes(exactly(bytes).ok_or_else(|| wrong(4))?))),
+            Deserializer::Float => {
+                let number = f32::from_be_bytes(exactly(bytes).ok_or_else(|| wrong(4))?);
+                // By way of its own digits: widened, 0.1 is 0.10000000149011612.
+                decimal(number.to_string().parse().unwrap_or(f64::from(number)))
+            }
             Deserializer::Double => decimal(f64::from_be_bytes(exactly(bytes).ok_or_else(|| wrong(8))?)),
             Deserializer::Boolean => match bytes {
                 [0] => "false".to_owned(),
@@ -282,8 +287,7 @@ impl Deserializer {
 
 /// As Java prints it: always with a fraction.
 fn decimal(number: f64) -> String {
-    let text = number.to_string();
-    if text.contains(['.', 'e', 'N', 'i']) { text } else { format!("{text}.0") }
+    java::double(number).replace("inf", "Infinity")
 }
 
 #[cfg(test)]
@@ -379,6 +383,17 @@ mod tests {
         assert_eq!(print("OffsetsMessageFormatter", "00630102", None).as_deref(), Ok(""), "a kind that is not known");
         let torn = print("OffsetsMessageFormatter", offset.0, Some("00030102"));
         assert!(torn.is_err_and(|why| why.starts_with("Could not read record at offset 7 due to: ")));
+    }
+
+    #[test]
+    fn fractions_are_printed_as_java_does() {
+        let shown = |class: &str, bytes: &[u8]| {
+            let record = ConsumerRecord { value: Some(bytes.to_vec().into()), ..record() };
+            print(&[("value.deserializer", class)], &record).expect("a number")
+        };
+        assert_eq!(shown("FloatDeserializer", &0.1_f32.to_be_bytes()), "0.1\n");
+        assert_eq!(shown("DoubleDeserializer", &1e10_f64.to_be_bytes()), "1.0E10\n");
+        assert_eq!(shown("DoubleDeserializer", &f64::NEG_INFINITY.to_be_bytes()), "-Infinity\n");
     }
 
     #[test]

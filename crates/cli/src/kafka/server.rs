@@ -118,12 +118,8 @@ impl ServerStop {
         if self.node_id.is_none() && self.process_role.is_none() {
             return true;
         }
-        let settings = node.file.as_ref().and_then(|file| {
-            let bytes = Disk::os().read(file).ok()?;
-            Some(Properties::parse("server.properties", &bytes).ok()?.effective().0)
-        });
-        let settings = settings.unwrap_or_default();
-        let value = |key: &str| settings.iter().find(|(name, _)| name == key).map(|(_, value)| value.as_str());
+        let Some(settings) = node.settings() else { return false };
+        let value = |key: &str| settings.iter().rfind(|(name, _)| name == key).map(|(_, value)| value.as_str());
         // A node without a file is number 1 and has both roles.
         let id = value("node.id").unwrap_or("1").parse().ok();
         let roles = value("process.roles").unwrap_or("broker,controller");
@@ -140,6 +136,18 @@ impl ServerStop {
 struct Node {
     pid: String,
     file: Option<PathBuf>,
+    /// What its command line sets.
+    set: Vec<(String, String)>,
+}
+
+impl Node {
+    /// Of each key the last value counts. `None` where its file cannot be read: nobody knows which node it is then.
+    fn settings(&self) -> Option<Vec<(String, String)>> {
+        let Some(file) = &self.file else { return Some(self.set.clone()) };
+        let directory = Path::new("/proc").join(&self.pid).join("cwd");
+        let bytes = Disk::os().read(&if directory.exists() { directory.join(file) } else { file.clone() }).ok()?;
+        Some([Properties::parse("server.properties", &bytes).ok()?.effective().0, self.set.clone()].concat())
+    }
 }
 
 /// The node that a line of `ps` is about: `vltava serve …`, or the program under the name `kafka-server-start`.
@@ -155,12 +163,24 @@ fn node(line: &str) -> Option<Node> {
         let is_value = std::mem::replace(&mut flag_value, matches!(*word, "--set" | "--override" | "--log"));
         !is_value && !word.starts_with('-')
     });
-    is_node.then(|| Node { pid, file: file.map(PathBuf::from) })
+    let pairs = line.split_whitespace().map(|word| word.trim_start_matches("--set=").trim_start_matches("--override="));
+    let set = pairs.filter_map(|word| crate::parse::pair(word).ok()).collect();
+    is_node.then(|| Node { pid, file: file.map(PathBuf::from), set })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_node_that_is_named_is_meant() {
+        let meant =
+            |id, line| ServerStop { process_role: None, node_id: Some(id) }.is_meant(&node(line).expect("a node"));
+        assert!(meant(1, "12 vltava serve"));
+        assert!(!meant(1, "12 vltava serve no/such.properties"));
+        assert!(!meant(1, "12 vltava serve --set node.id=2"));
+        assert!(meant(2, "12 vltava serve --set node.id=2"));
+    }
 
     #[test]
     fn nodes_are_found_among_processes() {

@@ -128,7 +128,7 @@ impl Dump {
                         true => (Some(document(&record)), None),
                         false => decoder.texts(record.key.as_ref(), record.value.as_ref()),
                     };
-                    printer.record(&record, key, value)?;
+                    printer.record(&record, key, value, is_control || decoder != Decoder::Text)?;
                 }
             }
         }
@@ -321,7 +321,13 @@ impl<W: Write> Printer<W> {
         }))
     }
 
-    fn record(&mut self, record: &batch::Record, key: Option<String>, value: Option<String>) -> io::Result<()> {
+    fn record(
+        &mut self,
+        record: &batch::Record,
+        key: Option<String>,
+        value: Option<String>,
+        is_decoded: bool,
+    ) -> io::Result<()> {
         let headers: Vec<String> =
             record.headers.iter().map(|header| String::from_utf8_lossy(&header.key).into_owned()).collect();
         let mut text = format!("    {} at {}", record.offset, record.timestamp);
@@ -334,8 +340,11 @@ impl<W: Write> Printer<W> {
             None if key.is_some() && record.value.is_none() => text.push_str(" (deleted)"),
             None => {}
         }
-        let parsed =
-            |text: &Option<String>| text.as_ref().map(|text| serde_json::from_str(text).unwrap_or(json!(text)));
+        // What users wrote stays a text: as JSON, `null` would be a deletion and long numbers would be rounded.
+        let parsed = |text: &Option<String>| match text {
+            Some(text) if is_decoded => serde_json::from_str(text).unwrap_or(json!(text)),
+            text => json!(text),
+        };
         self.entry(
             &text,
             &json!({

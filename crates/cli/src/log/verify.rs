@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use batch::{BatchView, Records};
+use batch::{BatchView, ControlRecordType, Records, control_record_type};
+use bytes::Bytes;
 use clap::Args;
 use runtime::Disk;
 use serde_json::{Value, json};
@@ -118,9 +119,10 @@ fn check(disk: &Disk, path: &Path, kind: FileKind, of_all: &str) -> (Counted, Ve
     })
 }
 
-/// A snapshot of the metadata: whole batches, and records that are known.
+/// A snapshot of the metadata: whole batches, records that are known, and the footer.
 fn snapshot(disk: &Disk, path: &Path) -> std::io::Result<(Counted, Vec<(PathBuf, Damage)>)> {
     let (mut counted, mut damages) = (Counted::default(), Vec::new());
+    let mut is_complete = false;
     let mut file = BatchFile::open(disk, path)?;
     while let Some(found) = file.next_found()? {
         match found {
@@ -132,6 +134,7 @@ fn snapshot(disk: &Disk, path: &Path) -> std::io::Result<(Counted, Vec<(PathBuf,
                     Ok(()) => {
                         let first = counted.offsets.map_or(batch.base_offset(), |(first, _)| first);
                         counted.offsets = Some((first, batch.last_offset()));
+                        is_complete = batch.is_control() && ends_with_footer(&bytes);
                         counted.batches += 1;
                         counted.records += u64::try_from(batch.count()).unwrap_or(0);
                     }
@@ -139,8 +142,17 @@ fn snapshot(disk: &Disk, path: &Path) -> std::io::Result<(Counted, Vec<(PathBuf,
             }
         }
     }
+    if !is_complete && damages.is_empty() {
+        let reason = "the snapshot ends without its footer".to_owned();
+        damages.push((path.to_owned(), Damage { position: file.len(), reason }));
+    }
     damages.extend(undecodable(disk, path)?);
     Ok((counted, damages))
+}
+
+fn ends_with_footer(control_batch: &Bytes) -> bool {
+    let last = Records::new(control_batch).ok().and_then(|records| records.map_while(Result::ok).last());
+    last.is_some_and(|it| control_record_type(it.key.as_deref()) == Ok(Some(ControlRecordType::SnapshotFooter)))
 }
 
 /// Records of the metadata that no version of ours knows.

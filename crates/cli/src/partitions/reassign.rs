@@ -63,6 +63,11 @@ impl Reassign {
             Some(file) => {
                 let plan =
                     plan_of_json(&read(file)?).map_err(|why| Failure::new(format!("{}: {why}", file.display())))?;
+                if !plan.directories.is_empty() {
+                    terminal::warn(
+                        "`log_dirs` is left out: kafka-reassign-partitions moves replicas between directories",
+                    );
+                }
                 plan.replicas.into_iter().map(|(key, nodes)| (key, Some(nodes))).collect()
             }
             None => self.moves.clone(),

@@ -153,9 +153,7 @@ impl Consume {
             consumer.subscribe(self.topics.clone())?;
         } else {
             consumer.assign(partitions.clone())?;
-            for (partition, offset) in self.offsets(&consumer, &partitions, self.from).await? {
-                consumer.seek(&partition, offset)?;
-            }
+            self.seek(&mut consumer, &partitions).await?;
         }
         let mut ends = Ends { count: self.count, ..Ends::default() };
         match self.to {
@@ -193,6 +191,16 @@ impl Consume {
             partitions.extend(chosen.into_iter().map(|partition| TopicPartition::new(topic.as_str(), partition)));
         }
         Ok(partitions)
+    }
+
+    /// Goes to `--from`, or to the end of a partition that is shorter: from beyond it the consumer would start over.
+    async fn seek(&self, consumer: &mut Consumer, partitions: &[TopicPartition]) -> Result<(), Failure> {
+        let from = self.offsets(consumer, partitions, self.from).await?;
+        let asked = from.keys().map(|partition| (partition.clone(), OffsetSpec::Latest));
+        for (partition, end) in consumer.admin().list_offsets(asked, IsolationLevel::ReadUncommitted).await {
+            consumer.seek(&partition, from[&partition].min(end?.offset.unwrap_or(i64::MAX)))?;
+        }
+        Ok(())
     }
 
     /// Where each partition begins; those that begin at an end are left to the consumer.

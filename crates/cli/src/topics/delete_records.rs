@@ -33,6 +33,10 @@ impl DeleteRecords {
             Some(file) => from_json(&read(file)?).map_err(|why| Failure::new(format!("{}: {why}", file.display())))?,
             None => self.partitions,
         };
+        let mut seen = std::collections::BTreeSet::new();
+        if let Some((key, _)) = before.iter().find(|(key, _)| !seen.insert(key.clone())) {
+            return Err(Failure::usage(format!("{key} is named twice")));
+        }
         let mut report = Report::new();
         let mut table = Table::new(&["TOPIC", "PARTITION", "FIRST OFFSET"]);
         let mut rows = Vec::new();

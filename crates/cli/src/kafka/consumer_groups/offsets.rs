@@ -86,6 +86,11 @@ async fn targets(tool: &ConsumerGroups, admin: &Admin, group: &str, printed: &mu
     if let Some(file) = &target.from_file {
         let bytes = read(file).map_err(|failure| Trouble::Call(failure.to_string()))?;
         let rows = csv::offsets(&bytes).map_err(Trouble::Call)?.into_iter();
+        if tool.group.len() != 1 && rows.as_slice().iter().any(|(of, ..)| of.is_none()) {
+            return Err(Trouble::Call(
+                "with several groups each line names its group: GROUP,TOPIC,PARTITION,OFFSET".to_owned(),
+            ));
+        }
         let rows = rows.filter(|(of, ..)| of.as_ref().is_none_or(|of| of == group));
         let targets: Targets = rows.map(|(_, key, offset)| (key, OffsetTarget::Offset(offset))).collect();
         if targets.is_empty() {

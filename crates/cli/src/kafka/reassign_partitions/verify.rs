@@ -77,7 +77,7 @@ pub(super) enum Move {
 
 impl Move {
     fn is_done(&self) -> bool {
-        !matches!(self, Move::Active { .. })
+        matches!(self, Move::Done | Move::Elsewhere(_))
     }
 
     fn text(&self, replica: &TopicPartitionReplica, target: &str) -> String {
