@@ -17,7 +17,7 @@ CLUSTER = "MkU3OEVBNTcwNTJENDM2Qg"
 WAIT = 60
 TRANSACTION_PARTITIONS = 3
 LOGGING = Path(__file__).resolve().parent.parent / "kafka/log4j2.xml"
-JAVA = ["java", "-Xmx512m", f"-Dlog4j2.configurationFile={LOGGING}", "-cp", f"{LIBS}/*"]
+JAVA = ["java", "-Xmx512m", "-XX:TieredStopAtLevel=1", f"-Dlog4j2.configurationFile={LOGGING}", "-cp", f"{LIBS}/*"]
 
 
 def properties(folder, port, controller, standalone):

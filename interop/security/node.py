@@ -83,7 +83,8 @@ def serving(kind, folder, listeners, settings, credentials=()):
         ports = {name: one.getsockname()[1] for name, one in zip(names, sockets)}
     file = Path(folder, f"{kind}.properties")
     file.write_text(properties(Path(folder, kind), listeners, ports, settings))
-    java = ["java", "-Xmx512m", f"-Dlog4j2.configurationFile={HERE.parent / 'kafka/log4j2.xml'}", f"-D{ALLOWED}=file://{folder}/keys.json",
+    java = ["java", "-Xmx512m", "-XX:TieredStopAtLevel=1",
+            f"-Dlog4j2.configurationFile={HERE.parent / 'kafka/log4j2.xml'}", f"-D{ALLOWED}=file://{folder}/keys.json",
             "-cp", f"{LIBS}/*"]
     if kind == "kafka":
         format, serve = [*java, "kafka.tools.StorageTool", "format"], [*java, "kafka.Kafka", file]
