@@ -203,8 +203,8 @@ async fn the_level_of_the_feature_says_how_records_are_written() {
         producer.end(true).await.expect("a commit");
         eventually(version, async || newest_version(&mut client).await).await;
     }
-    let count = end_of(&mut client, 0, 0).await;
-    eventually(count, async || end_of(&mut client, 0, 1).await).await;
+    // A record and a marker each.
+    eventually(10, async || end_of(&mut client, 0, 1).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
