@@ -244,10 +244,7 @@ impl Consumer {
         let divided = self.group.as_ref().and_then(|group| group.shared.divided.lock().clone());
         let changed = divided.is_some_and(|divided| {
             // The topics of other members stay known for as long as this one leads.
-            self.cluster.want_topics(
-                divided.keys().filter(|it| metadata.topic(it).is_some()),
-                Some(self.cluster.config().metadata_max_age * 2),
-            );
+            self.cluster.want_topics(divided.keys(), Some(self.cluster.config().metadata_max_age * 2));
             divided.iter().any(|(topic, count)| {
                 let info = metadata.topic(topic).filter(|info| info.error.is_none());
                 info.is_some_and(|info| info.partitions.len() != *count)
