@@ -373,6 +373,8 @@ async fn the_leader_notices_that_a_topic_of_another_member_grows() {
     settle("it leads", &mut [&mut leader], |assigned| sizes(assigned) == [1]).await;
     let mut follower = member(config, &[&other]);
     settle("each has its own", &mut [&mut leader, &mut follower], |assigned| sizes(assigned) == [1, 1]).await;
+    // Nobody polls for so long that the leader forgets the topic.
+    tokio::time::sleep(Duration::from_millis(1_500)).await;
     let grow = BTreeMap::from([(other, NewPartitions { total: 3, assignments: None })]);
     assert!(subject.admin().create_partitions(grow, Execution::Apply).await.values().all(Result::is_ok));
     settle("the new partitions", &mut [&mut leader, &mut follower], |assigned| sizes(assigned) == [1, 3]).await;
