@@ -109,7 +109,7 @@ struct Entry {
     /// What, such as read, write, describe, alter-configs or all; may be given again.
     #[arg(long, required = true, value_name = "NAME", value_parser = operation, value_delimiter = ',')]
     operation: Vec<Granted>,
-    /// From this address only; may be given again.
+    /// From this address only, or from this range of them, such as 10.0.0.0/8; may be given again.
     #[arg(long, value_name = "ADDRESS", default_value = "*")]
     host: Vec<String>,
     /// The names are beginnings of names.

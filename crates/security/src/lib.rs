@@ -3,7 +3,7 @@
 //! | question | file |
 //! |---|---|
 //! | what can be done, and to what | `operation.rs`, `resource.rs` |
-//! | what an access control entry says | `acl/mod.rs`; which entries a request means: `acl/filter.rs` |
+//! | what an access control entry says | `acl/mod.rs`, of addresses `acl/host.rs`; which entries a request means: `acl/filter.rs` |
 //! | allowed or denied, and by which entry | `authorizer.rs`, over the index in `acl/index.rs` |
 //! | what a connection remembers of that | `decision_cache.rs` |
 //! | how a password is checked | `sasl/plain.rs`, `sasl/scram/server.rs` |
@@ -25,7 +25,7 @@ mod resource;
 pub mod sasl;
 mod token;
 
-pub use acl::{Acl, AclFilter, AclHost, AclIndex, Granted, PatternType, Permission, RawFilter};
+pub use acl::{Acl, AclFilter, AclHost, AclIndex, Granted, MalformedRange, PatternType, Permission, RawFilter};
 pub use authorizer::{Authorizer, Decision, Reason, StandardAuthorizer};
 pub use decision_cache::DecisionCache;
 pub use operation::Operation;

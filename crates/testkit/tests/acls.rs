@@ -160,6 +160,25 @@ async fn a_connection_goes_by_changed_entries_from_its_next_request_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn ranges_of_addresses_allow_and_deny_who_comes_from_them() {
+    let broker = TestBroker::secured_with(&[]).await;
+    let mut admin = Client::login(broker.sasl_address(), "admin").await;
+    topics(&mut admin, &["orders"]).await;
+    let mut alice = Client::login(broker.sasl_address(), "alice").await;
+    let denied = ErrorCode::TopicAuthorizationFailed;
+    for (range, permission, then) in [
+        ("10.0.0.0/8", ALLOW, denied),
+        ("127.0.0.0/8", ALLOW, ErrorCode::None),
+        ("127.0.0.128/25", DENY, ErrorCode::None),
+        ("127.0.0.0/25", DENY, denied),
+    ] {
+        let rule = Creation { host: range.into(), ..entry("orders", LITERAL, "User:alice", WRITE, permission) };
+        assert_eq!(create(&mut admin, vec![rule]).await, [ErrorCode::None]);
+        assert_eq!(write(&mut alice, "orders").await, then, "after {range}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn entries_that_do_not_fit_are_refused_one_by_one() {
     let broker = TestBroker::secured_with(&[]).await;
     let mut admin = Client::login(broker.sasl_address(), "admin").await;
@@ -169,14 +188,13 @@ async fn entries_that_do_not_fit_are_refused_one_by_one() {
         Creation { resource_name: "".into(), ..good() },
         Creation { resource_type: CLUSTER, ..good() },
         Creation { principal: "alice".into(), ..good() },
-        Creation { host: "10.0.0.0/8".into(), ..good() },
+        Creation { host: "10.0.0.0/33".into(), ..good() },
         Creation { resource_pattern_type: 2, ..good() },
         Creation { operation: ANY, ..good() },
         Creation { permission_type: 0, ..good() },
     ];
     let refused = ErrorCode::InvalidRequest;
-    let expected =
-        [ErrorCode::None, refused, refused, refused, ErrorCode::UnsupportedVersion, refused, refused, refused];
+    let expected = [ErrorCode::None, refused, refused, refused, refused, refused, refused, refused];
     assert_eq!(create(&mut admin, entries).await, expected);
     assert_eq!(described(&mut admin, &everything()).await.len(), 1);
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use records::{MetadataRecord, RemoveAccessControlEntryRecord};
-use security::{Acl, AclFilter, CLUSTER_NAME, ResourceType};
+use security::{Acl, AclFilter, AclHost, CLUSTER_NAME, ResourceType};
 use types::{ErrorCode, Uuid};
 
 use super::draft::Draft;
@@ -88,11 +88,7 @@ fn check(acl: &Acl) -> Result<(), Refusal> {
     if acl.host.is_empty() {
         return refuse(ErrorCode::InvalidRequest, "Host pattern cannot be null or empty".to_owned());
     }
-    if acl.host.contains('/') {
-        let message = "Ranges of addresses need a metadata version that this cluster does not have".to_owned();
-        return refuse(ErrorCode::UnsupportedVersion, message);
-    }
-    Ok(())
+    AclHost::parse(&acl.host).map(|_| ()).or_else(|malformed| refuse(ErrorCode::InvalidRequest, malformed.to_string()))
 }
 
 pub(super) fn delete(draft: &mut Draft<'_>, command: &DeleteAcls) -> Vec<Result<Vec<Acl>, Refusal>> {

@@ -158,7 +158,7 @@ impl Kind {
 
 impl Bucket {
     fn enter(&mut self, acl: Acl) {
-        let rule = Rule { host: AclHost::parse(&acl.host), acl };
+        let rule = Rule { host: AclHost::parse(&acl.host).unwrap_or(AclHost::Nowhere), acl };
         match rule.acl.principal() {
             Some(principal) if principal.is_everyone() => self.everyone.push(rule),
             // No session has a principal without a kind: such an entry is there and fits nobody.

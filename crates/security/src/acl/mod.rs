@@ -1,14 +1,15 @@
 //! Access control entries (ACLs): one permission of one principal on one pattern of resources.
 
 mod filter;
+mod host;
 mod index;
 
 use std::fmt;
-use std::net::IpAddr;
 
 use types::Str;
 
 pub use filter::{AclFilter, RawFilter};
+pub use host::{AclHost, MalformedRange};
 pub use index::AclIndex;
 pub(crate) use index::Found;
 
@@ -98,36 +99,6 @@ impl Granted {
     }
 }
 
-/// From where an entry's principal comes.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum AclHost {
-    /// From anywhere.
-    Any,
-    /// From this address.
-    Address(IpAddr),
-    /// From something that is no address: nobody, since connections come from addresses.
-    Nowhere,
-}
-
-impl AclHost {
-    /// Reads the host of an entry. IPv6 addresses count by what they mean, not by how they are written.
-    pub fn parse(text: &str) -> AclHost {
-        if text == WILDCARD {
-            return AclHost::Any;
-        }
-        text.parse::<IpAddr>().map_or(AclHost::Nowhere, |address| AclHost::Address(address.to_canonical()))
-    }
-
-    /// Does a connection from this address count? An IPv4 address in IPv6 clothes is the IPv4 address.
-    pub fn admits(&self, address: IpAddr) -> bool {
-        match self {
-            AclHost::Any => true,
-            AclHost::Address(own) => *own == address.to_canonical(),
-            AclHost::Nowhere => false,
-        }
-    }
-}
-
 /// One access control entry (`AclBinding`).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Acl {
@@ -139,7 +110,7 @@ pub struct Acl {
     pub name: Str,
     /// Who, as `kind:name`.
     pub principal: Str,
-    /// From where: an address, or `*`.
+    /// From where: an address, a range of them, or `*`.
     pub host: Str,
     /// What.
     pub operation: Granted,
@@ -199,14 +170,5 @@ mod tests {
         assert_eq!((Granted::from_code(0), Granted::from_code(1), Granted::from_code(16)), (None, None, None));
         assert_eq!((PatternType::from_code(1), PatternType::from_code(2)), (None, None));
         assert_eq!((Permission::from_code(1), Permission::from_code(3)), (None, Some(Permission::Allow)));
-    }
-
-    #[test]
-    fn hosts_are_addresses_by_meaning() {
-        let loopback: IpAddr = "::1".parse().unwrap();
-        assert!(AclHost::parse("0:0:0:0:0:0:0:1").admits(loopback));
-        assert!(AclHost::parse("127.0.0.1").admits("::ffff:127.0.0.1".parse().unwrap()));
-        assert!(!AclHost::parse("localhost").admits(loopback) && !AclHost::parse("127.0.0.1").admits(loopback));
-        assert!(AclHost::parse("*").admits(loopback));
     }
 }
