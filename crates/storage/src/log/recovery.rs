@@ -175,6 +175,9 @@ struct Recovery<'a> {
     epoch: LeaderEpoch,
 }
 
+/// Snapshots of producers: offset and content.
+type Snapshots = Vec<(Offset, Vec<u8>)>;
+
 /// What the scan of one segment came to.
 struct SegmentEnd {
     /// Position after the last good batch.
@@ -218,7 +221,8 @@ impl Recovery<'_> {
             let snapshot = newest_snapshot(self.home, &mut self.snapshots, first_offset, at_most, limit)?;
             let mut producers = snapshot.unwrap_or_else(|| Producers::new(first_offset, limit));
             let from = producers.end();
-            self.scan_from(from, &mut producers)?;
+            let snapshots = self.scan_from(from, &mut producers)?;
+            self.write_snapshots(snapshots, &mut producers)?;
             if self.end >= from {
                 producers.set_end(self.end);
                 return Ok(producers);
@@ -230,7 +234,11 @@ impl Recovery<'_> {
         }
     }
 
-    fn scan_from(&mut self, from: Offset, producers: &mut Producers) -> Result<(), StorageError> {
+    /// Each further segment gets a snapshot of the producers: the one that is there may be torn, and once the segments before are deleted nothing
+    /// else knows their producers. It is written when a batch behind it was found good, since the next recovery begins there and would pass over
+    /// damage that shows between the two segments. Returns those that are not written yet.
+    fn scan_from(&mut self, from: Offset, producers: &mut Producers) -> Result<Snapshots, StorageError> {
+        let mut snapshots = Vec::new();
         (self.end, self.epoch) = (from, NO_EPOCH);
         let first = self.segments.partition_point(|segment| segment.base_offset <= from).saturating_sub(1);
         for index in first..self.segments.len() {
@@ -238,23 +246,24 @@ impl Recovery<'_> {
             if index > first && segment.base_offset < self.end {
                 // A truncation that did not reach the disk, unlike what was appended after it.
                 let reason = format!("the segment begins before offset {}, where the one before it ends", self.end);
-                return self.cut(index - 1, self.segments[index - 1].size(), reason);
+                return self.cut(index - 1, self.segments[index - 1].size(), reason).map(|()| snapshots);
             }
             if index > first && self.has_lost_before(&segment) {
                 let reason = format!("the records from offset {} to the next segment are missing", self.end);
-                return self.cut(index - 1, self.segments[index - 1].size(), reason);
+                return self.cut(index - 1, self.segments[index - 1].size(), reason).map(|()| snapshots);
             }
             if index > first {
-                // The one that is there may be torn. Once the segments before are deleted, nothing else knows their producers.
-                producers.set_end(segment.base_offset);
-                self.write_snapshot(producers)?;
+                snapshots.push((segment.base_offset, producers.to_snapshot()));
             }
             let end = self.scan_segment(&segment, from, producers)?;
+            if end.position > 0 {
+                self.write_snapshots(std::mem::take(&mut snapshots), producers)?;
+            }
             if let Some(reason) = end.broken {
-                return self.cut(index, end.position, reason);
+                return self.cut(index, end.position, reason).map(|()| snapshots);
             }
         }
-        Ok(())
+        Ok(snapshots)
     }
 
     /// Did the power go before the end of the last segment was on the disk, while this one was? The metadata log has no other gaps.
@@ -264,11 +273,12 @@ impl Recovery<'_> {
         is_whole && segment.base_offset > self.end.max(self.hints.log_start)
     }
 
-    fn write_snapshot(&mut self, producers: &mut Producers) -> Result<(), StorageError> {
-        let name = names::file_name(producers.end(), names::SNAPSHOT);
-        self.home.write(&name, &producers.to_snapshot(), false)?;
-        producers.snapshots.insert(producers.end());
-        self.snapshots.insert(producers.end());
+    fn write_snapshots(&mut self, snapshots: Snapshots, producers: &mut Producers) -> Result<(), StorageError> {
+        for (offset, content) in snapshots {
+            self.home.write(&names::file_name(offset, names::SNAPSHOT), &content, false)?;
+            producers.snapshots.insert(offset);
+            self.snapshots.insert(offset);
+        }
         Ok(())
     }
 
@@ -382,7 +392,7 @@ impl Recovery<'_> {
                 }
                 self.tidy_snapshots()?;
                 if !self.segments.is_empty() && !producers.snapshots.contains(&self.end) {
-                    self.write_snapshot(&mut producers)?;
+                    self.write_snapshots(vec![(self.end, producers.to_snapshot())], &mut producers)?;
                 }
                 producers
             }

@@ -185,6 +185,24 @@ fn damage_below_the_recovery_point_is_reported_and_nothing_is_cut() {
 }
 
 #[test]
+fn damage_that_shows_between_two_segments_is_reported_at_every_start() {
+    let mut bench = Bench::new(LogOptions { segment_bytes: 400, ..LogOptions::default() });
+    for _ in 0..2 {
+        bench.append(1, 300);
+    }
+    bench.checkpoint();
+    // No checksum covers the leader epoch: it is the next batch whose epoch seems to fall.
+    bench.tamper("00000000000000000000.log", |content| content[12] ^= 0x10);
+    for name in bench.names().iter().filter(|name| name.ends_with(".snapshot")) {
+        bench.disk.remove_file(&bench.path(name)).unwrap();
+    }
+    for start in 0..2 {
+        let codes: Vec<_> = bench.crash().iter().map(|failed| failed.error.code()).collect();
+        assert_eq!(codes, [ErrorCode::CorruptMessage], "start {start}");
+    }
+}
+
+#[test]
 fn recovery_reads_only_what_was_written_since_the_checkpoint() {
     let mut bench = Bench::new(LogOptions { index_interval_bytes: 100, ..LogOptions::default() });
     for _ in 0..20 {
