@@ -69,6 +69,7 @@ enum Load {
     Produce(Shape),
     Consume { batch_bytes: usize, readers: Readers },
     EndToEnd { records_per_second: u64, value_bytes: usize },
+    Polling { records_per_second: u64, value_bytes: usize },
     BesideWriter { records_per_second: u64, value_bytes: usize },
     Start,
     Idle,
@@ -104,6 +105,7 @@ impl Row {
             Load::Produce(_)
                 | Load::Consume { readers: Readers::Cached(1), .. }
                 | Load::EndToEnd { .. }
+                | Load::Polling { .. }
                 | Load::Topics
                 | Load::Transactions { .. }
                 | Load::Encrypted(_)
@@ -113,7 +115,7 @@ impl Row {
     /// How long the leg of a warm-up may run, so that the whole leg takes about `share`.
     pub fn warm_up_duration(&self, share: Duration) -> Duration {
         match self.load {
-            Load::EndToEnd { .. } => share / 3,
+            Load::EndToEnd { .. } | Load::Polling { .. } => share / 3,
             Load::Encrypted(_) => share / 2,
             _ => share,
         }
@@ -127,6 +129,9 @@ impl Load {
             Load::Consume { batch_bytes, readers } => consume::run(leg, *batch_bytes, *readers),
             Load::EndToEnd { records_per_second, value_bytes } => {
                 latency::run_beside_floor(leg, *records_per_second, *value_bytes)
+            }
+            Load::Polling { records_per_second, value_bytes } => {
+                latency::run_polling(leg, *records_per_second, *value_bytes)
             }
             Load::BesideWriter { records_per_second, value_bytes } => {
                 latency::run_beside_writer(leg, *records_per_second, *value_bytes)

@@ -47,6 +47,7 @@ fn rules(choice: u8) -> ProduceRules {
         timestamp_after_max_ms: if choice & 0x40 == 0 { i64::MAX } else { 3_600_000 },
         compression,
         allow_zstd: choice & 4 == 0,
+        ..ProduceRules::default()
     }
 }
 

@@ -73,12 +73,12 @@ fn read(log: &Log) {
     let middle = log.log_start_offset() / 2 + log.log_end_offset() / 2;
     for offset in [i64::MIN, -1, 0, middle, i64::MAX] {
         let _ = log.read(offset, 0, false, Isolation::LogEnd);
-        let _ = log.offset_for_timestamp(offset);
+        let _ = log.offset_for_timestamp(offset, u64::MAX);
         let _ = log.epoch_of(offset);
         let _ = log.epoch_end_offset(offset as i32);
     }
-    let _ = log.offset_for_timestamp(NOW_MS);
-    let _ = log.offset_of_max_timestamp();
+    let _ = log.offset_for_timestamp(NOW_MS, u64::MAX);
+    let _ = log.offset_of_max_timestamp(u64::MAX);
     let _ = log.epoch_starts();
     let _ = log.active_producers();
     let _ = (log.size(), log.last_stable_offset(), log.synced_offset(), log.needs_sync(NOW_MS));

@@ -12,10 +12,8 @@ use crate::raw::login;
 use crate::raw::strangers::Strangers;
 use crate::servers::{Program, Server, kafka, more_listeners};
 
-/// What a Vltava of this row may take for requests, for those of strangers among them, and for answers.
-const REQUEST_BYTES: u64 = 128 << 20;
-const STRANGER_BYTES: u64 = 16 << 20;
-const ANSWER_BYTES: u64 = 112 << 20;
+/// What a Vltava of this row may take.
+const MEMORY_BYTES: u64 = 256 << 20;
 
 /// So many records a second, end to end as in [`latency`].
 pub fn run(leg: &Leg<'_>, records_per_second: u64, value_bytes: usize) -> Result<Measurement, Failure> {
@@ -51,13 +49,6 @@ pub fn run(leg: &Leg<'_>, records_per_second: u64, value_bytes: usize) -> Result
 fn memory(program: &Program) -> (String, u64) {
     match program {
         Program::Kafka(_) => (String::new(), kafka::HEAP_BYTES),
-        Program::Vltava(_) => {
-            let settings = format!(
-                "vltava.request.memory.bytes={REQUEST_BYTES}\n\
-                 vltava.unauthenticated.memory.bytes={STRANGER_BYTES}\n\
-                 vltava.answer.memory.bytes={ANSWER_BYTES}\n"
-            );
-            (settings, REQUEST_BYTES + STRANGER_BYTES + ANSWER_BYTES)
-        }
+        Program::Vltava(_) => (format!("vltava.memory.bytes={MEMORY_BYTES}\n"), MEMORY_BYTES),
     }
 }

@@ -16,6 +16,7 @@ use crate::leg::{Latency, Leg, Measurement};
 use crate::raw::connection::Connection;
 use crate::raw::fetch::FetchFrame;
 use crate::raw::produce::{ProduceFrames, batch};
+use crate::servers::{Program, Server};
 use crate::verify;
 use crate::{floors, machine, pages};
 
@@ -77,6 +78,13 @@ pub fn run_beside_floor(leg: &Leg<'_>, records_per_second: u64, value_bytes: usi
     let period = Duration::from_nanos(1_000_000_000 / records_per_second);
     let relayed = floors::relay_us(&leg.scratch.directory().join("relay"), value_bytes, period, AWAKE);
     Ok(Measurement { bare_server_us: relayed.within("measuring a bare relay")?, ..measured })
+}
+
+/// The same, for Vltava on a server of its own that waits awake. Kafka has no such setting, and keeps the server that is warm.
+pub fn run_polling(leg: &Leg<'_>, records_per_second: u64, value_bytes: usize) -> Result<Measurement, Failure> {
+    let Program::Vltava(_) = leg.program else { return run(leg, records_per_second, value_bytes) };
+    let server = Server::start_with(leg.program, leg.scratch.place("polling")?, "vltava.idle.poll.us=1000\n")?;
+    run(&Leg { server: &server, ..*leg }, records_per_second, value_bytes)
 }
 
 /// How many a leg sends.

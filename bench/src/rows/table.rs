@@ -121,6 +121,18 @@ pub const ROWS: &[Row] = &[
         load: Load::EndToEnd { records_per_second: 2000, value_bytes: 1024 },
     },
     Row {
+        name: "end-to-end-polling",
+        what: "The same where Vltava waits awake (vltava.idle.poll.us=1000), which is not its default; Kafka as before",
+        figures: &[
+            lower("p50", "µs", Times(3.0), |leg| leg.latency.p50_us),
+            lower("p99", "µs", Nothing, |leg| leg.latency.p99_us),
+            lower("p99.9", "µs", Nothing, |leg| leg.latency.p999_us),
+            lower("broker CPU", "µs/record", Nothing, broker_cpu_per_record),
+        ],
+        most_rounds: ANY,
+        load: Load::Polling { records_per_second: 2000, value_bytes: 1024 },
+    },
+    Row {
         name: "start",
         what: "Start in an empty, formatted directory: from exec to the first answer to ApiVersions",
         figures: &[

@@ -27,8 +27,7 @@ pub(crate) fn rebuild(
         builder = builder.transactional();
     }
     walk_records(batch, limit, |_, record, _| {
-        let headers: Vec<_> = record.headers().collect();
-        builder.append(record.create_time(batch), record.key, record.value, &headers);
+        builder.append_record(record.create_time(batch), record.key, record.value, record.headers());
         ControlFlow::Continue(())
     })?;
     builder.build()

@@ -33,6 +33,8 @@ pub struct ProduceRules {
     pub compression: Option<Compression>,
     /// May the client send zstd? Produce versions before 7 may not.
     pub allow_zstd: bool,
+    /// Its records may unpack to so many bytes, if [`DecompressionLimit::for_packed`] allows as many.
+    pub max_unpacked_bytes: u64,
 }
 
 impl Default for ProduceRules {
@@ -46,6 +48,7 @@ impl Default for ProduceRules {
             timestamp_after_max_ms: 3_600_000,
             compression: None,
             allow_zstd: true,
+            max_unpacked_bytes: u64::MAX,
         }
     }
 }
@@ -118,7 +121,8 @@ pub fn validate_produce(records: &Bytes, rules: &ProduceRules, now_ms: i64) -> R
     check_size(batch.bytes().len(), rules)?;
     batch.check_crc()?;
     check_header(batch.header())?;
-    let limit = DecompressionLimit::for_packed(batch.body().len());
+    let limit =
+        DecompressionLimit::for_packed(batch.body().len()).min(DecompressionLimit::bytes(rules.max_unpacked_bytes));
     let found = check_records(&batch, rules, limit, now_ms)?;
 
     let target = match rules.compression {

@@ -1,5 +1,6 @@
 //! Metrics and health over HTTP, on a listener of their own: `/metrics` (Prometheus text) and `/health`.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use axum::Router;
@@ -7,19 +8,36 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
+use axum::serve::Listener;
+use hyper::server::conn::http1;
+use hyper_util::rt::TokioIo;
+use hyper_util::service::TowerToHyperService;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::node::Node;
 
 /// Prometheus' text format.
 const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
+/// Each connection may hold a page. For one more the oldest is closed: who connects and says nothing keeps nobody out.
+const CONNECTIONS: usize = 8;
+/// The longest head of a request.
+const BUFFER_BYTES: usize = 16 * 1024;
+
 /// Serves until `stop`.
-pub(crate) async fn serve(listener: TcpListener, node: Arc<Node>, stop: CancellationToken) {
+pub(crate) async fn serve(mut listener: TcpListener, node: Arc<Node>, stop: CancellationToken) {
     let pages = Router::new().route("/metrics", get(metrics)).route("/health", get(health)).with_state(node);
-    if let Err(error) = axum::serve(listener, pages).with_graceful_shutdown(stop.cancelled_owned()).await {
-        tracing::error!(%error, "the metrics listener failed");
+    let mut open: VecDeque<AbortOnDropHandle<_>> = VecDeque::new();
+    while let Some((stream, _)) = stop.run_until_cancelled(Listener::accept(&mut listener)).await {
+        open.retain(|connection| !connection.is_finished());
+        if open.len() == CONNECTIONS {
+            open.pop_front();
+        }
+        let pages = TowerToHyperService::new(pages.clone());
+        let connection = http1::Builder::new().max_buf_size(BUFFER_BYTES).serve_connection(TokioIo::new(stream), pages);
+        open.push_back(AbortOnDropHandle::new(tokio::spawn(connection)));
     }
 }
 

@@ -30,6 +30,7 @@ mod partition;
 mod producer_ids;
 mod quotas;
 mod router;
+mod session;
 #[cfg(test)]
 mod simulation;
 mod tasks;

@@ -1,157 +1,28 @@
 //! From a frame to its handler, and from a response to the segments that are sent.
 
-use std::future::poll_fn;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
+use metadata::Command;
 use metadata::image::QuotaKey;
 use net::{Answer, ConnectionInfo, Entrance, Reply, Segment, Service};
 use observe::Seldom;
-use parking_lot::Mutex;
 use runtime::FileSlice;
-use security::{DecisionCache, Operation, Principal, Resource, ResourceType};
-use tokio::sync::Notify;
+use security::{Operation, Principal, Resource, ResourceType};
+use types::{ErrorCode, Str};
 use wire::{ApiKey, Message, Piece, RequestHeader};
 
 use crate::api;
 use crate::audit::Audit;
 use crate::authentication::{Authentication, Door, Heard};
 use crate::authorization::{Asked, Question};
-use crate::metrics::{Answered, Introduced, Software, Traffic};
+use crate::metrics::{Answered, Traffic};
 use crate::node::Node;
-use crate::partition::{Partition, Precedence};
 use crate::quotas::{Charge, Place};
-
-/// What the node remembers of a connection.
-#[derive(Debug)]
-pub(crate) struct Session {
-    info: ConnectionInfo,
-    /// The listener is for controllers and those who administer them.
-    for_controllers: bool,
-    door: Arc<Door>,
-    authentication: Authentication,
-    /// What its user may do, as far as requests have wanted it.
-    decisions: Mutex<DecisionCache>,
-    /// What the client says it is, from its ApiVersions request.
-    software: OnceLock<Introduced>,
-    /// Partitions with records that requests of this connection have queued: [`Session::settle`] writes them.
-    queued: Mutex<Vec<Arc<Partition>>>,
-    /// How long it took to write them, in nanoseconds, where somebody has a quota for it; the next answer pays.
-    write_time: AtomicU64,
-    /// Those who wait for what this connection writes go before its answers.
-    readers: Precedence,
-    /// Requests that have arrived, so that a held answer can give way to those behind it.
-    arrivals: AtomicU64,
-    arrived: Notify,
-}
-
-impl Session {
-    pub(crate) fn id(&self) -> u64 {
-        self.info.id
-    }
-
-    /// The name of the listener: answers carry the addresses of the same listener.
-    pub(crate) fn listener(&self) -> &str {
-        &self.info.listener
-    }
-
-    /// The client has said what it is; what it says first counts.
-    pub(crate) fn introduce(&self, clients: &Software, name: &str, version: &str) {
-        self.software.get_or_init(|| clients.introduce(&self.info.listener, name, version));
-    }
-
-    /// What the client is, if it has said so (ApiVersions 3 and later).
-    pub(crate) fn software(&self) -> Option<&str> {
-        self.software.get().map(Introduced::name)
-    }
-
-    /// How many requests have arrived so far.
-    pub(crate) fn arrivals(&self) -> u64 {
-        self.arrivals.load(Ordering::SeqCst)
-    }
-
-    fn note_arrival(&self) {
-        self.arrivals.fetch_add(1, Ordering::SeqCst);
-        self.arrived.notify_waiters();
-    }
-
-    /// Returns when more than `seen` requests have arrived.
-    pub(crate) async fn another_after(&self, seen: u64) {
-        // Listens before it looks, so that none is missed.
-        let arrived = self.arrived.notified();
-        if self.arrivals() <= seen {
-            arrived.await;
-        }
-    }
-
-    /// A request has queued records on this partition. It must wait for [`Session::settled`] before it looks at the result.
-    pub(crate) fn has_queued_on(&self, partition: &Arc<Partition>) {
-        let mut queued = self.queued.lock();
-        if queued.last().is_none_or(|last| !Arc::ptr_eq(last, partition)) {
-            queued.push(partition.clone());
-        }
-    }
-
-    /// Writes what the requests so far have queued.
-    fn settle(&self) {
-        let mut queued = std::mem::take(&mut *self.queued.lock());
-        // Requests that arrive together mostly name the same partitions.
-        let mut seen = foldhash::HashSet::default();
-        if queued.len() > 1 {
-            seen.reserve(queued.len());
-            queued.retain(|partition| seen.insert(Arc::as_ptr(partition)));
-        }
-        queued.iter().for_each(|partition| partition.write_queued(&self.readers));
-    }
-
-    /// Returns when what this request queued is written. The connection does that, and polls again, once it has started all
-    /// requests that are at hand ([`Service::settle`]): nobody has to be woken.
-    pub(crate) async fn settled(&self) {
-        let mut started = false;
-        poll_fn(|_| if std::mem::replace(&mut started, true) { Poll::Ready(()) } else { Poll::Pending }).await;
-    }
-
-    /// Those who wait for what this connection writes go before its answers.
-    pub(crate) fn readers(&self) -> &Precedence {
-        &self.readers
-    }
-
-    /// How long it took to write what was queued, since this was asked last.
-    pub(crate) fn take_write_time(&self) -> Duration {
-        Duration::from_nanos(self.write_time.swap(0, Ordering::Relaxed))
-    }
-
-    /// What the listener asks of those who connect.
-    pub(crate) fn door(&self) -> &Door {
-        &self.door
-    }
-
-    /// How far the connection has come in showing who it is.
-    pub(crate) fn authentication(&self) -> &Authentication {
-        &self.authentication
-    }
-
-    /// Is the listener one for controllers?
-    pub(crate) fn is_for_controllers(&self) -> bool {
-        self.for_controllers
-    }
-
-    /// From where.
-    pub(crate) fn host(&self) -> IpAddr {
-        self.info.peer.ip()
-    }
-}
-
-impl Drop for Session {
-    /// The connection ended in the middle of a request, by a panic: what was queued is in the way of others until it is written.
-    fn drop(&mut self) {
-        self.settle();
-    }
-}
+use crate::session::Session;
 
 /// A request on its way: where it came from, what it is.
 pub(crate) struct Context {
@@ -160,6 +31,8 @@ pub(crate) struct Context {
     header: RequestHeader,
     api: ApiKey,
     bytes: usize,
+    /// About how much memory the request and its answer may take; known once it is read.
+    pub(crate) memory: usize,
     started: Duration,
     audit: Audit,
 }
@@ -180,6 +53,11 @@ impl Context {
         self.header.client_id.as_deref().unwrap_or("")
     }
 
+    /// Lets go of the buffer that the request came in.
+    pub(crate) fn detach(&mut self) {
+        self.header.client_id = self.header.client_id.as_ref().map(Str::detached);
+    }
+
     /// May the connection's user do this? A denial is worth a line in the audit log.
     pub(crate) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.ask(operation, resource, 1, Asked::ToDo)
@@ -198,7 +76,7 @@ impl Context {
     fn ask(&self, operation: Operation, resource: Resource<'_>, times: usize, asked: Asked) -> bool {
         let Some(principal) = self.principal() else { return false };
         let question = Question { principal, host: self.session.host(), operation, resource, times, api: self.api };
-        self.node.authorization.allows(&question, asked, &self.session.decisions, &self.audit)
+        self.node.authorization.allows(&question, asked, self.session.decisions(), &self.audit)
     }
 
     /// May the connection's user do this to any resource of a kind?
@@ -215,7 +93,13 @@ impl Context {
 
     /// Who is on the connection; none before that is known.
     pub(crate) fn principal(&self) -> Option<&Principal> {
-        self.session.authentication.principal()
+        self.session.authentication().principal()
+    }
+
+    /// Asks the controller, in the order of coming, as soon as there is memory for the question and its answer.
+    pub(crate) async fn ask_controller(&self, command: Command) -> Result<metadata::Answer, ErrorCode> {
+        let memory = Arc::new(self.node.memory.work.for_controller().acquire(self.memory).await);
+        self.node.cluster.ask_holding(command, Some(memory.clone())).await
     }
 
     /// What is needed to answer once the handler has taken the context.
@@ -350,6 +234,9 @@ fn segment(piece: Piece, slices: &[FileSlice]) -> Option<Segment> {
     }
 }
 
+/// What a login may keep between two messages: SCRAM has the client's nonce three times.
+const LOGIN_BYTES: usize = 28 * 1024;
+
 /// Serves the connections of one listener.
 pub(crate) struct Router {
     pub(crate) node: Arc<Node>,
@@ -369,23 +256,16 @@ impl Service for Router {
     }
 
     fn connected(&self, info: ConnectionInfo) -> Arc<Session> {
-        Arc::new(Session {
-            authentication: Authentication::new(&self.door, info.certificate.as_deref(), self.node.clock.monotonic()),
-            info,
-            for_controllers: self.for_controllers,
-            door: self.door.clone(),
-            decisions: Mutex::default(),
-            software: OnceLock::new(),
-            queued: Mutex::default(),
-            write_time: AtomicU64::new(0),
-            readers: Precedence::default(),
-            arrivals: AtomicU64::new(0),
-            arrived: Notify::new(),
-        })
+        Arc::new(Session::new(info, self.door.clone(), self.for_controllers, self.node.clock.monotonic()))
     }
 
     fn is_admitted(&self, session: &Session) -> bool {
-        session.authentication.principal().is_some()
+        session.authentication().principal().is_some()
+    }
+
+    fn memory(&self, session: &Session) -> usize {
+        let login = if session.authentication().is_open() { 0 } else { LOGIN_BYTES };
+        login + session.decisions().lock().bytes()
     }
 
     /// The number of the API, with which every request begins.
@@ -396,7 +276,7 @@ impl Service for Router {
     fn call(&self, session: &Arc<Session>, frame: Bytes) -> Reply {
         let started = self.node.clock.monotonic();
         session.note_arrival();
-        if session.authentication.takes_bare_tokens() {
+        if session.authentication().takes_bare_tokens() {
             return self.bare_token(session, &frame, started);
         }
         let bytes = frame.len();
@@ -412,7 +292,7 @@ impl Service for Router {
             }
         };
         let version = header.request_api_version;
-        if let Some(reason) = not_now(&session.authentication, api, started) {
+        if let Some(reason) = not_now(session.authentication(), api, started) {
             if reason == SESSION_ENDED {
                 self.node.metrics.expired_sessions.add(1);
             }
@@ -425,14 +305,14 @@ impl Service for Router {
         }
         // Nobody asks for them, and they may be as long as the frame.
         header.unknown_tags = Default::default();
+        let (node, audit) = (self.node.clone(), Audit::default());
+        let mut context = Context { node, session: session.clone(), header, api, bytes, memory: bytes, started, audit };
         if api != ApiKey::Produce {
             // What was sent before must be visible to it.
             session.settle();
             // A request that waits must not hold the whole buffer that it came in.
-            header.client_id = header.client_id.map(|client_id| client_id.detached());
+            context.detach();
         }
-        let (node, session, audit) = (self.node.clone(), session.clone(), Audit::default());
-        let context = Context { node, session, header, api, bytes, started, audit };
         match api::row(api).filter(|row| row.is_served_on(self.for_controllers)) {
             Some(row) if api.stable_versions().contains(&version) => row.call(context, body),
             // A client from the future must learn what we speak (KIP-511).
@@ -451,6 +331,10 @@ impl Service for Router {
         }
     }
 
+    fn is_behind(&self, session: &Session) -> bool {
+        session.is_behind()
+    }
+
     fn settle(&self, session: &Arc<Session>) {
         if !self.node.quotas.limit(QuotaKey::RequestPercentage) {
             return session.settle();
@@ -458,15 +342,17 @@ impl Service for Router {
         let began = self.node.clock.monotonic();
         session.settle();
         let took = self.node.clock.monotonic().saturating_sub(began);
-        session.write_time.fetch_add(took.as_nanos() as u64, Ordering::Relaxed);
+        session.add_write_time(took);
     }
 
     fn received(&self, bytes: usize) {
         self.traffic.incoming.add(bytes as u64);
+        self.node.memory.ceiling.keep();
     }
 
     fn sent(&self, bytes: usize) {
         self.traffic.outgoing.add(bytes as u64);
+        self.node.memory.ceiling.keep();
     }
 
     fn sent_late(&self, kind: i16, after: Duration) {
@@ -490,7 +376,7 @@ impl Router {
                 Answer::Send(vec![Segment::Bytes(frame.into())])
             }
             Heard::Refused { .. } => {
-                let delay = session.door.failure_delay;
+                let delay = session.door().failure_delay;
                 return Box::pin(async move {
                     tokio::time::sleep(delay).await;
                     Answer::Close

@@ -37,13 +37,15 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use runtime::heap;
 use serde_json::json;
 
 use crate::output::terminal;
 
-/// Blocks are freed on other threads than they are made on: frames by whoever answers last.
+/// Blocks are freed on other threads than they are made on: frames by whoever answers last. By its count connections know what their
+/// requests hold.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: heap::Allocator = heap::ALLOCATOR;
 
 /// Vltava: Apache Kafka as one native program.
 #[derive(Debug, Parser)]

@@ -58,16 +58,16 @@ fn a_host_that_is_not_here_is_not_taken_for_a_port_that_is_taken() {
 }
 
 #[test]
-fn an_advertised_name_without_an_address_is_told() {
+fn an_advertised_name_without_an_address_is_refused_unless_only_clients_know_it() {
     let directory = tempfile::tempdir().expect("a directory");
     let advertised = "advertised.listeners=PLAINTEXT://no-such-host.invalid:9092";
-    let set = ["--set", LISTENERS, "--set", advertised, "--set", "vltava.metrics.listener="];
-    let output = vltava(&[&["serve", "--check", "--json"], &set[..]].concat(), directory.path());
-    let words = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && words.contains("no-such-host.invalid"), "{words}");
-    let document: serde_json::Value = serde_json::from_slice(&output.stdout).expect("one document");
-    assert!(document["warnings"].to_string().contains("no-such-host.invalid"), "{document}");
-    assert_eq!(document["node_id"], 1);
+    let serve = ["serve", "--set", LISTENERS, "--set", advertised, "--set", "vltava.metrics.listener="];
+    let run = |more: &[&str]| vltava(&[&serve, more].concat(), directory.path());
+    let told = ["no-such-host.invalid", "correct advertised.listeners", "vltava.advertised.listeners.verify=false"];
+    refused(&run(&["--check"]), &told);
+    refused(&run(&[]), &told);
+    assert!(!directory.path().join("vltava-data").exists());
+    assert!(run(&["--check", "--set", told[2]]).status.success());
 }
 
 /// Standard output that cannot be written is no reason to end in a panic, which has the exit code 101.

@@ -14,6 +14,7 @@ pub(crate) fn check(settings: &Settings, errors: &mut Vec<ConfigError>) {
     check_limits(settings, errors);
     check_replication(settings, errors);
     check_groups(settings, errors);
+    crate::memory::check(settings, errors);
 }
 
 fn check_node(settings: &Settings, errors: &mut Vec<ConfigError>) {

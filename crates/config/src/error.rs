@@ -162,6 +162,13 @@ pub enum Warning {
         /// The variable.
         variable: String,
     },
+    /// A limit is set to more than its share of the node's memory.
+    HeldToShare {
+        /// The key.
+        key: &'static str,
+        /// What is in force.
+        most: i64,
+    },
 }
 
 impl Warning {
@@ -173,6 +180,7 @@ impl Warning {
             | Warning::Inert { key, .. }
             | Warning::Duplicate { key, .. }
             | Warning::NoProvider { key, .. } => key,
+            Warning::HeldToShare { key, .. } => key,
         }
     }
 }
@@ -187,6 +195,9 @@ impl fmt::Display for Warning {
             Warning::Inert { key, reason } => write!(f, "{key} is set but has no effect here: {reason}"),
             Warning::Duplicate { key, file, line } => {
                 write!(f, "{file}:{line}: {key} is set more than once; this last one counts")
+            }
+            Warning::HeldToShare { key, most } => {
+                write!(f, "{key} is held to {most}, its share of the node's memory; raise vltava.memory.bytes for more")
             }
             Warning::NoProvider { key, variable } => {
                 write!(

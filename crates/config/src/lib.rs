@@ -7,6 +7,7 @@
 //! | why a key has no effect | `reason.rs` |
 //! | the file's syntax | `properties.rs`; variables in it, `providers.rs` |
 //! | the checked values of a node | `settings.rs`, of one listener `listener_value.rs`, with the rules between keys in `checks.rs` and `listeners.rs` |
+//! | which share of the node's memory a limit has | `memory.rs` |
 //! | changes at run time | `dynamic.rs`, and which value wins in `resolve.rs` |
 //! | a topic's or a group's values, typed | `topic_options.rs`, `group_options.rs` |
 
@@ -21,6 +22,7 @@ mod key;
 mod layered;
 mod listener_value;
 mod listeners;
+mod memory;
 mod nearest;
 mod own;
 mod properties;

@@ -10,8 +10,23 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "vltava.log.padding.writes.per.second" Int = Is("200"), AtLeast(-1), Low, ReadOnly, Yes;
         "While a log is written so often, up to 1 MiB of zeros follow its last batch: writing and syncing over them takes \
         half the time. -1 for never, as suits file systems that copy on write."
+    "vltava.idle.poll.us" Int = Is("0"), Between(0, 10000), Medium, ReadOnly, Yes;
+        "While requests come at shorter intervals than so many microseconds, one thread waits for the next without sleeping: \
+        less latency for the price of a processor. 0: never. Linux only."
     "vltava.metrics.listener" Str = Is("localhost:9644"), HostPortOrEmpty, Medium, ReadOnly, Yes;
         "Where metrics and health are served over HTTP, as `host:port`. Empty: nowhere."
+    "vltava.advertised.listeners.verify" Bool = Is("true"), Any, Medium, ReadOnly, Yes;
+        "Whether the node refuses to start when a name in `advertised.listeners` has no address. Turn it off where only clients \
+        can resolve the name, or where the name exists only once the node is up."
+    "vltava.memory.bytes" Long = Is("-1"), AtLeast(-1), High, ReadOnly, Yes;
+        "The most memory that this node takes, in bytes, 268435456 at least; -1: half of what the machine or the container has. \
+        Every other limit of memory is held to its share of this one."
+    "vltava.connection.memory.bytes" Long = Is("8589934592"), AtLeast(1048576), Medium, ReadOnly, Yes;
+        "The most memory that all connections hold with their buffers, requests in work and answers, in bytes; beyond it \
+        those that hold most are closed."
+    "vltava.work.memory.bytes" Long = Is("8589934592"), AtLeast(16777216), Medium, ReadOnly, Yes;
+        "The most memory for reading requests, unpacking batches and making answers, in bytes. Work that needs more than \
+        a thread's part of it is done one piece after the other; what needs more than half is refused."
     "vltava.request.memory.bytes" Long = Is("268435456"), AtLeast(1048576), High, ReadOnly, Yes;
         "The most memory that received requests in work take on this node, in bytes; when it is used up, connections \
         wait. Never less than one request of `socket.request.max.bytes`."
@@ -49,6 +64,12 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "The most memory that transactional ids take on this node, with the partitions of their transactions, in bytes."
     "vltava.max.producers.per.partition" Int = Is("100000"), AtLeast(1), Medium, ReadOnly, Yes;
         "The most idempotent producers remembered for one partition."
+    "vltava.producer.memory.bytes" Long = Is("4294967296"), AtLeast(1048576), Medium, ReadOnly, Yes;
+        "The most memory for what all partitions remember of idempotent producers, in bytes. From three quarters on those \
+        are forgotten that were idle for an hour; at the limit new ones are refused with an error that clients retry."
+    "vltava.index.memory.bytes" Long = Is("8589934592"), AtLeast(1048576), Medium, ReadOnly, Yes;
+        "The most memory for the indexes of segments that are being written, in bytes; beyond it the segments with the \
+        largest ones are closed early."
     "vltava.disk.warn.bytes" Long = Is("4294967296"), AtLeast(0), Medium, ReadOnly, Yes;
         "When the disk of a log directory has less free space, the log and the metrics say so. At most a tenth of the disk."
     "vltava.disk.refuse.producers.bytes" Long = Is("536870912"), AtLeast(0), High, ReadOnly, Yes;

@@ -13,6 +13,7 @@ use crate::checks;
 use crate::error::{ConfigError, HIDDEN, Warning};
 use crate::key::{Acted, DefaultValue, Key, Scope, Synonym};
 use crate::listeners::{self, ListenerTexts, Listeners, host_port};
+use crate::memory;
 use crate::nearest::nearest;
 use crate::providers::is_setting_of_a_provider;
 use crate::quorum_voters::Voter;
@@ -95,7 +96,36 @@ impl Settings {
         let mut merged = self.explicit.clone();
         merged.extend(for_all.iter().chain(for_this).map(|(key, value)| (key.clone(), value.clone())));
         let merged: Vec<(String, String)> = merged.into_iter().collect();
-        Settings::from_properties(&merged).map(|(settings, _)| settings)
+        Settings::from_properties(&merged).map(|(settings, _)| settings.within(self.get_long(memory::TOTAL)))
+    }
+
+    /// These settings on a machine, or in a container, with so many bytes of memory: `vltava.memory.bytes` has a value, and every limit of
+    /// memory is held to its share of it.
+    pub fn on_machine(self, memory_bytes: u64) -> Settings {
+        match self.get_long(memory::TOTAL) {
+            ..0 => self.within(memory::of_machine(memory_bytes)),
+            total => self.within(total),
+        }
+    }
+
+    fn within(mut self, total: i64) -> Settings {
+        if total > 0 {
+            self.values.insert(memory::TOTAL, Value::Int(total));
+            for (key, most) in memory::shares(total) {
+                self.values.insert(key, Value::Int(self.get_long(key).min(most)));
+            }
+        }
+        self
+    }
+
+    /// For how many threads that serve there is memory.
+    pub fn most_threads(&self) -> usize {
+        usize::try_from(self.get_long(memory::TOTAL)).map_or(usize::MAX, |total| total / memory::THREAD_BYTES)
+    }
+
+    /// Warnings about the keys that [`Settings::on_machine`] has made smaller than they were set.
+    pub fn held_down(&self) -> Vec<Warning> {
+        memory::held_down(self)
     }
 
     /// What the file says about a key, if anything; also of listener-prefixed and unknown keys.

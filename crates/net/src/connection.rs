@@ -3,16 +3,18 @@
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
 use std::io;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use runtime::heap::Meter;
 use runtime::{Budget, Permit};
 use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use crate::frames::{Cut, FrameError, Frames};
+use crate::holdings::Holding;
 use crate::outbox::Outbox;
 use crate::transport::Transport;
 use crate::turn::Turn;
@@ -24,6 +26,8 @@ use crate::{Admission, Answer, Reply, Segment, Service};
 const NARROW_OUTBOX_LIMIT: usize = 64 * 1024;
 /// So much memory of answers that wait is not counted.
 const UNCOUNTED_ANSWERS: usize = 128 * 1024;
+/// When requests that arrived together have taken so much memory, it is counted before the next one is started.
+const UNCOUNTED_WORK: isize = 1024 * 1024;
 /// How often a connection is looked at that has sent a part of a frame, or does not read its answers.
 const PARTIAL_CHECK: Duration = Duration::from_secs(5);
 /// How old an unfinished frame may be while others wait for memory, and how long answers may wait to be read.
@@ -44,6 +48,8 @@ pub(crate) enum End {
     Stalled,
     #[error("its answers were not read and held memory that others need")]
     Deaf,
+    #[error("connections held too much memory (vltava.connection.memory.bytes), and it was among those that held most")]
+    Evicted,
     #[error("not authenticated in time")]
     Unknown,
     #[error("the TLS handshake failed: {0}")]
@@ -75,14 +81,19 @@ struct InFlight {
     kind: i16,
     reply: Reply,
     answer: Option<Answer>,
+    /// The memory that it has taken, with that of those which were started before it in one go.
+    memory: usize,
 }
 
-pub(crate) struct Connection<S: Service> {
+pub(crate) struct Connection<'h, S: Service> {
     service: Arc<S>,
     session: Arc<S::Session>,
     stream: Transport,
     frames: Frames,
     in_flight: VecDeque<InFlight>,
+    /// The memory of all that are in flight.
+    in_work: usize,
+    holding: &'h Holding,
     /// Bytes of answers that are known and wait for those before them.
     held_back: usize,
     outbox: Outbox,
@@ -106,8 +117,14 @@ pub(crate) struct Connection<S: Service> {
     ending: Option<End>,
 }
 
-impl<S: Service> Connection<S> {
-    pub(crate) fn new(service: Arc<S>, session: Arc<S::Session>, stream: Transport, bounds: Bounds) -> Connection<S> {
+impl<'h, S: Service> Connection<'h, S> {
+    pub(crate) fn new(
+        service: Arc<S>,
+        session: Arc<S::Session>,
+        stream: Transport,
+        bounds: Bounds,
+        holding: &'h Holding,
+    ) -> Connection<'h, S> {
         let now = Instant::now();
         let admitted_by = (!service.is_admitted(&session)).then(|| now + bounds.admission.patience);
         let frames = match admitted_by {
@@ -116,6 +133,9 @@ impl<S: Service> Connection<S> {
                 Frames::of_stranger(bounds.admission.frame_bytes.min(bounds.frame), bounds.admission.budget.clone())
             }
         };
+        if admitted_by.is_none() {
+            holding.admit();
+        }
         let first_look = [bounds.idle.map(|idle| now + idle), admitted_by].into_iter().flatten().min();
         Connection {
             service,
@@ -123,6 +143,8 @@ impl<S: Service> Connection<S> {
             stream,
             frames,
             in_flight: VecDeque::new(),
+            in_work: 0,
+            holding,
             held_back: 0,
             outbox: Outbox::default(),
             unsent: Unsent::default(),
@@ -145,7 +167,7 @@ impl<S: Service> Connection<S> {
     /// After `stop` no further request is read, after `cut` none is waited for.
     pub(crate) async fn serve(mut self, stop: CancellationToken, cut: CancellationToken) -> End {
         let mut stopping = Box::pin(stop.cancelled_owned());
-        let mut cutting = Box::pin(cut.cancelled_owned());
+        let mut cutting = pin!(cut.cancelled());
         let end = poll_fn(|context| {
             if cutting.as_mut().poll(context).is_ready() {
                 return Poll::Ready(End::Stopping);
@@ -158,7 +180,12 @@ impl<S: Service> Connection<S> {
         })
         .await;
         if !matches!(end, End::Io(_)) {
-            self.stream.close().await;
+            tokio::select! {
+                biased;
+                () = self.stream.close() => {}
+                // Others may be waiting for its memory.
+                () = cut.cancelled() => {}
+            }
         }
         // What is whole was started before the end was read.
         if matches!(end, End::Peer) && self.frames.is_partial() { End::Torn } else { end }
@@ -168,7 +195,7 @@ impl<S: Service> Connection<S> {
         if let Poll::Ready(end) = self.poll_alarm(context) {
             return Poll::Ready(end);
         }
-        self.poll_replies(0, context);
+        self.poll_replies(0, true, context);
         self.poll_pause(context);
         let mut turn = Turn::default();
         loop {
@@ -184,14 +211,18 @@ impl<S: Service> Connection<S> {
             }
             // An answer may just have begun the pause, whose end must wake this task.
             self.poll_pause(context);
-            self.count_answers();
+            self.count_memory();
             if self.ending.is_some() || !self.has_room() {
                 // What it waits for it could not use, and those behind it would wait for it.
                 self.waiting_for_memory = None;
                 return Poll::Pending;
             }
+            if self.holding.is_crowded() {
+                context.waker().wake_by_ref();
+                return Poll::Pending;
+            }
             std::task::ready!(turn.poll_go_on(context));
-            match self.poll_receive(&mut turn, context) {
+            match self.weighed(|it| it.poll_receive(&mut turn, context)) {
                 Poll::Ready(Ok(())) => {}
                 // Nobody is there any more to hear an answer.
                 Poll::Ready(Err(end @ End::Io(_))) => return Poll::Ready(end),
@@ -208,7 +239,7 @@ impl<S: Service> Connection<S> {
                     if let Poll::Ready(Err(error)) = self.poll_send(context) {
                         return Poll::Ready(End::Io(error));
                     }
-                    self.count_answers();
+                    self.count_memory();
                     return Poll::Pending;
                 }
             }
@@ -232,7 +263,7 @@ impl<S: Service> Connection<S> {
     }
 
     fn has_room(&self) -> bool {
-        if self.is_crowded {
+        if self.is_crowded || self.service.is_behind(&self.session) {
             return false;
         }
         let (pipeline, outbox) = match self.admitted_by {
@@ -246,13 +277,38 @@ impl<S: Service> Connection<S> {
         !is_paused && self.in_flight.len() < pipeline && self.outbox.bytes() + self.held_back < outbox
     }
 
+    /// Receives, and charges the last request that it leaves in flight with the memory that was taken meanwhile and is counted nowhere else:
+    /// what the requests have become, and buffers that they keep from being freed.
+    fn weighed<T>(&mut self, receive: impl FnOnce(&mut Self) -> T) -> T {
+        let counted = |it: &Self| (it.frames.memory() + it.outbox.memory()).cast_signed();
+        let (meter, before, in_flight) = (Meter::start(), counted(self), self.in_flight.len());
+        let received = receive(self);
+        let taken = usize::try_from(meter.taken() - (counted(self) - before)).unwrap_or(0);
+        if let Some(last) = self.in_flight.iter_mut().skip(in_flight).next_back() {
+            last.memory += taken;
+            self.in_work += taken;
+        }
+        received
+    }
+
+    /// Tells the node what this connection holds.
+    fn count_memory(&mut self) {
+        let answers = self.outbox.memory() + self.held_back_memory();
+        self.count_answers(answers);
+        let own = self.stream.memory() + self.service.memory(&self.session);
+        self.holding.set(own + self.frames.memory() + self.in_work + answers);
+    }
+
+    fn held_back_memory(&self) -> usize {
+        match self.held_back {
+            0 => 0,
+            _ => self.in_flight.iter().filter_map(|request| request.answer.as_ref()).map(Answer::in_memory).sum(),
+        }
+    }
+
     /// Counts the memory of the answers that wait in the node's budget for them. What goes out as a slice of a file takes none, and
     /// most connections never have enough to be counted.
-    fn count_answers(&mut self) {
-        let mut memory = self.outbox.memory();
-        if self.held_back > UNCOUNTED_ANSWERS {
-            memory += self.in_flight.iter().filter_map(|request| request.answer.as_ref()).map(in_memory).sum::<usize>();
-        }
+    fn count_answers(&mut self, memory: usize) {
         if memory <= UNCOUNTED_ANSWERS {
             if self.answers.is_some() || self.is_crowded {
                 (self.answers, self.is_crowded, self.taken) = (None, false, None);
@@ -330,13 +386,14 @@ impl<S: Service> Connection<S> {
         if started > 0 {
             self.service.settle(&self.session);
             // Where an answer closed the connection, nothing is in flight any more.
-            self.poll_replies(before.min(self.in_flight.len()), context);
+            self.poll_replies(before.min(self.in_flight.len()), false, context);
         }
         cut.map(|()| started)
     }
 
     fn start_whole_frames(&mut self, context: &mut Context<'_>, started: &mut usize) -> Result<(), End> {
-        while self.has_room() {
+        let meter = Meter::start();
+        while self.has_room() && meter.taken() < UNCOUNTED_WORK {
             self.note_admission();
             match self.frames.cut()? {
                 Cut::Frame(frame) => {
@@ -351,8 +408,8 @@ impl<S: Service> Connection<S> {
                         // Nobody is before it: it goes straight out.
                         Some(answer) if self.in_flight.is_empty() => self.take_answer(kind, answer),
                         answer => {
-                            self.held_back += answer.as_ref().map_or(0, length);
-                            self.in_flight.push_back(InFlight { kind, reply, answer });
+                            self.held_back += answer.as_ref().map_or(0, Answer::length);
+                            self.in_flight.push_back(InFlight { kind, reply, answer, memory: 0 });
                         }
                     }
                     if self.ending.is_some() {
@@ -374,24 +431,31 @@ impl<S: Service> Connection<S> {
     fn note_admission(&mut self) {
         if self.admitted_by.is_some() && self.service.is_admitted(&self.session) {
             self.admitted_by = None;
+            self.holding.admit();
             self.frames.admit(self.bounds.frame, self.bounds.budget.clone());
         }
     }
 
-    /// Polls the replies that are not ready, from this request on.
-    fn poll_replies(&mut self, from: usize, context: &mut Context<'_>) {
+    /// Polls the replies that are not ready, from this request on. `weighs`: nobody else charges them with the memory that they take.
+    fn poll_replies(&mut self, from: usize, weighs: bool, context: &mut Context<'_>) {
         for request in self.in_flight.range_mut(from..).filter(|request| request.answer.is_none()) {
+            let meter = Meter::start();
             if let Poll::Ready(answer) = request.reply.as_mut().poll(context) {
-                self.held_back += length(&answer);
+                self.held_back += answer.length();
                 request.answer = Some(answer);
+            } else if weighs {
+                self.in_work -= request.memory;
+                request.memory = request.memory.saturating_add_signed(meter.taken());
+                self.in_work += request.memory;
             }
         }
     }
 
     fn collect_answers(&mut self) {
         while self.in_flight.front().is_some_and(|request| request.answer.is_some()) {
-            if let Some(InFlight { kind, answer: Some(answer), .. }) = self.in_flight.pop_front() {
-                self.held_back -= length(&answer);
+            if let Some(InFlight { kind, answer: Some(answer), memory, .. }) = self.in_flight.pop_front() {
+                self.in_work -= memory;
+                self.held_back -= answer.length();
                 self.take_answer(kind, answer);
             }
         }
@@ -434,7 +498,7 @@ impl<S: Service> Connection<S> {
     /// What is in flight is dropped, and the connection ends when the answers so far are out.
     fn refuse(&mut self) {
         self.in_flight.clear();
-        self.held_back = 0;
+        (self.held_back, self.in_work) = (0, 0);
         self.ending = Some(End::Refused);
     }
 
@@ -500,23 +564,5 @@ impl<S: Service> Connection<S> {
             self.alarm.as_mut().reset(self.admitted_by.map_or(next, |limit| next.min(limit)));
         }
         Poll::Pending
-    }
-}
-
-/// Bytes of an answer that are in memory.
-fn in_memory(answer: &Answer) -> usize {
-    match answer {
-        Answer::Send(segments) | Answer::Last(segments) => segments.iter().map(Segment::in_memory).sum(),
-        Answer::Nothing | Answer::Close => 0,
-        Answer::Pause(answer, _) => in_memory(answer),
-    }
-}
-
-/// Bytes of an answer.
-fn length(answer: &Answer) -> usize {
-    match answer {
-        Answer::Send(segments) | Answer::Last(segments) => segments.iter().map(Segment::length).sum(),
-        Answer::Nothing | Answer::Close => 0,
-        Answer::Pause(answer, _) => length(answer),
     }
 }

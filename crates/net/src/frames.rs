@@ -53,6 +53,8 @@ impl AsRef<[u8]> for Held {
 
 pub(crate) struct Frames {
     buffer: BytesMut,
+    /// The size of the block that the buffer is a part of.
+    block: usize,
     limit: usize,
     /// Frames up to this size take nothing of the budget.
     uncounted: usize,
@@ -69,7 +71,7 @@ pub(crate) struct Frames {
 impl Frames {
     pub(crate) fn new(limit: usize, budget: Budget) -> Frames {
         let (buffer, uncounted) = (BytesMut::new(), UNCOUNTED);
-        Frames { buffer, limit, uncounted, budget, granted: None, hint: 0, burst: 0, wide: None }
+        Frames { buffer, block: 0, limit, uncounted, budget, granted: None, hint: 0, burst: 0, wide: None }
     }
 
     /// The frames of a peer that has not shown who it is. One of them is in work at a time, so what fits into the first buffer needs
@@ -96,9 +98,24 @@ impl Frames {
     pub(crate) fn read_buffer(&mut self) -> &mut BytesMut {
         if self.buffer.capacity() == self.buffer.len() {
             let room = self.room();
-            self.buffer.reserve(if self.buffer.is_empty() { room.max(self.hint) } else { room });
+            // With the right to it: else every sender of large frames would hold one before he waits for the budget.
+            let expects_large = self.buffer.is_empty() && self.hint > room && self.covers(self.hint);
+            self.reserve(if expects_large { self.hint } else { room });
         }
         &mut self.buffer
+    }
+
+    fn reserve(&mut self, more: usize) {
+        let before = self.buffer.capacity();
+        self.buffer.reserve(more);
+        if self.buffer.capacity() > before {
+            self.block = self.buffer.capacity();
+        }
+    }
+
+    /// The memory that the buffer holds.
+    pub(crate) fn memory(&self) -> usize {
+        self.block
     }
 
     /// So many bytes have been read into the buffer.
@@ -129,7 +146,7 @@ impl Frames {
     /// Lets the buffer go while there is nothing in it: an idle connection holds no memory.
     pub(crate) fn rest(&mut self) {
         if self.buffer.is_empty() {
-            self.buffer = BytesMut::new();
+            (self.buffer, self.block) = (BytesMut::new(), 0);
             self.granted = None;
             self.wide = None;
         }
@@ -160,6 +177,7 @@ impl Frames {
             if whole > MODEST_FRAME && !self.buffer.is_empty() {
                 // The beginning of the next frame must not keep the memory of this one.
                 self.buffer = BytesMut::from(&self.buffer[..]);
+                self.block = self.buffer.capacity();
             }
             return Ok(Cut::Frame(match memory {
                 Some(memory) => Bytes::from_owner(Held { frame, _memory: memory }),
@@ -179,7 +197,7 @@ impl Frames {
             }
             // What follows a small frame is read with its rest.
             let target = if whole <= FIRST_BUFFER { self.room() } else { target };
-            self.buffer.reserve(target.saturating_sub(self.buffer.len()));
+            self.reserve(target.saturating_sub(self.buffer.len()));
         }
         Ok(Cut::Incomplete)
     }
@@ -323,6 +341,19 @@ mod tests {
         assert!(matches!(frames.cut(), Ok(Cut::WantsBudget(2000))));
         drop(held);
         assert!(matches!(frames.cut(), Ok(Cut::Frame(..))));
+    }
+
+    #[test]
+    fn who_sends_large_frames_waits_for_memory_before_he_holds_one() {
+        let (length, budget) = (1_000_000, Budget::new(4 << 20));
+        let mut frames = Frames::new(length, budget.clone());
+        feed(&mut frames, &[&(length as i32).to_be_bytes()[..], &vec![7; length]].concat());
+        assert!(frame_of(&mut frames).is_some());
+        frames.rest();
+        let _others = budget.try_acquire(budget.limit()).expect("all of it is free");
+        feed(&mut frames, &(length as i32).to_be_bytes());
+        assert!(matches!(frames.cut(), Ok(Cut::WantsBudget(_))));
+        assert_eq!(frames.memory(), FIRST_BUFFER);
     }
 
     #[test]

@@ -11,6 +11,7 @@
 
 mod connection;
 mod frames;
+mod holdings;
 mod listener;
 mod outbox;
 mod read_ahead;
@@ -19,5 +20,6 @@ mod transport;
 mod turn;
 mod unsent;
 
+pub use holdings::Holdings;
 pub use listener::{Admission, Limits, Listener, ListenerError, Stops};
 pub use service::{Answer, ConnectionInfo, Entrance, Reply, Segment, Service};

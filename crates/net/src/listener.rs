@@ -17,7 +17,8 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
 use crate::connection::{Bounds, Connection, End};
-use crate::transport::Transport;
+use crate::holdings::{Holding, Holdings};
+use crate::transport::{IDLE_BYTES, TLS_BUFFER_BYTES, Transport};
 use crate::{ConnectionInfo, Entrance, Service};
 
 /// After a failed accept (no file handles left, for instance) the listener waits so long.
@@ -31,6 +32,7 @@ static NOT_ACCEPTED: Seldom = Seldom::new();
 static NO_FRAME: Seldom = Seldom::new();
 static NO_HANDSHAKE: Seldom = Seldom::new();
 static CLOSED: Seldom = Seldom::new();
+static EVICTED: Seldom = Seldom::new();
 
 /// What a listener allows to those whom the program does not know yet.
 #[derive(Clone, Debug)]
@@ -66,6 +68,8 @@ pub struct Limits {
     pub budget: Budget,
     /// Memory for answers that wait to be sent, shared by all listeners of the node.
     pub answers: Budget,
+    /// Everything that connections hold, on all listeners of the node.
+    pub holdings: Holdings,
 }
 
 /// A listener cannot be opened.
@@ -177,17 +181,22 @@ impl Listener {
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
         let info = ConnectionInfo { id, listener: self.name.clone(), peer, local, certificate: None };
         let mut limits = self.limits.clone();
-        let (service, stops, tls) = (service.clone(), stops.clone(), self.tls.as_ref().map(tls::Shared::now));
+        let (service, tls) = (service.clone(), self.tls.as_ref().map(tls::Shared::now));
+        let stops = Stops { stop: stops.stop.clone(), cut: stops.cut.child_token() };
+        let holding = limits.holdings.enter(id, stops.cut.clone());
+        holding.set(IDLE_BYTES + if tls.is_some() { TLS_BUFFER_BYTES } else { 0 });
         tasks.spawn(async move {
             let accepted = Instant::now();
             let end = match encrypted(stream, tls, limits.admission.patience, &stops).await {
                 Ok(encrypted) => {
                     // Shaking hands is a part of logging in.
                     limits.admission.patience = limits.admission.patience.saturating_sub(accepted.elapsed());
-                    serve(encrypted, info, limits, service, stops).await
+                    serve(encrypted, info, limits, service, stops, &holding).await
                 }
                 Err(end) => end,
             };
+            let end = if holding.is_evicted() { End::Evicted } else { end };
+            drop(holding);
             drop(place);
             report(id, peer, end);
         });
@@ -217,6 +226,7 @@ async fn encrypted(
     let done = tokio::select! {
         biased;
         () = stops.stop.cancelled() => return Err(End::Stopping),
+        () = stops.cut.cancelled() => return Err(End::Stopping),
         done = handshake => done,
     };
     match done {
@@ -236,6 +246,7 @@ async fn serve<S: Service>(
     limits: Limits,
     service: Arc<S>,
     stops: Stops,
+    holding: &Holding,
 ) -> End {
     let session = service.connected(ConnectionInfo { certificate, ..info });
     let bounds = Bounds {
@@ -247,7 +258,7 @@ async fn serve<S: Service>(
         budget: limits.budget,
         answers: limits.answers,
     };
-    Connection::new(service, session, stream, bounds).serve(stops.stop, stops.cut).await
+    Connection::new(service, session, stream, bounds, holding).serve(stops.stop, stops.cut).await
 }
 
 fn report(id: u64, peer: SocketAddr, end: End) {
@@ -259,6 +270,9 @@ fn report(id: u64, peer: SocketAddr, end: End) {
             let told = error.get_ref().and_then(|inner| inner.downcast_ref::<tls::rustls::Error>());
             let error = told.map_or_else(|| error.to_string(), tls::reason);
             info!(id, %peer, %error, left_out, "failed TLS handshake");
+        }),
+        End::Evicted => EVICTED.say(since_start(), |left_out| {
+            warn!(id, %peer, reason = %End::Evicted, left_out, "closed a connection");
         }),
         // What it could not answer the program has said.
         End::Torn | End::Stalled | End::Deaf | End::Unknown => CLOSED.say(since_start(), |left_out| {

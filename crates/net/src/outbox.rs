@@ -26,6 +26,8 @@ pub(crate) struct Outbox {
     bytes: usize,
     /// Of these, those in memory; the others are in files.
     memory: usize,
+    /// What is out of the bytes at the front: they are freed as a whole.
+    begun: usize,
     /// Bytes that were ever taken from here.
     taken: u64,
     /// Bytes of the file slice at the front that are out already.
@@ -54,7 +56,7 @@ impl Outbox {
 
     /// Bytes of memory that wait.
     pub(crate) fn memory(&self) -> usize {
-        self.memory
+        self.memory + self.begun + self.segments.len() * size_of::<Segment>()
     }
 
     /// Bytes that the other side has taken so far.
@@ -66,7 +68,10 @@ impl Outbox {
     pub(crate) fn poll_send(&mut self, stream: &mut Transport, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             match self.segments.front() {
-                None => return stream.poll_flush(context),
+                None => {
+                    self.segments.shrink_to(MAX_PIECES / 4);
+                    return stream.poll_flush(context);
+                }
                 Some(Segment::Bytes(_)) => ready!(self.poll_send_bytes(stream, context))?,
                 Some(Segment::File(slice)) => {
                     let slice = slice.clone();
@@ -98,8 +103,10 @@ impl Outbox {
             left -= done;
             if done == bytes.len() {
                 self.segments.pop_front();
+                self.begun = 0;
             } else {
                 bytes.advance(done);
+                self.begun += done;
             }
         }
         Poll::Ready(Ok(()))

@@ -66,6 +66,26 @@ pub enum Answer {
     Pause(Box<Answer>, Duration),
 }
 
+impl Answer {
+    fn segments(&self) -> &[Segment] {
+        match self {
+            Answer::Send(segments) | Answer::Last(segments) => segments,
+            Answer::Nothing | Answer::Close => &[],
+            Answer::Pause(answer, _) => answer.segments(),
+        }
+    }
+
+    /// Its length in bytes.
+    pub(crate) fn length(&self) -> usize {
+        self.segments().iter().map(Segment::length).sum()
+    }
+
+    /// How many of them are in memory.
+    pub(crate) fn in_memory(&self) -> usize {
+        self.segments().iter().map(Segment::in_memory).sum()
+    }
+}
+
 /// What becomes of somebody who connects.
 #[derive(Debug)]
 pub enum Entrance<P> {
@@ -96,12 +116,18 @@ pub trait Service: Send + Sync + 'static {
     /// Does the program know who is there? Until it does, the narrower limits of [`Admission`](crate::Admission) hold.
     fn is_admitted(&self, session: &Self::Session) -> bool;
 
+    /// Bytes of memory that the program keeps for this connection beyond what every one takes.
+    fn memory(&self, session: &Self::Session) -> usize;
+
     /// What kind of request this is: by it the program knows the answer again in [`Service::sent_late`].
     fn kind(&self, frame: &[u8]) -> i16;
 
     /// A frame has arrived. The reply is polled once before the next frame of the connection is looked at, so whatever
     /// it does before its first wait happens in the order of the requests.
     fn call(&self, session: &Arc<Self::Session>, frame: Bytes) -> Reply;
+
+    /// Has the last request put off its beginning? No other is started before it has begun, which is in a poll of its reply.
+    fn is_behind(&self, session: &Self::Session) -> bool;
 
     /// Every request that was at hand has been started. The replies that were not ready are polled again after this, so work that
     /// they put off to do it together can be done here.

@@ -16,6 +16,13 @@ use tokio_rustls::server::TlsStream;
 /// The time that the last record of TLS may take.
 const FAREWELL: Duration = Duration::from_secs(1);
 
+/// About what a connection takes that does nothing: its task, its timer, what the program remembers of it.
+pub(crate) const IDLE_BYTES: usize = 6 * 1024;
+/// What TLS takes on top: keys, a record that has arrived in part, and one that is decrypted.
+const TLS_BYTES: usize = 40 * 1024;
+/// What it may take beyond that: for a message of the handshake, or for records that the socket has not taken.
+pub(crate) const TLS_BUFFER_BYTES: usize = 64 * 1024;
+
 /// A connection's bytes.
 pub(crate) enum Transport {
     /// In the clear.
@@ -25,6 +32,15 @@ pub(crate) enum Transport {
 }
 
 impl Transport {
+    /// About how much memory the connection takes without its requests and answers.
+    pub(crate) fn memory(&self) -> usize {
+        match self {
+            Transport::Plain(_) => IDLE_BYTES,
+            Transport::Tls(stream) if stream.get_ref().1.wants_write() => IDLE_BYTES + TLS_BYTES + TLS_BUFFER_BYTES,
+            Transport::Tls(_) => IDLE_BYTES + TLS_BYTES,
+        }
+    }
+
     /// Ready when a read may find something. Through TLS only reading tells: what was decrypted already shows nowhere else.
     pub(crate) fn poll_read_ready(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {

@@ -1,5 +1,6 @@
 //! Facts about this process: what it takes of the machine, how many files it may open.
 
+use std::path::Path;
 use std::time::Duration;
 
 /// Memory of this process that is in RAM, in bytes; `None` where the system does not tell.
@@ -7,6 +8,29 @@ pub fn resident_bytes() -> Option<u64> {
     let statm = std::fs::read_to_string("/proc/self/statm").ok()?;
     let pages: u64 = statm.split_whitespace().nth(1)?.parse().ok()?;
     Some(pages * rustix::param::page_size() as u64)
+}
+
+/// The memory that this process may have, in bytes: the machine's, or less where a control group, such as a container's, says so. `None`
+/// where the system does not tell.
+pub fn machine_memory_bytes() -> Option<u64> {
+    memory_told_by(|path| std::fs::read_to_string(path).ok())
+}
+
+fn memory_told_by(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let memory = read(Path::new("/proc/meminfo"))?;
+    let kibibytes = memory.lines().find_map(|line| line.strip_prefix("MemTotal:")?.trim().strip_suffix(" kB"))?;
+    let mut least = kibibytes.parse::<u64>().ok()? * 1024;
+    for line in read(Path::new("/proc/self/cgroup")).unwrap_or_default().lines() {
+        let (root, file, group) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
+            [_, "", group] => ("/sys/fs/cgroup", "memory.max", group),
+            [_, "memory", group] => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", group),
+            _ => continue,
+        };
+        // The limit of every group above counts too. A container may see its own as the root.
+        let files = Path::new(group.trim_start_matches('/')).ancestors().map(|it| Path::new(root).join(it).join(file));
+        least = files.filter_map(|file| read(&file)?.trim().parse().ok()).fold(least, u64::min);
+    }
+    Some(least)
 }
 
 /// What this process has taken of the machine; `None` where the system does not tell.
@@ -78,6 +102,19 @@ pub fn host_name() -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_narrowest_control_group_says_how_much_memory_there_is() {
+        let told = |groups: &str, limits: &[(&str, &str)]| {
+            let files = [&[("/proc/meminfo", "MemTotal:   8000 kB\n"), ("/proc/self/cgroup", groups)], limits].concat();
+            memory_told_by(|path| files.iter().find(|(name, _)| path == Path::new(name)).map(|it| it.1.to_owned()))
+        };
+        assert_eq!(told("0::/\n", &[("/sys/fs/cgroup/memory.max", "max\n")]), Some(8_192_000));
+        let nested = [("/sys/fs/cgroup/a/b/memory.max", "7000\n"), ("/sys/fs/cgroup/a/memory.max", "5000\n")];
+        assert_eq!(told("0::/a/b\n", &nested), Some(5000));
+        let older = [("/sys/fs/cgroup/memory/memory.limit_in_bytes", "3000\n")];
+        assert_eq!(told("5:cpu:/x\n4:memory:/docker/x\n", &older), Some(3000));
+    }
 
     #[test]
     fn the_process_knows_itself() {

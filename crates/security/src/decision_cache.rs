@@ -22,6 +22,11 @@ pub struct DecisionCache {
 }
 
 impl DecisionCache {
+    /// About how much memory it takes, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Is it allowed under the rules of this epoch? `decide` is asked where that is not remembered.
     pub(crate) fn allows(
         &mut self,

@@ -32,6 +32,12 @@ pub enum StorageError {
         /// The log's directory.
         path: PathBuf,
     },
+    /// There is no memory for one more producer until idle ones are forgotten.
+    #[error("this node remembers as many producers as fit into {limit} bytes (vltava.producer.memory.bytes)")]
+    TooManyProducers {
+        /// The bytes that they may take.
+        limit: usize,
+    },
     /// The directory failed earlier; nothing is written to it any more.
     #[error("the log directory is offline: {reason}")]
     Offline {
@@ -166,6 +172,7 @@ impl StorageError {
             StorageError::Io { .. }
             | StorageError::DiskFull { .. }
             | StorageError::NearlyFull { .. }
+            | StorageError::TooManyProducers { .. }
             | StorageError::Offline { .. }
             | StorageError::Occupied { .. }
             | StorageError::Deleted { .. } => ErrorCode::KafkaStorageError,

@@ -44,8 +44,8 @@ pub use directory::{
 pub use epochs::{EpochEnd, EpochStart};
 pub use error::{DirectoryError, StorageError};
 pub use log::{
-    Append, AppendInfo, Checkpoint, CleanStats, Cleanable, Cleaned, CleanerOptions, Isolation, Log, Move, MoveProgress,
-    OffsetAndTimestamp, Origin, Pace, Queued, ReadResult, Removal, Truncated,
+    Append, AppendInfo, Checkpoint, CleanStats, Cleanable, Cleaned, CleanerOptions, Isolation, Log, LogMemory, Move,
+    MoveProgress, OffsetAndTimestamp, Origin, Pace, Queued, ReadResult, Removal, Truncated,
 };
 pub use options::LogOptions;
 pub use producers::{ActiveProducer, VerificationGuard};

@@ -1,5 +1,7 @@
 //! What a topic's configuration says about its logs.
 
+use crate::LogMemory;
+
 /// Options of a log, with Kafka's defaults.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LogOptions {
@@ -46,6 +48,8 @@ pub struct LogOptions {
     pub transaction_verification: bool,
     /// So many producers are remembered; beyond that, those that were idle longest are forgotten.
     pub max_producers: usize,
+    /// Where its memory is counted, with that of the node's other logs.
+    pub memory: LogMemory,
 }
 
 impl Default for LogOptions {
@@ -72,6 +76,7 @@ impl Default for LogOptions {
             producer_id_expiration_ms: 24 * 60 * 60 * 1000,
             transaction_verification: true,
             max_producers: 1_000_000,
+            memory: LogMemory::default(),
         }
     }
 }

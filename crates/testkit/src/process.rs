@@ -22,6 +22,7 @@ pub struct BrokerProcess {
     /// Name and port of each listener; that for clients who need no password comes first.
     listeners: Vec<(String, u16)>,
     keeps_log: bool,
+    threads: Option<usize>,
     child: Option<Child>,
 }
 
@@ -54,7 +55,21 @@ impl BrokerProcess {
         lines.retain(|line| set.iter().all(|(key, _)| line.split_once('=').is_some_and(|(known, _)| known != *key)));
         lines.extend(set.iter().map(|(key, value)| format!("{key}={value}")));
         std::fs::write(directory.path().join("server.properties"), lines.join("\n")).expect("a file can be written");
-        BrokerProcess { program: program.to_owned(), directory, listeners, keeps_log: false, child: None }
+        BrokerProcess {
+            program: program.to_owned(),
+            directory,
+            listeners,
+            keeps_log: false,
+            threads: None,
+            child: None,
+        }
+    }
+
+    /// It serves with as many threads as on a machine with so many processors.
+    #[must_use]
+    pub fn with_threads(mut self, threads: usize) -> BrokerProcess {
+        self.threads = Some(threads);
+        self
     }
 
     /// What it logs goes into a file, for [`BrokerProcess::log`].
@@ -112,8 +127,17 @@ impl BrokerProcess {
 
     /// Its memory that is in RAM, in bytes; `None` where the system does not tell.
     pub fn resident_bytes(&self) -> Option<u64> {
+        self.memory("VmRSS:")
+    }
+
+    /// The most that this has been since it started, without the pages of its code.
+    pub fn most_resident_data_bytes(&self) -> Option<u64> {
+        self.memory("VmHWM:")?.checked_sub(self.memory("RssFile:")?)
+    }
+
+    fn memory(&self, name: &str) -> Option<u64> {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.as_ref()?.id())).ok()?;
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+        let line = status.lines().find_map(|line| line.strip_prefix(name))?;
         line.trim().strip_suffix(" kB")?.parse::<u64>().ok().map(|kilobytes| kilobytes * 1024)
     }
 
@@ -150,6 +174,7 @@ impl BrokerProcess {
     async fn start_with(&mut self, level: &str, stdout: Stdio, stderr: Stdio) {
         let mut command = Command::new(&self.program);
         command.args(["serve", "--log", level]).arg(self.configuration()).env("VLTAVA_CLOCK", self.clock());
+        command.envs(self.threads.map(|threads| ("TOKIO_WORKER_THREADS", threads.to_string())));
         command.stdout(stdout).stderr(stderr);
         let mut child = command.spawn().expect("the program runs");
         drop((child.stdout.take(), child.stderr.take()));

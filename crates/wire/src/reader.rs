@@ -16,7 +16,7 @@ pub const MAX_TEXT_LENGTH: usize = i16::MAX as usize;
 const INITIAL_ARRAY_BYTES: usize = 16 * 1024;
 
 /// A position in received bytes.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Reader {
     bytes: Bytes,
     position: usize,
@@ -44,6 +44,11 @@ impl Reader {
     /// memory for each, however short it is.
     pub fn limit_elements(&mut self, most: usize) {
         self.elements = most;
+    }
+
+    /// How many elements there may still be.
+    pub fn elements_left(&self) -> usize {
+        self.elements
     }
 
     /// How many bytes are left.

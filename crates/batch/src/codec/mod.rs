@@ -111,7 +111,7 @@ impl Compression {
 }
 
 /// How many bytes the records of one batch may unpack to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DecompressionLimit(u64);
 
 impl DecompressionLimit {

@@ -3,6 +3,7 @@
 //! A handler is `async fn handle(context: Context, request: XRequest) -> XResponse`. Whatever it does before its first wait
 //! happens in the order in which the requests of a connection arrived. Each begins with authorization.
 
+mod answer_bytes;
 pub(crate) mod cluster;
 pub(crate) mod configs;
 pub(crate) mod groups;
@@ -10,19 +11,17 @@ mod once;
 pub(crate) mod quorum;
 pub(crate) mod records;
 pub(crate) mod security;
+mod serve;
 mod together;
 pub(crate) mod topics;
 pub(crate) mod transactions;
 
-use std::future::poll_fn;
 use std::ops::RangeInclusive;
-use std::pin::pin;
 
-use net::{Answer, Reply};
-use observe::Seldom;
+use net::Reply;
 use wire::{ApiKey, Reader};
 
-use crate::router::{Context, Outcome};
+use crate::router::Context;
 
 /// One served API.
 pub(crate) struct Row {
@@ -55,7 +54,7 @@ macro_rules! rows {
         /// Every served API, by its number.
         pub(crate) static ROWS: &[Row] = &[$(Row {
             api: ApiKey::$api,
-            call: |context, body| Box::pin(serve(context, body, $handler)),
+            call: |context, body| serve::start(context, body, $handler),
         }),*];
     };
 }
@@ -125,42 +124,4 @@ rows! {
 /// The row of an API, if it is served.
 pub(crate) fn row(api: ApiKey) -> Option<&'static Row> {
     ROWS.iter().find(|row| row.api == api)
-}
-
-/// So many things may one request name, all its lists together, and `NAMED_PER_PARTITION` for each partition that there is: a thing takes a few bytes
-/// here, and many times as much in the work on it and in the answer. The largest request to create topics has as many.
-const NAMED: usize = 500_000;
-/// A request may speak of every partition, and name its replicas.
-const NAMED_PER_PARTITION: usize = 8;
-
-/// Decodes, handles, encodes. A body that cannot be read ends the connection, as in Kafka: what follows it cannot be trusted.
-async fn serve<R, O, F>(context: Context, mut body: Reader, handler: impl FnOnce(Context, R) -> F) -> Answer
-where
-    R: wire::Request,
-    O: Into<Outcome<R::Response>>,
-    F: Future<Output = O>,
-{
-    // Each thing has at least one byte.
-    if context.bytes() > NAMED {
-        let partitions = context.node.cluster.image().partition_count();
-        body.limit_elements(NAMED + NAMED_PER_PARTITION * partitions);
-    }
-    // Bytes behind the body are passed over, as in Kafka: librdkafka 2.16 sends some behind a request for all topics.
-    let request = match R::decode(&mut body, context.version()) {
-        Ok(request) => request,
-        Err(error) => {
-            static LINE: Seldom = Seldom::new();
-            LINE.say(context.node.clock.monotonic(), |left_out| {
-                let connection = context.session.id();
-                tracing::info!(connection, api = R::NAME, %error, left_out, "closed a connection: request cannot be read");
-            });
-            return Answer::Close;
-        }
-    };
-    // A request that waits must not hold the buffer that it came in, nor what was sent behind it.
-    drop(body);
-    let mut finish = context.finish();
-    let mut handling = pin!(handler(context, request));
-    let outcome = poll_fn(|task| finish.work(|| handling.as_mut().poll(task))).await;
-    finish.answer(outcome.into())
 }

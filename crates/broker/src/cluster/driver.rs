@@ -211,7 +211,7 @@ impl Driver {
         let ticket = self.next_ticket;
         self.next_ticket += 1;
         match message {
-            Message::Command(command, asked, sender) => {
+            Message::Command(command, asked, _memory, sender) => {
                 if !self.leading.is_some_and(|leading| leading.active) {
                     // Dropping the sender tells the asker that nobody is there.
                     return;

@@ -35,7 +35,7 @@ use arc_swap::ArcSwap;
 use metadata::features::KRAFT_VERSION;
 use metadata::image::FeatureRange;
 use metadata::{Answer, ClusterImage, Command};
-use runtime::Clock;
+use runtime::{Clock, Permit};
 use tokio::sync::oneshot;
 use types::{ErrorCode, Offset, Str};
 
@@ -47,8 +47,8 @@ const QUEUE: usize = 10_000;
 /// Something for the driver.
 #[derive(Debug)]
 pub(crate) enum Message {
-    /// A question to the controller, and when it was asked.
-    Command(Box<Command>, Duration, oneshot::Sender<Answer>),
+    /// A question to the controller, when it was asked, and the right to its memory where a client has asked it.
+    Command(Box<Command>, Duration, Option<Arc<Permit>>, oneshot::Sender<Answer>),
     /// A question to the quorum, and the listener it came through.
     Quorum(Str, Box<quorum::message::Request>, oneshot::Sender<Result<quorum::message::Response, ErrorCode>>),
     /// Nothing more will come.
@@ -119,9 +119,14 @@ impl Cluster {
 
     /// Asks the controller; the answer comes when what it says is committed and published.
     pub(crate) async fn ask(&self, command: Command) -> Result<Answer, ErrorCode> {
+        self.ask_holding(command, None).await
+    }
+
+    /// The same; the memory is held until the controller has decided, even if nobody waits for that any more.
+    pub(crate) async fn ask_holding(&self, command: Command, memory: Option<Arc<Permit>>) -> Result<Answer, ErrorCode> {
         let (sender, answer) = oneshot::channel();
         let is_heartbeat = matches!(command, Command::BrokerHeartbeat(_));
-        let sent = self.send(Message::Command(Box::new(command), self.clock.monotonic(), sender));
+        let sent = self.send(Message::Command(Box::new(command), self.clock.monotonic(), memory, sender));
         if is_heartbeat && sent == Err(ErrorCode::RequestTimedOut) {
             self.published.status.lost_heartbeats.add(1);
         }

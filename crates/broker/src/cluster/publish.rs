@@ -12,7 +12,7 @@ use metadata::image::{TopicChange, TopicEvent};
 use metadata::{Changes, ClusterImage, ConfigResource};
 use replication::LeaderView;
 use runtime::Clock;
-use storage::LogOptions;
+use storage::{LogMemory, LogOptions};
 use types::{CONSUMER_OFFSETS, NodeId, TRANSACTION_STATE, TopicPartition, Uuid};
 
 use crate::authentication::{Door, Tokens};
@@ -37,6 +37,7 @@ pub(crate) struct Publisher {
     pub(crate) tokens: Arc<Tokens>,
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) connections: Connections,
+    pub(crate) log_memory: LogMemory,
 }
 
 /// A topic's configuration, as logs and partitions need it.
@@ -239,7 +240,7 @@ impl Publisher {
             expiration_ms: plain("producer.id.expiration.ms").and_then(|value| value.parse().ok()),
             verifies: plain("transaction.partition.verification.enable").and_then(|value| value.parse().ok()),
         };
-        let options_of_log = log_options(&options, &producers, &self.settings);
+        let options_of_log = log_options(&options, &producers, &self.settings, &self.log_memory);
         TopicConfig { options: Arc::new(options_of_log), rules: Arc::new(rules(&options)) }
     }
 }
@@ -258,7 +259,12 @@ struct ProducerRules {
     verifies: Option<bool>,
 }
 
-fn log_options(options: &TopicOptions, producers: &ProducerRules, settings: &Settings) -> LogOptions {
+fn log_options(
+    options: &TopicOptions,
+    producers: &ProducerRules,
+    settings: &Settings,
+    memory: &LogMemory,
+) -> LogOptions {
     let defaults = LogOptions::default();
     // Only what is in a closed segment is compacted: the active one is closed before its records have waited for too long.
     let segment_ms = match options.cleanup_policy.compact {
@@ -287,6 +293,7 @@ fn log_options(options: &TopicOptions, producers: &ProducerRules, settings: &Set
         producer_id_expiration_ms: producers.expiration_ms.unwrap_or(defaults.producer_id_expiration_ms),
         transaction_verification: producers.verifies.unwrap_or(defaults.transaction_verification),
         max_producers: settings.get_long("vltava.max.producers.per.partition") as usize,
+        memory: memory.clone(),
     }
 }
 
@@ -302,7 +309,7 @@ fn rules(options: &TopicOptions) -> TopicRules {
             timestamp_before_max_ms: options.message_timestamp_before_max_ms,
             timestamp_after_max_ms: options.message_timestamp_after_max_ms,
             compression: TopicRules::compression(options),
-            allow_zstd: true,
+            ..ProduceRules::default()
         },
         min_in_sync: options.min_insync_replicas.max(1) as usize,
         // Without any policy everything is kept until somebody asks for its removal.

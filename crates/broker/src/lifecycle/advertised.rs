@@ -4,7 +4,12 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use config::{Listener, Settings};
+use runtime::HostName;
 use types::Str;
+
+use super::start::StartError;
+
+const VERIFY: &str = "vltava.advertised.listeners.verify";
 
 /// A name server that does not answer keeps nobody waiting for longer.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -20,22 +25,29 @@ pub(super) fn advertised(settings: &Settings, addresses: &[(String, SocketAddr)]
     .collect()
 }
 
-/// Host names among the advertised addresses that this machine cannot resolve, each with what that means.
-pub(super) async fn unresolved(settings: &Settings) -> Vec<String> {
-    let mut unresolved = Vec::new();
+/// Refuses a name that nobody knows: clients would be sent there after their first request, and fail with a message that does not say why.
+/// Returns warnings about those of which that cannot be told: a name server that is down must not keep the node down as well.
+pub(super) async fn verify(settings: &Settings) -> Result<Vec<String>, StartError> {
+    let mut warnings = Vec::new();
+    if !settings.get_bool(VERIFY) {
+        return Ok(warnings);
+    }
     for listener in &settings.listeners().advertised {
         let host = host(listener);
-        let found = tokio::time::timeout(PATIENCE, tokio::net::lookup_host((host.as_str(), listener.port))).await;
-        let is_known = found.is_ok_and(|found| found.is_ok_and(|mut addresses| addresses.next().is_some()));
-        if !is_known {
-            unresolved.push(format!(
-                "clients of {} are told to connect to {host}, and this machine finds no address for that name: they need one \
-                 that does, or correct advertised.listeners",
-                listener.name
-            ));
-        }
+        warnings.extend(judge(&listener.name, &host, runtime::look_up(&host, PATIENCE).await)?);
     }
-    unresolved
+    Ok(warnings)
+}
+
+fn judge(listener: &str, host: &str, found: HostName) -> Result<Option<String>, StartError> {
+    let told = format!("clients of {listener} are told to connect to {host}");
+    match found {
+        HostName::Known => Ok(None),
+        HostName::Unanswered => Ok(Some(format!("{told}, and no name server says whether that name has an address"))),
+        HostName::Unknown => Err(StartError::Configuration(format!(
+            "{told}, and that name has no address; correct advertised.listeners, or set {VERIFY}=false where only clients know the name"
+        ))),
+    }
 }
 
 /// The host that clients are told: the machine's own name where none is set.
@@ -64,10 +76,9 @@ mod tests {
         assert_eq!(told("PLAINTEXT://a:9092").2, 9092);
     }
 
-    #[tokio::test]
-    async fn a_name_without_an_address_is_told() {
-        assert_eq!(unresolved(&settings("PLAINTEXT://127.0.0.1:9092")).await, Vec::<String>::new());
-        let told = unresolved(&settings("PLAINTEXT://no-such-host.invalid:9092")).await;
-        assert!(told.len() == 1 && told[0].contains("no-such-host.invalid"), "{told:?}");
+    #[test]
+    fn a_silent_name_server_does_not_keep_the_node_from_starting() {
+        assert!(judge("PLAINTEXT", "a.example", HostName::Unanswered).unwrap().unwrap().contains("a.example"));
+        assert!(judge("PLAINTEXT", "a.example", HostName::Unknown).is_err());
     }
 }

@@ -88,6 +88,7 @@ pub(crate) fn assemble(
         tokens: tokens.clone(),
         quotas: quotas.clone(),
         connections: connections.clone(),
+        log_memory: memory.logs.clone(),
     };
     let parts = DriverParts {
         disk: options.disk.clone(),

@@ -10,16 +10,19 @@ use storage::{Log, LogDirectory, StorageError};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::advertised::unresolved;
 use super::ports::ending_certificates;
 use super::{register, room};
 
 use crate::authentication::{Bearer, Encryption};
 use crate::compaction;
+use crate::memory;
 use crate::moves;
 use crate::node::Node;
 
-/// How often logs with `flush.ms` or with padding are looked at.
+/// How often the memory of producers is looked at.
+const PRODUCERS_CHECK: Duration = Duration::from_secs(30);
+
+/// How often logs with `flush.ms` or with padding are looked at, and the memory of indexes.
 const FLUSH_CHECK: Duration = Duration::from_secs(1);
 
 /// How often the files of key stores and trust stores are looked at.
@@ -54,7 +57,9 @@ pub(super) fn spawn(node: &Arc<Node>, tasks: &TaskTracker, stop: &CancellationTo
     repeat_blocking(node, tasks, stop, FLUSH_CHECK, |node| {
         flush(node);
         trim(node);
+        memory::logs::close_segments(node);
     });
+    repeat_blocking(node, tasks, stop, PRODUCERS_CHECK, memory::logs::forget_producers);
     tasks.spawn(compaction::run(node.clone(), tasks.clone(), stop.clone()));
     if node.doors.iter().any(|door| door.encryption().is_some()) {
         repeat_blocking(node, tasks, stop, STORES_CHECK, |node| {
@@ -69,10 +74,6 @@ pub(super) fn spawn(node: &Arc<Node>, tasks: &TaskTracker, stop: &CancellationTo
         until(tasks, stop, async move { keys.keep_current().await });
     }
     until(tasks, stop, moves::keep_reported(node.clone()));
-    let settings = node.settings.clone();
-    until(tasks, stop, async move {
-        unresolved(&settings).await.iter().for_each(|told| tracing::warn!("{told}"));
-    });
     let node = node.clone();
     tasks.spawn_blocking(move || {
         let moving = node.directories.remove_leftovers();

@@ -73,6 +73,7 @@ fn limits(settings: &Settings, memory: &Memory) -> Limits {
             .and_then(|_| buffer("socket.receive.buffer.bytes")),
         budget: memory.requests.clone(),
         answers: memory.answers.clone(),
+        holdings: memory.connections.clone(),
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use runtime::Space;
 use storage::LogDirectory;
 
-use super::advertised::unresolved;
+use super::advertised;
 use super::identity::survey;
 use super::ports::{doors, ending_certificates, exposures, open_listeners, open_metrics};
 use super::start::{ServerOptions, StartError, check_served};
@@ -55,7 +55,7 @@ pub async fn preview(options: &ServerOptions) -> Result<Preview, StartError> {
     let mut warnings = exposures(settings, &listeners);
     warnings.extend(ending_certificates(&doors, options.clock.now_ms()));
     warnings.extend(survey.failed.iter().map(|(path, error)| format!("{} would be offline: {error}", path.display())));
-    warnings.extend(unresolved(settings).await);
+    warnings.extend(advertised::verify(settings).await?);
     let found = directories(settings).into_iter().map(|path| {
         let failure = survey.failed.iter().find(|(failed, _)| *failed == path);
         let found = match failure {

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::advertised::advertised;
+use super::advertised::{self, advertised};
 use super::assemble::{Assembled, assemble};
 use super::ports::{self, doors, ending_certificates, exposures, open_listeners, open_metrics};
 use super::{background, register};
@@ -26,6 +26,9 @@ use crate::metrics::gauges;
 use crate::node::Node;
 use crate::router::Router;
 use crate::tasks;
+
+/// The memory of a machine that does not tell, in bytes.
+const ASSUMED_MEMORY: u64 = 8 << 30;
 
 /// Why a node does not start. Nothing on disk was changed, unless the message says so.
 #[derive(Debug, thiserror::Error)]
@@ -70,10 +73,10 @@ pub struct ServerOptions {
 }
 
 impl ServerOptions {
-    /// A node on this machine's files and clock.
+    /// A node on this machine's files and clock, and within its memory.
     pub fn new(settings: Settings) -> ServerOptions {
         ServerOptions {
-            settings,
+            settings: settings.on_machine(runtime::machine_memory_bytes().unwrap_or(ASSUMED_MEMORY)),
             disk: Disk::os(),
             clock: Clock::system(),
             random: Random::system(),
@@ -111,6 +114,7 @@ impl Server {
             listeners.iter().map(|listener| (listener.name().to_owned(), listener.address())).collect();
         let mut warnings = exposures(&settings, &addresses);
         warnings.extend(ending_certificates(&doors, options.clock.now_ms()));
+        warnings.extend(advertised::verify(&settings).await?);
         warnings.iter().for_each(|told| tracing::warn!("{told}"));
         let assembled = tasks::block_in_place(|| assemble(options, settings, doors.clone(), memory))?;
         let Assembled { node, driver, failure, clean_broker_epoch } = assembled;

@@ -1,9 +1,11 @@
 //! Questions about a partition that move no record data.
 
-use storage::ActiveProducer;
+use batch::BatchError;
+use storage::{ActiveProducer, OffsetAndTimestamp, StorageError};
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_OFFSET, Offset, TimestampMs};
 
 use super::{Isolation, Partition, Role};
+use crate::memory::Work;
 
 /// Offset, timestamp and leader epoch of a record.
 pub(crate) type Found = (Offset, TimestampMs, LeaderEpoch);
@@ -38,15 +40,13 @@ impl Partition {
     }
 
     /// The first record that is not older.
-    pub(crate) fn offset_for_timestamp(&self, timestamp: TimestampMs) -> Result<Option<Found>, ErrorCode> {
-        let found = self.log.offset_for_timestamp(timestamp).map_err(|error| error.code())?;
-        Ok(found.map(|found| (found.offset, found.timestamp, found.leader_epoch)))
+    pub(crate) fn offset_for_timestamp(&self, timestamp: TimestampMs, work: &Work) -> Result<Option<Found>, ErrorCode> {
+        search(work, |max_unpacked_bytes| self.log.offset_for_timestamp(timestamp, max_unpacked_bytes))
     }
 
     /// The record with the greatest timestamp.
-    pub(crate) fn newest_timestamp(&self) -> Result<Option<Found>, ErrorCode> {
-        let found = self.log.offset_of_max_timestamp().map_err(|error| error.code())?;
-        Ok(found.map(|found| (found.offset, found.timestamp, found.leader_epoch)))
+    pub(crate) fn newest_timestamp(&self, work: &Work) -> Result<Option<Found>, ErrorCode> {
+        search(work, |max_unpacked_bytes| self.log.offset_of_max_timestamp(max_unpacked_bytes))
     }
 
     /// The epoch in which the record at an offset was written; −1 when the log does not say.
@@ -106,4 +106,16 @@ impl Partition {
     pub(crate) fn size_on_disk(&self) -> u64 {
         self.log.size()
     }
+}
+
+/// Looks into a batch, and again in turn with other large work where it unpacks to much. What is in a log is read however large it is.
+fn search(
+    work: &Work,
+    within: impl Fn(u64) -> Result<Option<OffsetAndTimestamp>, StorageError>,
+) -> Result<Option<Found>, ErrorCode> {
+    let found = match within(work.usual().unpacked()) {
+        Err(StorageError::Batch(BatchError::UnpacksTooLarge { .. })) => work.in_turn(|| within(u64::MAX)),
+        found => found,
+    };
+    Ok(found.map_err(|error| error.code())?.map(|found| (found.offset, found.timestamp, found.leader_epoch)))
 }

@@ -2,13 +2,14 @@
 //!
 //! Batches are queued first and written by `write_queued`: requests that arrive together on a connection cost one write a partition.
 
-use batch::{Compression, ProduceRules, ValidatedBatch, validate_produce};
+use batch::{BatchError, Compression, ProduceRules, ValidatedBatch, validate_produce};
 use bytes::Bytes;
 use replication::Leader;
 use storage::{Append, Origin, Queued, VerificationGuard};
 use types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
 
 use super::{AppendError, Partition, Precedence, Role};
+use crate::memory::Work;
 use crate::metrics::Conversion;
 use crate::tasks;
 
@@ -48,10 +49,16 @@ pub(crate) struct QueuedBatch {
     queued: Queued,
     records: i32,
     repacked: bool,
+    size: usize,
     conversion: Option<Conversion>,
 }
 
 impl QueuedBatch {
+    /// The memory that it holds beside the request's until it is written.
+    pub(crate) fn own_bytes(&self) -> usize {
+        if self.repacked { self.size } else { 0 }
+    }
+
     /// What it cost to pack the records anew, where the topic has a compression of its own.
     pub(crate) fn conversion(&self) -> Option<Conversion> {
         self.conversion
@@ -77,17 +84,22 @@ impl Partition {
         &self,
         records: &Bytes,
         from: &ProduceFrom,
+        work: &Work,
         guard: Option<VerificationGuard>,
     ) -> Result<QueuedBatch, AppendError> {
         let leader_epoch = self.epoch_to_append(from.acks == -1)?;
         let rules = self.rules.load();
         // Others are packed anew only where their producer has counted wrongly: for those nobody looks at the clock.
         let began = rules.produce.compression.is_some().then(|| self.clock.monotonic());
-        let batch = if from.allows_zstd == rules.produce.allow_zstd {
-            validate_produce(records, &rules.produce, from.now_ms)?
-        } else {
-            let rules = ProduceRules { allow_zstd: from.allows_zstd, ..rules.produce.clone() };
-            validate_produce(records, &rules, from.now_ms)?
+        let validate = |max_unpacked_bytes| {
+            let rules = ProduceRules { allow_zstd: from.allows_zstd, max_unpacked_bytes, ..rules.produce.clone() };
+            validate_produce(records, &rules, from.now_ms)
+        };
+        let batch = match validate(work.usual().unpacked()) {
+            Err(BatchError::UnpacksTooLarge { limit }) if limit == work.usual().unpacked() => {
+                work.in_turn(|| validate(work.large().unpacked()))?
+            }
+            validated => validated?,
         };
         let conversion = began
             .filter(|_| batch.is_repacked())
@@ -116,7 +128,7 @@ impl Partition {
     fn queue_batch(&self, append: Append) -> Result<QueuedBatch, AppendError> {
         let (records, repacked) = (append.batch.header().count(), append.batch.is_repacked());
         let queued = self.with_patience(|| self.log.queue(&append))?;
-        Ok(QueuedBatch { queued, records, repacked, conversion: None })
+        Ok(QueuedBatch { queued, records, repacked, size: append.batch.size(), conversion: None })
     }
 
     /// Writes what is queued, whoever queued it; the high watermark may move, and those who wait for that go first.

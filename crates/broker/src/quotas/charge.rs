@@ -8,7 +8,8 @@ use wire::ApiKey;
 
 use super::{Client, client};
 use crate::node::Node;
-use crate::router::{Context, Session};
+use crate::router::Context;
+use crate::session::Session;
 
 /// What a request uses up, counted from its beginning. Nothing is counted while nobody is limited.
 pub(crate) struct Charge {

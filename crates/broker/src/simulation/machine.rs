@@ -101,6 +101,8 @@ impl Machine {
         let _node = self.executor.enter(owner);
         let settings = Arc::new(self.settings.clone());
         let options = ServerOptions {
+            // Whatever memory the real machine has.
+            settings: self.settings.clone(),
             disk: self.disk(),
             clock: self.clock.clone(),
             random: Random::seeded(self.seed ^ u64::from(owner) << 32),

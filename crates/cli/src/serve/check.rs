@@ -8,20 +8,18 @@ use crate::exit::Failure;
 use crate::output::{Report, terminal};
 
 /// Exit code 0 means that a start would succeed as things are now.
-pub(super) fn run(settings: Settings, warnings: &[Warning], formats_itself: bool) -> Result<Report, Failure> {
+pub(super) fn run(options: &ServerOptions, warnings: &[Warning]) -> Result<Report, Failure> {
     let mut told: Vec<String> = warnings.iter().map(Warning::to_string).collect();
     told.iter().for_each(|warning| terminal::warn(warning));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let mut options = ServerOptions::new(settings.clone());
-    options.formats_itself = formats_itself;
-    let preview = runtime.block_on(preview(&options));
+    let preview = runtime.block_on(preview(options));
     // A host name that is still being looked up must not keep the program.
     runtime.shutdown_background();
     let preview = preview?;
     preview.warnings.iter().for_each(|warning| terminal::warn(warning));
     told.extend(preview.warnings.iter().cloned());
     let mut report = Report::new();
-    describe(&preview, &settings, &mut report);
+    describe(&preview, &options.settings, &mut report);
     report.set("warnings", told);
     Ok(report)
 }
@@ -59,6 +57,7 @@ fn describe(preview: &Preview, settings: &Settings, report: &mut Report) {
         Some(cluster) => report.line(format!("  cluster      {cluster} (node {node})")),
         None => report.line(format!("  cluster      a new one: the directories would be formatted (node {node})")),
     }
+    report.line(format!("  memory       {}", super::start_page::memory(settings)));
     let mode = settings.get_str("vltava.durability");
     report.line(format!("  durability   {mode}: {}", super::start_page::durability(mode)));
     report.set("listeners", Value::Array(listeners));
@@ -66,5 +65,6 @@ fn describe(preview: &Preview, settings: &Settings, report: &mut Report) {
     report.set("directories", Value::Array(directories));
     report.set("cluster_id", preview.cluster_id.clone());
     report.set("node_id", node);
+    report.set("memory_bytes", settings.get_long("vltava.memory.bytes"));
     report.set("durability", mode);
 }

@@ -51,16 +51,18 @@ impl Serve {
     }
 
     pub(crate) fn run(self) -> Result<ExitCode, Failure> {
-        let (settings, warnings) = config_file::load(self.file.as_deref(), &self.set)?;
+        let (settings, mut warnings) = config_file::load(self.file.as_deref(), &self.set)?;
+        let options = ServerOptions { formats_itself: self.file.is_none(), ..ServerOptions::new(settings) };
+        let settings = options.settings.clone();
+        warnings.extend(settings.held_down());
         if self.check {
-            return Ok(check::run(settings, &warnings, self.file.is_none())?.print(self.json)?);
+            return Ok(check::run(&options, &warnings)?.print(self.json)?);
         }
         let loggers = Loggers::start(&self.log)?;
-        let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("vltava").build()?;
+        let poll = Duration::from_micros(settings.get_long("vltava.idle.poll.us").unsigned_abs());
+        let runtime = runtime::serving_threads("vltava", settings.most_threads(), poll)?;
         let result = runtime.block_on(async {
-            let mut options = ServerOptions::new(settings.clone());
-            options.formats_itself = self.file.is_none();
-            options.loggers = loggers;
+            let options = ServerOptions { loggers, ..options };
             // Before the node says that it is up: whoever has heard that may stop it.
             let mut signals = StopSignals::listen()?;
             // On a task of its own, because a long recovery must not keep a signal waiting.

@@ -31,6 +31,7 @@ pub(crate) fn print(server: &Server, settings: &Settings, warnings: &[Warning]) 
     }
     page.push(row("data", &settings.log_dirs().join(", ")));
     page.push(row("cluster", &format!("{} (node {})", server.cluster_id(), server.node_id())));
+    page.push(row("memory", &memory(settings)));
     page.push(row("durability", &durability(settings.get_str("vltava.durability"))));
     page.push(String::new());
     if let Some(lines) = first_record(server, settings) {
@@ -38,6 +39,11 @@ pub(crate) fn print(server: &Server, settings: &Settings, warnings: &[Warning]) 
     }
     page.push("Stop with Ctrl-C.\n".to_owned());
     terminal::tell(&page.join("\n"));
+}
+
+/// The budget of the node.
+pub(super) fn memory(settings: &Settings) -> String {
+    format!("{} MiB at the most (vltava.memory.bytes)", settings.get_long("vltava.memory.bytes") >> 20)
 }
 
 /// What an acknowledgement is worth.

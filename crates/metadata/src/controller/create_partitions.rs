@@ -73,7 +73,7 @@ fn extend(draft: &mut Draft<'_>, more: &MorePartitions, left: &mut usize, random
         ));
     }
     let additional = wanted - present;
-    check_room(draft, additional, *left)?;
+    check_room(draft, &topic.name, additional, *left)?;
     let factor = topic.replication_factor();
     let partitions = match &more.assignments {
         None => place_partitions(draft, additional, factor, random)?,

@@ -186,7 +186,7 @@ fn chosen_partitions(draft: &Draft<'_>, topic: &NewTopic, left: usize) -> Result
         ));
     }
     let invalid = |message: String| Refusal::new(ErrorCode::InvalidReplicaAssignment, message);
-    check_room(draft, topic.assignments.len(), left)?;
+    check_room(draft, &topic.name, topic.assignments.len(), left)?;
     let mut assignments: Vec<&ReplicaAssignment> = topic.assignments.iter().collect();
     assignments.sort_by_key(|assignment| assignment.partition);
     let factor = topic.assignments.first().map(|assignment| assignment.broker_ids.len());
@@ -228,7 +228,7 @@ fn spread_partitions(
     let count = usize::try_from(count).ok().filter(|count| *count > 0).ok_or_else(|| {
         Refusal::new(ErrorCode::InvalidPartitions, "The number of partitions must be above 0, or -1 for the default.")
     })?;
-    check_room(draft, count, left)?;
+    check_room(draft, &topic.name, count, left)?;
     place_partitions(draft, count, factor, random)
 }
 
@@ -251,8 +251,11 @@ pub(super) fn place_partitions(
     Ok(partitions)
 }
 
-/// May so many partitions be added?
-pub(super) fn check_room(draft: &Draft<'_>, count: usize, left: usize) -> Result<(), Refusal> {
+/// So many partitions of each internal topic are made in a full cluster too: without them there would be no groups and no transactions.
+const INTERNAL_PARTITIONS: usize = 1_000;
+
+/// May so many partitions be added to this topic?
+pub(super) fn check_room(draft: &Draft<'_>, topic: &str, count: usize, left: usize) -> Result<(), Refusal> {
     if count > left {
         return Err(Refusal::new(
             ErrorCode::PolicyViolation,
@@ -260,8 +263,10 @@ pub(super) fn check_room(draft: &Draft<'_>, count: usize, left: usize) -> Result
         ));
     }
     let most = draft.options().max_partitions;
-    if draft.image().partition_count().saturating_add(count) > most {
-        let message = format!("The cluster may have at most {most} partitions.");
+    let is_needed = types::is_internal(topic) && count <= INTERNAL_PARTITIONS && draft.image().topic(topic).is_none();
+    if draft.image().partition_count().saturating_add(count) > most && !is_needed {
+        let message =
+            format!("The cluster may have at most {most} partitions (vltava.max.partitions, vltava.memory.bytes).");
         return Err(Refusal::new(ErrorCode::PolicyViolation, message));
     }
     Ok(())

@@ -126,6 +126,10 @@ impl Log {
         if append.origin != Origin::RaftLeader {
             self.check_leadership(open, append.leader_epoch)?;
         }
+        let sent = append.batch.header();
+        if append.origin == Origin::Client && sent.has_producer_id() {
+            open.admit_producer(&options.memory, sent.producer_id(), sent.base_sequence(), &self.clock)?;
+        }
         let header = self.begin_group_for(open, append, &options)?;
         if options.transaction_verification
             && header.has_producer_id()

@@ -191,11 +191,11 @@ impl Log {
 
     /// The group is in the file: indexes, epochs, transactions and readers get to know it.
     fn take_in(&self, open: &mut OpenLog, group: &mut Group) -> Result<(), StorageError> {
-        let interval = self.options.load().index_interval_bytes;
+        let options = self.options.load();
         let base_offset = open.active.segment.base_offset;
         open.active.segment.with_index(|index| {
             for planned in &group.planned {
-                index.add(base_offset, planned.position, &planned.header, interval);
+                index.add(base_offset, planned.position, &planned.header, options.index_interval_bytes);
             }
         });
         if open.active.size == 0
@@ -225,6 +225,7 @@ impl Log {
             state.recent.push(group.next_offset, group.position, bytes);
         });
         group.planned.clear();
+        open.count_in(&options.memory);
         beside
     }
 

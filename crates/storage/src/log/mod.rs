@@ -15,6 +15,7 @@ mod compaction;
 mod group;
 mod headroom;
 mod leader_epochs;
+mod memory;
 mod read;
 mod recall;
 mod recovery;
@@ -42,6 +43,7 @@ use types::{LeaderEpoch, Offset, TopicPartition, Uuid};
 
 pub use append::Queued;
 pub use compaction::{CleanStats, Cleanable, Cleaned, CleanerOptions};
+pub use memory::LogMemory;
 pub use read::{Isolation, ReadResult};
 pub use relocate::{Move, MoveProgress, Pace};
 pub use retention::Removal;
@@ -383,17 +385,27 @@ impl Log {
         // What is queued counts: it has its place, and nothing here needs the file.
         let mut writer = self.writer.lock();
         let open = self.opened_with_queue(&mut writer)?;
-        Ok(open.producers.begin_verification(producer_id, epoch, sequence, supports_epoch_bump, now))
+        let memory = &self.options.load().memory;
+        open.admit_producer(memory, producer_id, sequence, &self.clock)?;
+        let guard = open.producers.begin_verification(producer_id, epoch, sequence, supports_epoch_bump, now);
+        open.count_in(memory);
+        Ok(guard)
     }
 
     /// Forgets producers that were idle for `producer.id.expiration.ms`. To be called from time to time: that one is idle shows from
     /// one call to the next.
     pub fn expire_producers(&self) {
-        let now = self.clock.now_ms();
-        let expired_before = now.saturating_sub(self.options.load().producer_id_expiration_ms);
+        self.expire_producers_after(i64::MAX);
+    }
+
+    /// The same, and also those that were idle for so many milliseconds.
+    pub fn expire_producers_after(&self, idle_ms: i64) {
+        let (now, options) = (self.clock.now_ms(), self.options.load());
+        let expired_before = now.saturating_sub(idle_ms.min(options.producer_id_expiration_ms));
         let mut writer = self.writer.lock();
         if let Some(open) = writer.opened() {
             open.producers.expire(now, expired_before);
+            open.count_in(&options.memory);
             self.producer_count.store(open.producers.len(), Ordering::Relaxed);
         }
     }

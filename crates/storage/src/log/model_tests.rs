@@ -422,7 +422,8 @@ impl Pair {
         };
         for timestamp in [0, 20, 150, 300, 500, 1000, 2000, 2001] {
             let expected = records().find(|&(offset, time)| offset >= model.log_start && time >= timestamp);
-            let found = log.offset_for_timestamp(timestamp).unwrap().map(|found| (found.offset, found.timestamp));
+            let found =
+                log.offset_for_timestamp(timestamp, u64::MAX).unwrap().map(|found| (found.offset, found.timestamp));
             assert_eq!(found, expected, "time {timestamp}");
         }
     }

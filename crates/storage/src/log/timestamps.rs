@@ -23,8 +23,13 @@ pub struct OffsetAndTimestamp {
 }
 
 impl Log {
-    /// The first record that is not older than this. Whether the asker may see it is for the caller to say.
-    pub fn offset_for_timestamp(&self, timestamp: TimestampMs) -> Result<Option<OffsetAndTimestamp>, StorageError> {
+    /// The first record that is not older than this. Whether the asker may see it is for the caller to say. An error where a batch
+    /// would have to be unpacked to more than so many bytes.
+    pub fn offset_for_timestamp(
+        &self,
+        timestamp: TimestampMs,
+        max_unpacked_bytes: u64,
+    ) -> Result<Option<OffsetAndTimestamp>, StorageError> {
         let state = self.state.load();
         for (index, segment) in state.segments.iter().enumerate() {
             let reaches = segment.largest_timestamp()?.is_some_and(|(largest, _)| largest >= timestamp);
@@ -33,7 +38,9 @@ impl Log {
             }
             let near = segment.offset_before(timestamp)?.max(state.log_start);
             let start = segment.position_before(near)?;
-            if let Some(found) = first_record(&state, index, start, |batch| batch >= timestamp, timestamp)? {
+            if let Some(found) =
+                first_record(&state, index, start, |batch| batch >= timestamp, timestamp, max_unpacked_bytes)?
+            {
                 return Ok(Some(found));
             }
         }
@@ -41,7 +48,7 @@ impl Log {
     }
 
     /// The first record that has the highest timestamp of the log.
-    pub fn offset_of_max_timestamp(&self) -> Result<Option<OffsetAndTimestamp>, StorageError> {
+    pub fn offset_of_max_timestamp(&self, max_unpacked_bytes: u64) -> Result<Option<OffsetAndTimestamp>, StorageError> {
         let state = self.state.load();
         let mut highest: Option<(usize, TimestampMs, Offset)> = None;
         for (index, segment) in state.segments.iter().enumerate() {
@@ -54,7 +61,7 @@ impl Log {
         let Some((index, timestamp, offset)) = highest else { return Ok(None) };
         // The index may name a later batch with the same time: entries are made for the first, but not before 4 KiB.
         let start = state.segments[index].position_before(offset)?;
-        first_record(&state, index, start, |batch| batch == timestamp, timestamp)
+        first_record(&state, index, start, |batch| batch == timestamp, timestamp, max_unpacked_bytes)
     }
 }
 
@@ -65,6 +72,7 @@ fn first_record(
     start: u64,
     fits: impl Fn(TimestampMs) -> bool,
     timestamp: TimestampMs,
+    max_unpacked_bytes: u64,
 ) -> Result<Option<OffsetAndTimestamp>, StorageError> {
     let segment = &state.segments[index];
     let mut headers = Headers::new(segment.file()?, start, state.size_of(index));
@@ -73,7 +81,14 @@ fn first_record(
             Step::Batch(position, header)
                 if fits(header.max_timestamp()) && header.last_offset() >= state.log_start =>
             {
-                let found = search_batch(segment, position, header.size() as u64, timestamp, state.log_start)?;
+                let found = search_batch(
+                    segment,
+                    position,
+                    header.size() as u64,
+                    timestamp,
+                    state.log_start,
+                    max_unpacked_bytes,
+                )?;
                 if found.is_some() {
                     return Ok(found);
                 }
@@ -91,13 +106,15 @@ fn search_batch(
     size: u64,
     timestamp: TimestampMs,
     log_start: Offset,
+    max_unpacked_bytes: u64,
 ) -> Result<Option<OffsetAndTimestamp>, StorageError> {
     let mut batches = WholeBatches::new(segment.file()?, position, position + size);
     let Step::Batch(_, batch) = batches.next().map_err(|error| segment.failed("read", error))? else {
         return Ok(None);
     };
     let mut found = None;
-    walk_records(&batch, DecompressionLimit::for_stored(batch.body().len()), |_, record, _| {
+    let limit = DecompressionLimit::for_stored(batch.body().len()).min(DecompressionLimit::bytes(max_unpacked_bytes));
+    walk_records(&batch, limit, |_, record, _| {
         let offset = batch.base_offset() + i64::from(record.offset_delta);
         let time = record.timestamp(&batch);
         if time >= timestamp && offset >= log_start {

@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use runtime::{Clock, File};
 use types::{NO_TIMESTAMP, Offset, TimestampMs};
 
 use super::group::Group;
 use super::headroom::Headroom;
+use super::memory::Counted;
 use super::replay::load_producers;
 use super::state::{LogState, Place, Recent};
 use super::{Log, LogOptions, Origin};
@@ -31,6 +33,9 @@ pub(crate) struct OpenLog {
     pub producers: Producers,
     /// Batches that have their place and wait to be written together.
     pub queue: Option<Group>,
+    pub counted: Option<Counted>,
+    /// When a producer was last refused for want of memory, on the clock's monotonic scale.
+    pub refused_at: Option<Duration>,
 }
 
 /// The segment that is written.
@@ -112,7 +117,7 @@ impl Log {
         }
         self.check_room_for(origin)?;
         if writer.open.is_none() {
-            writer.open = Some(Box::new(self.open_now()?));
+            writer.open.insert(Box::new(self.open_now()?)).count_in(&self.options.load().memory);
         }
         match writer.open.as_deref_mut() {
             Some(open) => Ok(open),
@@ -131,7 +136,7 @@ impl Log {
             self.publish(|_, transactions| {
                 transactions.reset(producers.open_transactions().map(|(offset, _)| offset));
             });
-            return Ok(OpenLog { active, producers, queue: None });
+            return Ok(OpenLog { active, producers, queue: None, counted: None, refused_at: None });
         }
         self.home.make()?;
         self.home.write_identity(self.topic_id)?;
@@ -139,7 +144,7 @@ impl Log {
         let active = self.begin_segment(state.end.offset, |segments, segment| {
             segments.push(segment);
         })?;
-        Ok(OpenLog { active, producers, queue: None })
+        Ok(OpenLog { active, producers, queue: None, counted: None, refused_at: None })
     }
 
     fn open_active(&self, segment: Arc<Segment>, size: u64) -> Result<Active, StorageError> {
@@ -204,6 +209,7 @@ impl Log {
         self.write_snapshot(open)?;
         self.mark_seam(base_offset, has_gap)?;
         open.active = self.begin_segment(base_offset, |segments, segment| segments.push(segment))?;
+        open.count_in(&self.options.load().memory);
         old.close_index()?;
         tracing::debug!(partition = %self.home.partition, base_offset, "new segment");
         Ok(())

@@ -140,6 +140,16 @@ impl Producers {
         self.entries.len()
     }
 
+    /// Is anything remembered of this one?
+    pub(crate) fn knows(&self, producer_id: i64) -> bool {
+        self.entries.contains_key(&producer_id) || self.verifications.contains_key(&producer_id)
+    }
+
+    /// About how much memory they take.
+    pub(crate) fn bytes(&self) -> usize {
+        table_bytes(&self.entries) + table_bytes(&self.verifications)
+    }
+
     pub(crate) fn end(&self) -> Offset {
         self.end
     }
@@ -275,6 +285,8 @@ impl Producers {
     pub(crate) fn expire(&mut self, now: TimestampMs, expired_before: TimestampMs) {
         self.entries.retain(|_, entry| !entry.has_expired(now, expired_before));
         self.verifications.retain(|_, verification| verification.since > expired_before);
+        self.entries.shrink_to_fit();
+        self.verifications.shrink_to_fit();
     }
 
     /// Makes room: a tenth of the questions, those asked longest ago. Their answers come too late, and the producers ask again.
@@ -328,6 +340,14 @@ impl Producers {
             .collect();
         active.sort_unstable_by_key(|producer| producer.producer_id);
         active
+    }
+}
+
+/// A table has a power of two of places, and a byte beside each.
+fn table_bytes<V>(table: &HashMap<i64, V>) -> usize {
+    match table.capacity() {
+        0 => 0,
+        capacity => capacity.next_power_of_two() * (size_of::<(i64, V)>() + 1),
     }
 }
 

@@ -37,6 +37,11 @@ impl MemoryIndex {
         self.unindexed += batch.size() as u64;
     }
 
+    /// The memory that its entries take.
+    pub(super) fn bytes(&self) -> usize {
+        self.offsets.capacity() * size_of::<OffsetEntry>() + self.times.capacity() * size_of::<TimeEntry>()
+    }
+
     /// The highest timestamp gets its entry, unless it has one.
     pub(crate) fn add_largest(&mut self) {
         if let Some(largest) = self.largest

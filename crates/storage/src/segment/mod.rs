@@ -240,6 +240,12 @@ impl Segment {
         Ok(())
     }
 
+    /// The memory that its indexes take, that of aborted transactions included.
+    pub(crate) fn index_memory(&self) -> usize {
+        let parts = self.parts.read();
+        parts.index.as_ref().map_or(0, |index| index.bytes()) + parts.aborted.as_deref().map_or(0, size_of_val)
+    }
+
     /// Finishes the indexes: their files are complete, and nothing of them stays in memory.
     pub(crate) fn close_index(&self) -> Result<(), StorageError> {
         self.with_index(MemoryIndex::add_largest);

@@ -30,7 +30,7 @@ pub(crate) async fn handle(
             .collect(),
     });
     let command = AlterPartitionReassignments { topics: topics.collect(), allow_replication_factor_change };
-    match context.node.cluster.ask(Command::AlterPartitionReassignments(command)).await {
+    match context.ask_controller(Command::AlterPartitionReassignments(command)).await {
         Ok(Answer::AlterPartitionReassignments(topics)) => {
             let responses = topics.into_iter().map(|topic| Response {
                 name: topic.name,

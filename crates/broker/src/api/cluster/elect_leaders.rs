@@ -24,7 +24,7 @@ pub(crate) async fn handle(context: Context, request: ElectLeadersRequest) -> El
         topics.map(|t| TopicPartitions { name: t.topic.clone(), partitions: t.partitions.clone() }).collect()
     });
     let command = Command::ElectLeaders(ElectLeaders { election_type, partitions });
-    match context.node.cluster.ask(command).await {
+    match context.ask_controller(command).await {
         Ok(Answer::ElectLeaders(topics)) => {
             let results = topics.into_iter().map(|topic| ReplicaElectionResult {
                 topic: topic.name,

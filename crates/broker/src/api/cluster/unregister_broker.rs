@@ -13,7 +13,7 @@ pub(crate) async fn handle(context: Context, request: UnregisterBrokerRequest) -
     } else if request.broker_id == context.node.id {
         (ErrorCode::InvalidRequest, Some(Str::from("this broker is running: stop it first")))
     } else {
-        match context.node.cluster.ask(Command::UnregisterBroker(request.broker_id)).await {
+        match context.ask_controller(Command::UnregisterBroker(request.broker_id)).await {
             Ok(Answer::UnregisterBroker(Ok(()))) => (ErrorCode::None, None),
             Ok(Answer::UnregisterBroker(Err(refusal))) => (refusal.code, Some(refusal.message)),
             Ok(_) => (ErrorCode::UnknownServerError, None),

@@ -32,7 +32,7 @@ pub(crate) async fn handle(context: Context, request: UpdateFeaturesRequest) -> 
         return told(&context, &request, ErrorCode::InvalidRequest, Some("the upgrade type is not known".into()));
     };
     let command = Command::UpdateFeatures(UpdateFeatures { updates, validate_only: request.validate_only });
-    match context.node.cluster.ask(command).await {
+    match context.ask_controller(command).await {
         Ok(Answer::UpdateFeatures(Ok(()))) => told(&context, &request, ErrorCode::None, None),
         Ok(Answer::UpdateFeatures(Err(refusal))) => told(&context, &request, refusal.code, Some(refusal.message)),
         Ok(_) => told(&context, &request, ErrorCode::UnknownServerError, None),

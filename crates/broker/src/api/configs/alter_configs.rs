@@ -31,7 +31,7 @@ pub(crate) async fn handle(context: Context, request: AlterConfigsRequest) -> Al
     let mut failure = ErrorCode::UnknownServerError;
     if !asked.is_empty() {
         let command = Command::AlterConfigs(AlterConfigs { resources: asked, validate_only: request.validate_only });
-        match context.node.cluster.ask(command).await {
+        match context.ask_controller(command).await {
             Ok(Answer::AlterConfigs(answers)) => results = answers,
             Ok(_) => {}
             Err(code) => failure = code,

@@ -18,19 +18,25 @@ use super::loggers;
 use super::refusal::{Refused, authorize};
 use crate::api::once::once;
 use crate::live_config::{LiveConfig, set_for};
+use crate::memory::NAMED_BYTES;
 use crate::router::Context;
 
 /// About so many groups without settings of their own can be asked at once: any name is that of a group, and the answer is much longer than it.
 const UNSET_GROUPS: usize = 10_000;
 
 pub(crate) async fn handle(context: Context, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
-    let mut unset_groups = 0;
+    let (mut unset_groups, mut room) = (0, context.node.memory.work.large().bytes());
     let resources = once(&request.resources, |it| (it.resource_type, it.resource_name.as_str()));
     let results = resources.into_iter().map(|asked| {
-        let (code, message, configs) = match describe(&context, asked, &request, &mut unset_groups) {
+        let described = match room {
+            0 => Err((ErrorCode::PolicyViolation, "these are too many resources for one request".into())),
+            _ => describe(&context, asked, &request, &mut unset_groups),
+        };
+        let (code, message, configs) = match described {
             Ok(configs) => (ErrorCode::None, None, configs),
             Err((code, message)) => (code, Some(message), Vec::new()),
         };
+        room = room.saturating_sub(configs.iter().map(memory).sum());
         Told {
             error_code: code.code(),
             error_message: message.or_else(|| Some(Str::EMPTY).filter(|_| code.is_none())),
@@ -41,6 +47,13 @@ pub(crate) async fn handle(context: Context, request: DescribeConfigsRequest) ->
         }
     });
     DescribeConfigsResponse { results: results.collect(), ..DescribeConfigsResponse::default() }
+}
+
+/// About what it takes to tell a setting, as it is here and then encoded.
+fn memory(config: &Config) -> usize {
+    let length = |text: &Option<Str>| text.as_ref().map_or(0, |text| text.len());
+    let texts = length(&config.documentation) + length(&config.value) * (1 + config.synonyms.len());
+    NAMED_BYTES + 2 * texts
 }
 
 fn describe(

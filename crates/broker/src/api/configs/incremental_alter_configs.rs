@@ -51,7 +51,7 @@ pub(crate) async fn handle(
     let mut failure = ErrorCode::UnknownServerError;
     if !asked.is_empty() {
         let changes = IncrementalAlterConfigs { resources: asked, validate_only: request.validate_only };
-        match context.node.cluster.ask(Command::IncrementalAlterConfigs(changes)).await {
+        match context.ask_controller(Command::IncrementalAlterConfigs(changes)).await {
             Ok(Answer::IncrementalAlterConfigs(answers)) => results = answers,
             Ok(_) => {}
             Err(code) => failure = code,

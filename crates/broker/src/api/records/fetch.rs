@@ -144,6 +144,7 @@ fn wanted(request: &FetchRequest, uses_ids: bool) -> Vec<(PartitionRef, Wanted)>
         wanted.reverse();
         wanted.retain(|(partition, _)| seen.insert(partition.clone()));
         wanted.reverse();
+        wanted.shrink_to_fit();
     }
     wanted
 }
@@ -321,30 +322,34 @@ fn read_one(partition: &Partition, request: &ReadRequest) -> Found {
 }
 
 /// The data of an answer: what goes out by file, in the order of the deferred records.
-#[derive(Default)]
-struct Slices(Vec<FileSlice>);
+struct Slices {
+    deferred: Vec<FileSlice>,
+    /// So many more bytes may be copied.
+    room: usize,
+}
 
 impl Slices {
     fn records(&mut self, slice: Option<FileSlice>) -> Result<Records, ErrorCode> {
         let Some(slice) = slice else { return Ok(Records::default()) };
-        if slice.length <= COPY_UP_TO {
+        if slice.length <= COPY_UP_TO && slice.length as usize <= self.room {
             let copied = slice.read_if_cached().map_err(|error| {
                 tracing::error!(%error, "cannot read a segment");
                 ErrorCode::KafkaStorageError
             })?;
             if let Some(copied) = copied {
+                self.room -= copied.len();
                 return Ok(Records::Bytes(copied));
             }
         }
-        let records = Records::Deferred { index: self.0.len() as u32, length: slice.length };
-        self.0.push(slice);
+        let records = Records::Deferred { index: self.deferred.len() as u32, length: slice.length };
+        self.deferred.push(slice);
         Ok(records)
     }
 }
 
 fn answer(context: &Context, placed: FetchContext, results: Vec<Found>, uses_ids: bool) -> Outcome<FetchResponse> {
     let node = &context.node;
-    let mut slices = Slices::default();
+    let mut slices = Slices { deferred: Vec::new(), room: node.memory.work.usual().bytes() / 2 };
     let mut session_id = 0;
     let mut answers: Vec<(PartitionRef, Answer)> = Vec::with_capacity(results.len());
     match placed {
@@ -382,7 +387,7 @@ fn answer(context: &Context, placed: FetchContext, results: Vec<Found>, uses_ids
         }
     }
     let response = FetchResponse { session_id, responses: by_topic(answers), ..FetchResponse::default() };
-    Outcome::RespondWith(response, slices.0)
+    Outcome::RespondWith(response, slices.deferred)
 }
 
 fn told(result: &Found) -> Option<Told> {

@@ -75,6 +75,7 @@ fn look_up(
         return Err(ErrorCode::UnsupportedVersion);
     }
     let end = partition.readable_end(isolation);
+    let work = &context.node.memory.work;
     let consumer = replica_id == CONSUMER;
     match asked.timestamp {
         LATEST if consumer && !partition.knows_high_watermark() => Err(ErrorCode::OffsetNotAvailable),
@@ -87,9 +88,9 @@ fn look_up(
             Ok(Some((offset, NO_TIMESTAMP, partition.epoch_at(offset))))
         }
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(None),
-        MAX_TIMESTAMP => Ok(partition.newest_timestamp()?.filter(|&(offset, ..)| offset < end)),
+        MAX_TIMESTAMP => Ok(partition.newest_timestamp(work)?.filter(|&(offset, ..)| offset < end)),
         timestamp => {
-            let found = partition.offset_for_timestamp(timestamp)?;
+            let found = partition.offset_for_timestamp(timestamp, work)?;
             if found.is_none_or(|(offset, ..)| offset >= end) && consumer && !partition.knows_high_watermark() {
                 return Err(ErrorCode::OffsetNotAvailable);
             }

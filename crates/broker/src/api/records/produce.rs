@@ -27,6 +27,9 @@ const ADMIN_CLIENT_ID: &str = "__admin_client";
 /// zstd came with this version.
 const ZSTD_SINCE: i16 = 7;
 
+/// So many refused records are named in one answer: a hundred packed bytes can hold a thousand of them.
+const MAX_RECORD_ERRORS: usize = 1000;
+
 /// Room for so many batches of a topic is made at once, before they have shown to be any.
 const USUAL_PARTITIONS: usize = 256;
 
@@ -51,7 +54,7 @@ struct Waiting {
     disk: bool,
 }
 
-pub(crate) async fn handle(context: Context, request: ProduceRequest) -> Outcome<ProduceResponse> {
+pub(crate) async fn handle(mut context: Context, request: ProduceRequest) -> Outcome<ProduceResponse> {
     let from = ProduceFrom {
         acks: request.acks,
         allows_zstd: context.version() >= ZSTD_SINCE,
@@ -83,6 +86,9 @@ pub(crate) async fn handle(context: Context, request: ProduceRequest) -> Outcome
         return if failed { Outcome::Close } else { Outcome::Nothing };
     }
     if !waiting.is_empty() {
+        // The records are written: two names must not keep their buffer while the disk takes its time.
+        context.detach();
+        responses.iter_mut().for_each(|topic| topic.name = topic.name.detached());
         Box::pin(wait_until_safe(&context, waiting, timeout_ms, &mut responses)).await;
     }
     Outcome::Respond(ProduceResponse { responses, ..ProduceResponse::default() })
@@ -95,6 +101,10 @@ struct Queue {
     responses: Vec<Response>,
     placed: Vec<Placed>,
     failed: bool,
+    /// How many refused records the answers name.
+    record_errors: usize,
+    /// Bytes of the batches that were packed anew.
+    repacked_bytes: usize,
 }
 
 impl Queue {
@@ -107,7 +117,8 @@ impl Queue {
     ) -> Queue {
         let count = request.topic_data.len();
         let (topics, responses) = (Vec::with_capacity(count), Vec::with_capacity(count));
-        let mut queue = Queue { topics, responses, placed: Vec::new(), failed: false };
+        let mut queue =
+            Queue { topics, responses, placed: Vec::new(), failed: false, record_errors: 0, repacked_bytes: 0 };
         for (topic_index, (topic, door)) in request.topic_data.into_iter().zip(doors).enumerate() {
             let mut answers = Vec::with_capacity(topic.partition_data.len());
             queue.placed.reserve(topic.partition_data.len().min(USUAL_PARTITIONS));
@@ -153,8 +164,14 @@ impl Queue {
             Some(Records::Bytes(records)) => records,
             _ => bytes::Bytes::new(),
         };
-        match on.queue(&records, from, guard) {
+        let work = &context.node.memory.work;
+        match on.queue(&records, from, work, guard) {
             Ok(batch) => {
+                // A hundred packed bytes for each partition may have become a hundred thousand.
+                self.repacked_bytes += batch.own_bytes();
+                if self.repacked_bytes > work.usual().bytes() / 4 {
+                    on.write_queued(context.session.readers());
+                }
                 if let Some(conversion) = batch.conversion() {
                     context.node.metrics.conversions.record(conversion);
                 }
@@ -167,7 +184,9 @@ impl Queue {
                     topic.counts().bytes_rejected.add(records.len() as u64);
                 }
                 context.node.metrics.refusals.count(&error);
-                Some(failure(context, data.index, &on, &error))
+                let record_errors = record_errors(&error, MAX_RECORD_ERRORS - self.record_errors);
+                self.record_errors += record_errors.len();
+                Some(PartitionResponse { record_errors, ..failure(context, data.index, &on, &error) })
             }
         }
     }
@@ -257,15 +276,9 @@ fn failure(context: &Context, number: i32, partition: &Partition, error: &Append
     if let AppendError::Storage(full @ StorageError::DiskFull { .. }) = error {
         context.node.warn_of_full_disk(full);
     }
-    let record_errors = error.record_errors().iter().map(|record| RecordError {
-        batch_index: record.batch_index,
-        batch_index_error_message: Some(record.message.as_str().into()),
-        ..RecordError::default()
-    });
     let (leader_id, leader_epoch) = partition.current_leader();
     let names_leader = code == ErrorCode::NotLeaderOrFollower && context.version() >= 10;
     PartitionResponse {
-        record_errors: record_errors.collect(),
         error_message: Some(error.to_string().into()),
         current_leader: match names_leader {
             true => CurrentLeader { leader_id, leader_epoch, ..CurrentLeader::default() },
@@ -273,6 +286,15 @@ fn failure(context: &Context, number: i32, partition: &Partition, error: &Append
         },
         ..refused(number, code)
     }
+}
+
+fn record_errors(error: &AppendError, most: usize) -> Vec<RecordError> {
+    let told = error.record_errors().iter().take(most).map(|record| RecordError {
+        batch_index: record.batch_index,
+        batch_index_error_message: Some(record.message.as_str().into()),
+        ..RecordError::default()
+    });
+    told.collect()
 }
 
 async fn wait_until_safe(context: &Context, waiting: Vec<Waiting>, timeout_ms: i32, responses: &mut [Response]) {

@@ -25,7 +25,7 @@ pub(crate) async fn handle(context: Context, request: AlterClientQuotasRequest) 
         return refuse_all(ErrorCode::ClusterAuthorizationFailed, "Cluster authorization failed.");
     }
     let command = AlterClientQuotas { entries, validate_only: request.validate_only };
-    match context.node.cluster.ask(Command::AlterClientQuotas(command)).await {
+    match context.ask_controller(Command::AlterClientQuotas(command)).await {
         Ok(Answer::AlterClientQuotas(altered)) => {
             let entries = altered.into_iter().map(|altered| match altered.result {
                 Ok(()) => told(altered.entity, ErrorCode::None, None),

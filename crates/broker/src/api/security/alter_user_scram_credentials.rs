@@ -35,7 +35,7 @@ pub(crate) async fn handle(
         deletions: deletions.collect(),
         upsertions: request.upsertions.into_iter().map(derived).collect(),
     };
-    match context.node.cluster.ask(Command::AlterScramCredentials(command)).await {
+    match context.ask_controller(Command::AlterScramCredentials(command)).await {
         Ok(Answer::AlterScramCredentials(altered)) => {
             let results = altered.into_iter().map(|altered| match altered.result {
                 Ok(()) => told(altered.user, ErrorCode::None, None),

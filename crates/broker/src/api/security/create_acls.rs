@@ -30,7 +30,7 @@ pub(crate) async fn handle(context: Context, request: CreateAclsRequest) -> Crea
     let mut failure = ErrorCode::UnknownServerError;
     if !acls.is_empty() {
         let seed = u128::from_le_bytes(context.node.random.next_16());
-        match context.node.cluster.ask(Command::CreateAcls(CreateAcls { acls, seed })).await {
+        match context.ask_controller(Command::CreateAcls(CreateAcls { acls, seed })).await {
             Ok(Answer::CreateAcls(answers)) => results = answers,
             Ok(_) => {}
             Err(code) => failure = code,

@@ -58,7 +58,7 @@ pub(crate) async fn handle(context: Context, request: CreateDelegationTokenReque
         renewers: request.renewers.iter().map(|it| format!("{USER}:{}", it.principal_name).into()).collect(),
         max_lifetime_ms: request.max_lifetime_ms,
     };
-    match context.node.cluster.ask(Command::CreateDelegationToken(command)).await {
+    match context.ask_controller(Command::CreateDelegationToken(command)).await {
         Ok(Answer::CreateDelegationToken(Ok(times))) => CreateDelegationTokenResponse {
             issue_timestamp_ms: times.issued_ms,
             expiry_timestamp_ms: times.expires_ms,

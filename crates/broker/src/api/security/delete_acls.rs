@@ -29,7 +29,7 @@ pub(crate) async fn handle(context: Context, request: DeleteAclsRequest) -> Dele
     let mut results = Vec::new();
     let mut failure = ErrorCode::UnknownServerError;
     if !filters.is_empty() {
-        match context.node.cluster.ask(Command::DeleteAcls(DeleteAcls { filters })).await {
+        match context.ask_controller(Command::DeleteAcls(DeleteAcls { filters })).await {
             Ok(Answer::DeleteAcls(answers)) => results = answers,
             Ok(_) => {}
             Err(code) => failure = code,

@@ -19,7 +19,7 @@ pub(crate) async fn handle(context: Context, request: ExpireDelegationTokenReque
         Ok(command) => command,
         Err(code) => return told((code, -1)),
     };
-    told(match context.node.cluster.ask(Command::ExpireDelegationToken(command)).await {
+    told(match context.ask_controller(Command::ExpireDelegationToken(command)).await {
         Ok(Answer::ExpireDelegationToken(Ok(until_ms))) => (ErrorCode::None, until_ms),
         Ok(Answer::ExpireDelegationToken(Err(refusal))) => (refusal.code, -1),
         Ok(_) => (ErrorCode::UnknownServerError, -1),

@@ -19,7 +19,7 @@ pub(crate) async fn handle(context: Context, request: RenewDelegationTokenReques
         Ok(command) => command,
         Err(code) => return told((code, -1)),
     };
-    told(match context.node.cluster.ask(Command::RenewDelegationToken(command)).await {
+    told(match context.ask_controller(Command::RenewDelegationToken(command)).await {
         Ok(Answer::RenewDelegationToken(Ok(until_ms))) => (ErrorCode::None, until_ms),
         Ok(Answer::RenewDelegationToken(Err(refusal))) => (refusal.code, -1),
         Ok(_) => (ErrorCode::UnknownServerError, -1),

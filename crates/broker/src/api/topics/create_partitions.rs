@@ -64,7 +64,7 @@ pub(crate) async fn handle(context: Context, request: CreatePartitionsRequest) -
         let seed = u128::from_le_bytes(context.node.random.next_16());
         let command =
             Command::CreatePartitions(CreatePartitions { topics, validate_only: request.validate_only, seed });
-        match context.node.cluster.ask(command).await {
+        match context.ask_controller(command).await {
             Ok(Answer::CreatePartitions(answers)) => results = answers,
             Ok(_) => {}
             Err(code) => failure = code,

@@ -49,7 +49,7 @@ pub(crate) async fn handle(context: Context, request: DeleteTopicsRequest) -> Ou
     let mut results = Vec::new();
     let count = asked.len();
     if count > 0 {
-        match context.node.cluster.ask(Command::DeleteTopics(DeleteTopics { topics: asked.clone() })).await {
+        match context.ask_controller(Command::DeleteTopics(DeleteTopics { topics: asked.clone() })).await {
             Ok(Answer::DeleteTopics(answers)) => results = answers,
             Ok(_) => {}
             Err(code) => failure = code,

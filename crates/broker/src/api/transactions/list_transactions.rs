@@ -17,6 +17,8 @@ use crate::router::Context;
 
 /// The most memory that a client's expression may take, in bytes.
 const PATTERN_BYTES: usize = 1024 * 1024;
+/// That limit holds for what it is made into. Before, each `\w` takes six kilobytes.
+const PATTERN_LENGTH: usize = 1024;
 
 pub(crate) async fn handle(context: Context, request: ListTransactionsRequest) -> ListTransactionsResponse {
     let pattern = match pattern(request.transactional_id_pattern.as_deref()) {
@@ -61,6 +63,9 @@ pub(crate) async fn handle(context: Context, request: ListTransactionsRequest) -
 /// The expression, which must match the whole id; none where it is empty.
 fn pattern(text: Option<&str>) -> Result<Option<Regex>, ErrorCode> {
     let Some(text) = text.filter(|text| !text.is_empty()) else { return Ok(None) };
+    if text.len() > PATTERN_LENGTH {
+        return Err(ErrorCode::InvalidRegularExpression);
+    }
     let build = |pattern: &str| RegexBuilder::new(pattern).size_limit(PATTERN_BYTES).build();
     // Checked alone first: what is put around it must not close a group that it has left open.
     let built = build(text).and_then(|_| build(&format!("^(?:{text})$")));
@@ -76,6 +81,7 @@ mod tests {
         let matches = |text, id| pattern(Some(text)).unwrap().unwrap().is_match(id);
         assert!(matches("pay.*", "payments") && !matches("pay", "payments") && !matches("a|b", "ab"));
         assert!(pattern(None).unwrap().is_none() && pattern(Some("")).unwrap().is_none());
+        assert_eq!(pattern(Some(&"a".repeat(2_000))).unwrap_err(), ErrorCode::InvalidRegularExpression);
         assert_eq!(pattern(Some("(")).unwrap_err(), ErrorCode::InvalidRegularExpression);
         assert_eq!(pattern(Some("a)|(b")).unwrap_err(), ErrorCode::InvalidRegularExpression);
         assert_eq!(pattern(Some("(?:a{1000}){1000}")).unwrap_err(), ErrorCode::InvalidRegularExpression);

@@ -331,3 +331,17 @@ fn queue_of_a_directory_that_went_offline_is_refused() {
     assert_eq!(queued.written().unwrap_err().code(), ErrorCode::KafkaStorageError);
     assert_eq!((log.log_end_offset(), log.size()), (0, 0));
 }
+
+#[test]
+fn no_batch_overtakes_one_that_was_refused_for_want_of_memory() {
+    let memory = LogMemory::new(1);
+    let bench = Bench::new(LogOptions { memory: memory.clone(), ..LogOptions::default() });
+    let send = |id, sequence| {
+        let appended = bench.log().append(Append::from_client(from_producer(id, 0, sequence, 1, false), 0));
+        appended.map(|info| info.base_offset).map_err(|error| error.code())
+    };
+    assert_eq!((send(1, 0), send(2, 0)), (Ok(0), Err(ErrorCode::KafkaStorageError)));
+    bench.log().expire_producers_after(0);
+    assert_eq!(memory.producer_bytes(), 0);
+    assert_eq!((send(2, 1), send(2, 0), send(2, 1)), (Err(ErrorCode::KafkaStorageError), Ok(1), Ok(2)));
+}

@@ -16,7 +16,11 @@ fn segment_that_ends_at_a_checkpoint_keeps_its_times() {
         bench.checkpoint();
         simulated.restore_power();
         assert!(bench.crash().is_empty());
-        assert_eq!(bench.log().offset_for_timestamp(1000).unwrap().map(|it| it.offset), Some(0), "seed {seed}");
+        assert_eq!(
+            bench.log().offset_for_timestamp(1000, u64::MAX).unwrap().map(|it| it.offset),
+            Some(0),
+            "seed {seed}"
+        );
     }
 }
 

@@ -99,20 +99,25 @@ fn offsets_are_found_by_time_also_inside_compressed_batches() {
     for _ in 0..2 {
         let log = bench.log();
         assert!(log.segment_count() > 2);
-        let offset =
-            |timestamp| log.offset_for_timestamp(timestamp).unwrap().map(|found| (found.offset, found.timestamp));
+        let offset = |timestamp| {
+            log.offset_for_timestamp(timestamp, u64::MAX).unwrap().map(|found| (found.offset, found.timestamp))
+        };
         assert_eq!(offset(0), Some((0, 4)), "the first record that is not older");
         assert_eq!(offset(5), Some((5, 104)));
         assert_eq!(offset(1700), Some((85, 1704)));
         assert_eq!(offset(3904), Some((195, 3904)));
         assert_eq!(offset(3905), None);
-        let last = log.offset_of_max_timestamp().unwrap().unwrap();
+        let last = log.offset_of_max_timestamp(u64::MAX).unwrap().unwrap();
         assert_eq!((last.offset, last.timestamp, last.leader_epoch), (195, 3904, 7));
         bench.restart();
     }
     bench.log().advance_high_watermark(200);
     bench.log().delete_records_before(87).unwrap();
-    assert_eq!(bench.log().offset_for_timestamp(0).unwrap().unwrap().offset, 87, "deleted records are not found");
+    assert_eq!(
+        bench.log().offset_for_timestamp(0, u64::MAX).unwrap().unwrap().offset,
+        87,
+        "deleted records are not found"
+    );
 }
 
 #[test]

@@ -31,7 +31,7 @@ fn everything(log: &Log) -> impl PartialEq + std::fmt::Debug {
     let aborted: Vec<_> = (log.log_start_offset()..log.log_end_offset())
         .map(|offset| log.read(offset, u32::MAX, true, Isolation::LastStable).unwrap().aborted)
         .collect();
-    let times: Vec<_> = (0..40).map(|time| log.offset_for_timestamp(time).unwrap()).collect();
+    let times: Vec<_> = (0..40).map(|time| log.offset_for_timestamp(time, u64::MAX).unwrap()).collect();
     (
         (log.log_start_offset(), log.log_end_offset(), log.last_stable_offset(), log.size(), log.topic_id()),
         read_all(log, log.log_start_offset(), Isolation::LogEnd),

@@ -1,8 +1,26 @@
-//! `Memory`: what requests and answers may take on this node, whoever sends and reads them.
+//! `Memory`: what clients may make this node take, whoever they are and whatever they send.
+//!
+//! ```text
+//!  vltava.memory.bytes ─┬─ connections   buffers, requests that wait, answers: who holds most is closed (`net::Holdings`)
+//!  (`config/memory.rs`) │    └─ requests, strangers, answers: connections wait for these first (`runtime::Budget`)
+//!                       ├─ work          what a thread takes for a moment (`work.rs`)
+//!                       ├─ logs          producers and indexes (`logs.rs`)
+//!                       └─ remembered    partitions, metadata, groups, offsets, transactions, sessions: each refuses to grow
+//! ```
+
+pub(crate) mod logs;
+mod work;
+
+use std::sync::Arc;
 
 use config::Settings;
+use net::Holdings;
 use observe::Page;
+use runtime::heap::Ceiling;
 use runtime::{Budget, Permit};
+use storage::LogMemory;
+
+pub(crate) use work::{NAMED_BYTES, Work};
 
 /// Twice the largest request that a producer sends by default.
 const USUAL_REQUEST: usize = 2 * 1024 * 1024;
@@ -16,15 +34,29 @@ pub(crate) struct Memory {
     pub(crate) strangers: Budget,
     /// Answers that wait to be read (`vltava.answer.memory.bytes`).
     pub(crate) answers: Budget,
+    /// All that connections hold (`vltava.connection.memory.bytes`).
+    pub(crate) connections: Holdings,
+    /// What threads take for a moment (`vltava.work.memory.bytes`).
+    pub(crate) work: Arc<Work>,
+    /// What open logs take (`vltava.producer.memory.bytes`, `vltava.index.memory.bytes`).
+    pub(crate) logs: LogMemory,
+    /// From a quarter of `vltava.memory.bytes` on, what is free does not stay with the process.
+    pub(crate) ceiling: Ceiling,
 }
 
 impl Memory {
     pub(crate) fn of(settings: &Settings) -> Memory {
         let bytes = |name: &str| usize::try_from(settings.get_long(name)).unwrap_or(1).max(1);
+        let threads = tokio::runtime::Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers());
+        let total = usize::try_from(settings.get_long("vltava.memory.bytes")).unwrap_or(usize::MAX);
         Memory {
             requests: Budget::with_room_for(USUAL_REQUEST, settings.request_memory_bytes().max(1) as usize),
             strangers: Budget::new(bytes("vltava.unauthenticated.memory.bytes")),
             answers: Budget::new(bytes("vltava.answer.memory.bytes")),
+            connections: Holdings::new(bytes("vltava.connection.memory.bytes")),
+            work: Arc::new(Work::new(bytes("vltava.work.memory.bytes"), threads)),
+            logs: LogMemory::new(bytes("vltava.producer.memory.bytes")),
+            ceiling: Ceiling { resident: total as u64 / 4, stride: total / 32 / threads },
         }
     }
 
@@ -37,7 +69,14 @@ impl Memory {
 
     /// What is taken now, and what may be.
     pub(crate) fn print(&self, page: &mut Page) {
-        let budgets = [("requests", &self.requests), ("unauthenticated", &self.strangers), ("answers", &self.answers)];
+        page.counter("vltava_memory_evicted_connections_total", &[], self.connections.evictions());
+        page.counter("vltava_memory_large_work_total", &[], self.work.turns());
+        let budgets = [
+            ("requests", &self.requests),
+            ("unauthenticated", &self.strangers),
+            ("answers", &self.answers),
+            ("controller", self.work.for_controller()),
+        ];
         for (kind, budget) in budgets {
             page.gauge("vltava_memory_used_bytes", &[("for", kind)], budget.used() as f64);
             page.gauge("vltava_memory_limit_bytes", &[("for", kind)], budget.limit() as f64);

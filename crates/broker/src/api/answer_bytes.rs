@@ -1,0 +1,57 @@
+//! How much memory an answer may take beyond what its request suggests: some tell of all that the node remembers of a kind, as a response and
+//! then encoded. A guess that is too high only makes the request wait for its turn, so the two that every client sends are looked into.
+
+use std::any::Any;
+
+use metadata::ClusterImage;
+use wire::{ApiKey, MetadataRequest, OffsetFetchRequest, metadata_request};
+
+use crate::memory::NAMED_BYTES;
+use crate::node::Node;
+
+/// About what it takes to tell all settings of one topic or group.
+const SETTINGS_BYTES: usize = 32 * 1024;
+
+/// For a request of this API that names so many things.
+pub(super) fn answer_bytes(node: &Node, api: ApiKey, request: &dyn Any, named: usize) -> usize {
+    use ApiKey::*;
+    let groups = || node.groups.usage();
+    match api {
+        Metadata => partitions_told(&node.cluster.image(), request.downcast_ref()) * NAMED_BYTES,
+        DescribeLogDirs | ElectLeaders => node.cluster.image().partition_count() * NAMED_BYTES,
+        DescribeConfigs | CreateTopics => named * SETTINGS_BYTES,
+        OffsetFetch if request.downcast_ref().is_some_and(names_its_partitions) => {
+            let each = node.settings.get_int("offset.metadata.max.bytes") as usize;
+            2 * groups().offset_bytes().min(named * each)
+        }
+        OffsetFetch | ListGroups => 2 * groups().offset_bytes(),
+        DescribeGroups | ConsumerGroupDescribe => 2 * groups().member_bytes(),
+        DescribeTransactions | ListTransactions => 2 * node.markers.remembered().get(),
+        DescribeProducers => node.memory.logs.producer_bytes(),
+        DescribeAcls
+        | DescribeClientQuotas
+        | DescribeUserScramCredentials
+        | DescribeDelegationToken
+        | ListConfigResources => 2 * node.cluster.image().entry_bytes(),
+        _ => 0,
+    }
+}
+
+fn partitions_told(image: &ClusterImage, request: Option<&MetadataRequest>) -> usize {
+    let partitions = |asked: &metadata_request::Topic| {
+        let topic = image.topic_by_id(asked.topic_id).or_else(|| image.topic(asked.name.as_deref()?));
+        topic.map_or(0, |topic| topic.partitions.len())
+    };
+    match request.and_then(|request| request.topics.as_deref()) {
+        // An empty list means all in version 0.
+        None | Some([]) => image.partition_count(),
+        Some(topics) => topics.iter().map(partitions).sum::<usize>().min(image.partition_count()),
+    }
+}
+
+fn names_its_partitions(request: &OffsetFetchRequest) -> bool {
+    match &request.groups[..] {
+        [] => request.topics.is_some(),
+        groups => groups.iter().all(|group| group.topics.is_some()),
+    }
+}

@@ -1,0 +1,113 @@
+//! The program stays within `vltava.memory.bytes`, whatever is sent: first everything that it remembers is filled until it refuses, then
+//! one flood after the other comes on top. After each step the system is asked for the most that the process has ever had, and a client that has
+//! been there all the time writes a record.
+
+mod floods;
+mod remembered;
+
+use std::path::Path;
+
+use testkit::{BrokerProcess, Client, eventually, produce_request};
+use wire::create_topics_request::{Config, Topic};
+use wire::{CreateTopicsRequest, FindCoordinatorRequest};
+
+/// The smallest budget that there is.
+const BUDGET: u64 = 256 << 20;
+/// What the code of a release takes at the most; that of a build for tests is several times as large.
+const CODE: u64 = 20 << 20;
+/// Twice as many as a node with so little memory has: each can take memory at the same moment.
+const THREADS: usize = 4;
+
+/// The topic that is attacked.
+const TOPIC: &str = "t";
+const PARTITIONS: i32 = 100;
+/// A topic with a compression of its own.
+const REPACKED: &str = "repacked";
+const REPACKED_PARTITIONS: i32 = 1_000;
+/// The topic of the client that means no harm.
+const OTHERS: &str = "others";
+
+struct Watched {
+    process: BrokerProcess,
+    bystander: Client,
+}
+
+impl Watched {
+    async fn start() -> Watched {
+        let set = [("vltava.memory.bytes", &*BUDGET.to_string()), ("group.initial.rebalance.delay.ms", "0")];
+        let mut process =
+            BrokerProcess::prepare(Path::new(env!("CARGO_BIN_EXE_vltava")), &set).with_threads(THREADS).keeping_log();
+        process.format();
+        process.start().await;
+        let mut bystander = Client::connect(process.address()).await;
+        let mut topics = creation([
+            (REPACKED.to_owned(), REPACKED_PARTITIONS),
+            (TOPIC.to_owned(), PARTITIONS),
+            (OTHERS.to_owned(), 1),
+        ]);
+        let compression =
+            Config { name: "compression.type".into(), value: Some("uncompressed".into()), ..Config::default() };
+        topics.topics[0].configs.push(compression);
+        bystander.ask(5, &topics).await;
+        for key_type in [0, 1] {
+            let request = FindCoordinatorRequest { key: "x".into(), key_type, ..Default::default() };
+            eventually("there is a coordinator", async || bystander.ask(2, &request).await.error_code == 0).await;
+        }
+        Watched { process, bystander }
+    }
+
+    /// Checks the node while whatever the step has opened is still open.
+    async fn after<T>(&mut self, step: &str, work: impl Future<Output = T>) {
+        let _open = work.await;
+        let answer = self.bystander.try_ask(9, &produce_request(OTHERS, 0, &["well"])).await;
+        let code = answer.map(|answer| answer.responses[0].partition_responses[0].error_code);
+        assert!(matches!(code, Ok(0)), "after {step} others get {code:?}");
+        let most = self.process.most_resident_data_bytes().expect("the system has told it before") + CODE;
+        println!("{:>4} MiB at the most after {step}", most >> 20);
+        assert!(most <= BUDGET, "with {step} the node has had {} MiB", most >> 20);
+    }
+}
+
+fn creation(topics: impl IntoIterator<Item = (String, i32)>) -> CreateTopicsRequest {
+    let topic = |(name, num_partitions): (String, i32)| Topic {
+        name: name.into(),
+        num_partitions,
+        replication_factor: 1,
+        ..Topic::default()
+    };
+    CreateTopicsRequest { topics: topics.into_iter().map(topic).collect(), timeout_ms: 60_000, ..Default::default() }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_node_stays_within_its_memory_whatever_is_sent() {
+    let mut node = Watched::start().await;
+    if node.process.most_resident_data_bytes().is_none()
+        || runtime::raise_open_file_limit() < 2 * floods::MOST_CONNECTIONS as u64
+    {
+        return testkit::skipped("this system does not tell the memory of a process, or allows too few connections");
+    }
+    let address = node.process.address();
+    let mut client = Client::connect(address).await;
+    node.after("topics that are only tried out", floods::trial_topics(address)).await;
+    node.after("partitions", remembered::partitions(&mut client)).await;
+    node.after("producers", remembered::producers(&mut client)).await;
+    node.after("offsets", remembered::offsets(&mut client)).await;
+    node.after("members", remembered::members(&mut client)).await;
+    node.after("transactional ids", remembered::transactional_ids(&mut client)).await;
+    node.after("quotas", remembered::quotas(&mut client)).await;
+    node.after("short frames that never end", floods::short_frames(address)).await;
+    node.after("long frames that never end", floods::long_frames(address)).await;
+    node.after("fetches that wait", floods::waiting_fetches(address)).await;
+    node.after("fetches that repeat themselves", floods::repeating_fetches(address)).await;
+    node.after("settings that nobody reads", floods::unread_settings(address)).await;
+    node.after("offsets that nobody reads", floods::unread_offsets(address)).await;
+    node.after("producers that nobody reads", floods::unread_producers(address)).await;
+    node.after("batches of headers", floods::headers(address)).await;
+    node.after("batches that grow", floods::growing_batches(address)).await;
+    node.after("batches of zeros", floods::zeros(address)).await;
+    node.after("batches of wrong records", floods::wrong_records(address)).await;
+    node.after("questions to the controller", floods::questions(address)).await;
+    node.process.stop();
+    let log = node.process.log();
+    assert!(log.contains("vltava.connection.memory.bytes") && !log.contains("panicked"), "{log}");
+}

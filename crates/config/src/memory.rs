@@ -1,0 +1,133 @@
+//! `vltava.memory.bytes`: one budget for the node, of which every limit of memory has a share.
+//!
+//! A limit in force is the smaller of its key and its share, so whoever reads a key needs to know nothing of the whole. The shares leave three
+//! sixteenths for the program itself, its threads, and what the allocator has not given back yet.
+
+use crate::error::{ConfigError, Warning};
+use crate::settings::Settings;
+
+pub(crate) const TOTAL: &str = "vltava.memory.bytes";
+/// With less, one ordinary request would not fit into some shares.
+const LEAST: i64 = 256 * 1024 * 1024;
+/// A thread serves for every so many bytes: its part of the memory for work is then enough to unpack a batch of a megabyte.
+pub(crate) const THREAD_BYTES: usize = 128 * 1024 * 1024;
+/// Shares are so many parts of the whole.
+const PARTS: i64 = 64;
+
+/// A key, its parts of the whole, and the bytes of one of what it counts.
+type Share = (&'static str, i64, i64);
+
+/// These do not overlap.
+const SHARES: &[Share] = &[
+    ("vltava.connection.memory.bytes", 12, 1),
+    ("vltava.work.memory.bytes", 12, 1),
+    // One that is written and read: its place in the metadata, its open log, and the last records for those who wait.
+    ("vltava.max.partitions", 6, 8 * 1024),
+    ("vltava.offset.memory.bytes", 4, 1),
+    ("vltava.producer.memory.bytes", 4, 1),
+    ("log.cleaner.dedupe.buffer.size", 4, 1),
+    ("vltava.index.memory.bytes", 3, 1),
+    ("vltava.transaction.memory.bytes", 2, 1),
+    ("vltava.group.memory.bytes", 2, 1),
+    ("vltava.metadata.memory.bytes", 2, 1),
+    ("vltava.max.fetch.session.partitions", 1, 512),
+];
+
+/// These lie inside one of the others. Connections wait for the first four before any is closed.
+const INNER_SHARES: &[Share] = &[
+    ("vltava.request.memory.bytes", 6, 1),
+    ("queued.max.request.bytes", 6, 1),
+    ("vltava.answer.memory.bytes", 3, 1),
+    ("vltava.unauthenticated.memory.bytes", 1, 1),
+    ("socket.request.max.bytes", 4, 1),
+    // A quarter of what all have, where a table of them is a third full.
+    ("vltava.max.producers.per.partition", 1, 512),
+    ("log.cleaner.io.buffer.size", 1, 1),
+];
+
+/// The budget where nobody has set one: the other half is for the pages of the logs.
+pub(crate) fn of_machine(bytes: u64) -> i64 {
+    i64::try_from(bytes / 2).unwrap_or(i64::MAX).max(LEAST)
+}
+
+/// The keys that have a share, each with the most that it may be of this total.
+pub(crate) fn shares(total: i64) -> impl Iterator<Item = (&'static str, i64)> {
+    SHARES.iter().chain(INNER_SHARES).map(move |&(key, parts, each)| (key, total / PARTS * parts / each))
+}
+
+pub(crate) fn check(settings: &Settings, errors: &mut Vec<ConfigError>) {
+    let total = settings.get_long(TOTAL);
+    if (0..LEAST).contains(&total) {
+        let allowed = format!("at least {LEAST}, or -1 for half of the machine's memory");
+        errors.push(ConfigError::Invalid { key: TOTAL.to_owned(), value: total.to_string(), allowed });
+    }
+}
+
+/// Keys that somebody has set to more than their share.
+pub(crate) fn held_down(settings: &Settings) -> Vec<Warning> {
+    let held = shares(settings.get_long(TOTAL)).filter_map(|(key, most)| {
+        let set: i64 = settings.explicit(key)?.trim().parse().ok()?;
+        (most > 0 && set > most).then_some(Warning::HeldToShare { key, most })
+    });
+    held.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    const GIB: u64 = 1 << 30;
+
+    fn settings(set: &[(&str, &str)]) -> Result<Settings, Vec<ConfigError>> {
+        let mut pairs = Settings::zero_configuration_properties();
+        pairs.extend(set.iter().map(|&(key, value)| (key.to_owned(), value.to_owned())));
+        Settings::from_properties(&pairs).map(|(settings, _)| settings)
+    }
+
+    #[test]
+    fn the_shares_leave_three_sixteenths() {
+        assert_eq!(SHARES.iter().map(|share| share.1).sum::<i64>(), PARTS - 3 * PARTS / 16);
+    }
+
+    #[test]
+    fn a_limit_is_the_smaller_of_its_key_and_its_share() {
+        let settings = settings(&[("vltava.group.memory.bytes", "2000000")]).unwrap().on_machine(2 * GIB);
+        assert_eq!(settings.get_long(TOTAL), 1 << 30);
+        assert_eq!(settings.get_long("vltava.offset.memory.bytes"), 64 << 20);
+        assert_eq!(settings.get_long("vltava.group.memory.bytes"), 2_000_000);
+        assert_eq!(settings.get_long("queued.max.request.bytes"), -1);
+        assert_eq!(settings.held_down(), []);
+    }
+
+    #[test]
+    fn kafkas_own_defaults_hold_from_four_gigabytes_on() {
+        let (free, held) = (settings(&[]).unwrap(), settings(&[]).unwrap().on_machine(4 * GIB));
+        for (key, _) in shares(LEAST).filter(|(key, _)| !key.starts_with("vltava.")) {
+            assert_eq!(held.get_long(key), free.get_long(key), "{key}");
+        }
+    }
+
+    #[test]
+    fn who_sets_more_than_the_share_is_told() {
+        let settings = settings(&[(TOTAL, "268435456"), ("socket.request.max.bytes", "104857600")]).unwrap();
+        let settings = settings.on_machine(64 * GIB);
+        assert_eq!(settings.get_int("socket.request.max.bytes"), 16 << 20);
+        assert_eq!(settings.held_down(), [Warning::HeldToShare { key: "socket.request.max.bytes", most: 16 << 20 }]);
+    }
+
+    #[test]
+    fn what_is_set_at_run_time_is_held_too() {
+        let key = "log.cleaner.dedupe.buffer.size";
+        let raised = BTreeMap::from([(key.to_owned(), (100 * GIB).to_string())]);
+        let live = settings(&[]).unwrap().on_machine(2 * GIB).overlaid(&raised, &BTreeMap::new()).unwrap();
+        assert_eq!(live.get_long(key), 64 << 20);
+    }
+
+    #[test]
+    fn a_budget_that_is_too_small_is_refused() {
+        assert_eq!(settings(&[(TOTAL, "1000000")]).unwrap_err()[0].key(), TOTAL);
+        assert_eq!(settings(&[]).unwrap().on_machine(1000).get_long(TOTAL), LEAST);
+    }
+}

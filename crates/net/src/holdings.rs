@@ -1,0 +1,236 @@
+//! `Holdings`: how much memory each connection holds, and who has to leave when together they hold too much.
+//!
+//! The budgets for requests and for answers make connections wait before they take more. They cannot know what a request becomes once it is
+//! read, nor how long its answer is. So every connection also says afterwards what it holds, whatever for. Beyond the limit those that hold
+//! most are closed, and nobody begins anything until they are gone: the limit is exceeded by one piece of work a thread.
+//!
+//! Those who have not shown who they are go first while they hold more than a quarter, so that no number of them drives out a client that has.
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+
+/// Memory is counted in such steps, and given back two at a time: an ordinary request changes nothing that connections share.
+const STEP: usize = 4 * 1024;
+
+/// The memory of all connections of a node. Clones are the same.
+#[derive(Clone, Debug)]
+pub struct Holdings(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    limit: usize,
+    held: AtomicUsize,
+    /// How many were told to leave and are still there.
+    leaving: AtomicUsize,
+    evictions: AtomicU64,
+    /// By the ids of their connections, which grow; without those that were told to leave.
+    holders: Mutex<HashMap<u64, Arc<Holder>>>,
+}
+
+#[derive(Debug)]
+struct Holder {
+    bytes: AtomicUsize,
+    is_known: AtomicBool,
+    is_evicted: AtomicBool,
+    cut: CancellationToken,
+}
+
+/// One connection's part. Must outlive the memory that it stands for.
+#[derive(Debug)]
+pub(crate) struct Holding {
+    all: Holdings,
+    id: u64,
+    own: Arc<Holder>,
+}
+
+impl Holdings {
+    /// Connections may hold so many bytes together.
+    pub fn new(limit: usize) -> Holdings {
+        let (held, leaving, evictions) = Default::default();
+        Holdings(Arc::new(Shared { limit, held, leaving, evictions, holders: Mutex::default() }))
+    }
+
+    /// Bytes held now.
+    pub fn used(&self) -> usize {
+        self.0.held.load(Ordering::SeqCst)
+    }
+
+    /// Is too much held, by some who are about to leave? They are woken already, and only need their turn.
+    pub fn is_crowded(&self) -> bool {
+        self.0.leaving.load(Ordering::Relaxed) > 0 && self.used() > self.0.limit
+    }
+
+    /// How many connections were closed for their memory.
+    pub fn evictions(&self) -> u64 {
+        self.0.evictions.load(Ordering::Relaxed)
+    }
+
+    /// A connection begins. `cut` is cancelled when it has to leave.
+    pub(crate) fn enter(&self, id: u64, cut: CancellationToken) -> Holding {
+        let (bytes, is_known, is_evicted) = Default::default();
+        let own = Arc::new(Holder { bytes, is_known, is_evicted, cut });
+        self.0.holders.lock().insert(id, own.clone());
+        Holding { all: self.clone(), id, own }
+    }
+
+    /// Tells so many to leave that an eighth is free afterwards, since choosing them looks at everybody. One round at a time: the last to leave
+    /// looks again.
+    fn make_room(&self) {
+        let is_due = || self.used() > self.0.limit && self.0.leaving.load(Ordering::SeqCst) == 0;
+        if !is_due() {
+            return;
+        }
+        let mut holders = self.0.holders.lock();
+        if !is_due() {
+            return;
+        }
+        let candidates = holders.iter().map(|(&id, holder)| Candidate {
+            id,
+            bytes: holder.bytes.load(Ordering::Relaxed),
+            is_known: holder.is_known.load(Ordering::Relaxed),
+        });
+        for holder in choose(candidates.collect(), self.0.limit).iter().filter_map(|id| holders.remove(id)) {
+            self.0.leaving.fetch_add(1, Ordering::SeqCst);
+            self.0.evictions.fetch_add(1, Ordering::Relaxed);
+            holder.is_evicted.store(true, Ordering::SeqCst);
+            holder.cut.cancel();
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Candidate {
+    id: u64,
+    bytes: usize,
+    is_known: bool,
+}
+
+/// The ids of those who leave.
+fn choose(mut all: Vec<Candidate>, limit: usize) -> Vec<u64> {
+    // Among equals a client stays that has been there for long, and a stranger that has just come: he may be about to log in.
+    all.sort_unstable_by_key(|it| Reverse((it.bytes, if it.is_known { it.id } else { !it.id })));
+    let mut held: usize = all.iter().map(|it| it.bytes).sum();
+    let mut of_strangers: usize = all.iter().filter(|it| !it.is_known).map(|it| it.bytes).sum();
+    let (enough, mut leaving) = (limit - limit / 8, Vec::new());
+    all.retain(|it| {
+        let leaves = !it.is_known && held > enough && of_strangers > limit / 4;
+        if leaves {
+            (held, of_strangers) = (held - it.bytes, of_strangers - it.bytes);
+            leaving.push(it.id);
+        }
+        !leaves
+    });
+    // Where strangers have made room, nobody else leaves for the sake of the last eighth.
+    let enough = if leaving.is_empty() { enough } else { limit };
+    for it in all {
+        if held <= enough {
+            break;
+        }
+        held -= it.bytes;
+        leaving.push(it.id);
+    }
+    leaving
+}
+
+impl Holding {
+    /// The connection holds so many bytes now.
+    pub(crate) fn set(&self, bytes: usize) {
+        let counted = self.own.bytes.load(Ordering::Relaxed);
+        if bytes <= counted && counted - bytes < 2 * STEP {
+            return;
+        }
+        let bytes = bytes.next_multiple_of(STEP);
+        self.own.bytes.store(bytes, Ordering::Relaxed);
+        self.all.0.held.fetch_add(bytes.wrapping_sub(counted), Ordering::SeqCst);
+        self.all.make_room();
+    }
+
+    /// The program knows now who is there.
+    pub(crate) fn admit(&self) {
+        self.own.is_known.store(true, Ordering::Relaxed);
+    }
+
+    /// Was it told to leave?
+    pub(crate) fn is_evicted(&self) -> bool {
+        self.own.is_evicted.load(Ordering::SeqCst)
+    }
+
+    /// As [`Holdings::is_crowded`].
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.all.is_crowded()
+    }
+}
+
+impl Drop for Holding {
+    fn drop(&mut self) {
+        let shared = &self.all.0;
+        let mut holders = shared.holders.lock();
+        shared.held.fetch_sub(self.own.bytes.load(Ordering::Relaxed), Ordering::SeqCst);
+        if holders.remove(&self.id).is_none() {
+            shared.leaving.fetch_sub(1, Ordering::SeqCst);
+        }
+        drop(holders);
+        self.all.make_room();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn holder(all: &Holdings, id: u64, steps: usize, is_known: bool) -> Holding {
+        let holding = all.enter(id, CancellationToken::new());
+        if is_known {
+            holding.admit();
+        }
+        holding.set(steps * STEP);
+        holding
+    }
+
+    #[test]
+    fn who_holds_most_leaves_and_nothing_begins_until_he_has() {
+        let all = Holdings::new(80 * STEP);
+        let (heavy, light) = (holder(&all, 1, 60, true), holder(&all, 2, 20, true));
+        assert!(!light.is_crowded());
+        light.set(21 * STEP);
+        assert!(heavy.is_evicted() && heavy.own.cut.is_cancelled() && !light.is_evicted() && light.is_crowded());
+        drop(heavy);
+        assert!(!light.is_crowded());
+        drop(light);
+        assert_eq!((all.used(), all.evictions()), (0, 1));
+    }
+
+    #[test]
+    fn what_was_taken_while_others_left_is_looked_at_by_the_last_of_them() {
+        let all = Holdings::new(80 * STEP);
+        let (first, second) = (holder(&all, 1, 90, true), holder(&all, 2, 90, true));
+        assert!(first.is_evicted() && !second.is_evicted());
+        drop(first);
+        assert!(second.is_evicted());
+    }
+
+    #[test]
+    fn no_number_of_strangers_drives_out_a_client_and_the_oldest_go_first() {
+        let all = Holdings::new(80 * STEP);
+        let client = holder(&all, 0, 55, true);
+        let mut strangers = Vec::new();
+        for id in 1..200 {
+            strangers.push(holder(&all, id, 1, false));
+            assert!(!client.is_evicted() && !strangers[strangers.len() - 1].is_evicted());
+            strangers.retain(|stranger| !stranger.is_evicted());
+            assert!(all.used() <= 80 * STEP);
+        }
+    }
+
+    #[test]
+    fn a_client_that_takes_everything_does_not_keep_others_from_logging_in() {
+        let all = Holdings::new(80 * STEP);
+        let (stranger, client) = (holder(&all, 1, 2, false), holder(&all, 2, 79, true));
+        assert!(client.is_evicted() && !stranger.is_evicted());
+    }
+}
