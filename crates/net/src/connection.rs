@@ -1,6 +1,5 @@
 //! One connection: one task that reads frames, starts requests, and sends answers in the order of the requests.
 
-use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
 use std::io;
 use std::pin::{Pin, pin};
@@ -16,10 +15,11 @@ use tokio_util::sync::CancellationToken;
 use crate::frames::{Cut, FrameError, Frames};
 use crate::holdings::Holding;
 use crate::outbox::Outbox;
+use crate::pipeline::Pipeline;
 use crate::transport::Transport;
 use crate::turn::Turn;
 use crate::unsent::Unsent;
-use crate::{Admission, Answer, Reply, Segment, Service};
+use crate::{Admission, Answer, Segment, Service};
 
 /// As [`Bounds::outbox`], for a peer that has not shown who it is, and for everybody while the node has no memory left for answers.
 /// Requests are answered one by one then.
@@ -77,25 +77,13 @@ pub(crate) struct Bounds {
     pub(crate) answers: Budget,
 }
 
-struct InFlight {
-    kind: i16,
-    reply: Reply,
-    answer: Option<Answer>,
-    /// The memory that it has taken, with that of those which were started before it in one go.
-    memory: usize,
-}
-
 pub(crate) struct Connection<'h, S: Service> {
     service: Arc<S>,
     session: Arc<S::Session>,
     stream: Transport,
     frames: Frames,
-    in_flight: VecDeque<InFlight>,
-    /// The memory of all that are in flight.
-    in_work: usize,
+    in_flight: Pipeline,
     holding: &'h Holding,
-    /// Bytes of answers that are known and wait for those before them.
-    held_back: usize,
     outbox: Outbox,
     unsent: Unsent,
     /// The right to the memory of the answers that wait, where it is much.
@@ -142,10 +130,8 @@ impl<'h, S: Service> Connection<'h, S> {
             session,
             stream,
             frames,
-            in_flight: VecDeque::new(),
-            in_work: 0,
+            in_flight: Pipeline::default(),
             holding,
-            held_back: 0,
             outbox: Outbox::default(),
             unsent: Unsent::default(),
             answers: None,
@@ -195,7 +181,7 @@ impl<'h, S: Service> Connection<'h, S> {
         if let Poll::Ready(end) = self.poll_alarm(context) {
             return Poll::Ready(end);
         }
-        self.poll_replies(0, true, context);
+        self.in_flight.poll(context);
         self.poll_pause(context);
         let mut turn = Turn::default();
         loop {
@@ -274,7 +260,7 @@ impl<'h, S: Service> Connection<'h, S> {
         };
         // A frame that holds memory which others need is read to its end.
         let is_paused = self.pause.is_some() && !self.frames.holds_budget();
-        !is_paused && self.in_flight.len() < pipeline && self.outbox.bytes() + self.held_back < outbox
+        !is_paused && self.in_flight.len() < pipeline && self.outbox.bytes() + self.in_flight.held_back() < outbox
     }
 
     /// Receives, and charges the last request that it leaves in flight with the memory that was taken meanwhile and is counted nowhere else:
@@ -284,26 +270,16 @@ impl<'h, S: Service> Connection<'h, S> {
         let (meter, before, in_flight) = (Meter::start(), counted(self), self.in_flight.len());
         let received = receive(self);
         let taken = usize::try_from(meter.taken() - (counted(self) - before)).unwrap_or(0);
-        if let Some(last) = self.in_flight.iter_mut().skip(in_flight).next_back() {
-            last.memory += taken;
-            self.in_work += taken;
-        }
+        self.in_flight.charge(in_flight, taken);
         received
     }
 
     /// Tells the node what this connection holds.
     fn count_memory(&mut self) {
-        let answers = self.outbox.memory() + self.held_back_memory();
+        let answers = self.outbox.memory() + self.in_flight.held_back_memory();
         self.count_answers(answers);
         let own = self.stream.memory() + self.service.memory(&self.session);
-        self.holding.set(own + self.frames.memory() + self.in_work + answers);
-    }
-
-    fn held_back_memory(&self) -> usize {
-        match self.held_back {
-            0 => 0,
-            _ => self.in_flight.iter().filter_map(|request| request.answer.as_ref()).map(Answer::in_memory).sum(),
-        }
+        self.holding.set(own + self.frames.memory() + self.in_flight.in_work() + answers);
     }
 
     /// Counts the memory of the answers that wait in the node's budget for them. What goes out as a slice of a file takes none, and
@@ -385,8 +361,7 @@ impl<'h, S: Service> Connection<'h, S> {
         let cut = self.start_whole_frames(context, &mut started);
         if started > 0 {
             self.service.settle(&self.session);
-            // Where an answer closed the connection, nothing is in flight any more.
-            self.poll_replies(before.min(self.in_flight.len()), false, context);
+            self.in_flight.poll_new(before, context);
         }
         cut.map(|()| started)
     }
@@ -407,10 +382,7 @@ impl<'h, S: Service> Connection<'h, S> {
                     match answer {
                         // Nobody is before it: it goes straight out.
                         Some(answer) if self.in_flight.is_empty() => self.take_answer(kind, answer),
-                        answer => {
-                            self.held_back += answer.as_ref().map_or(0, Answer::length);
-                            self.in_flight.push_back(InFlight { kind, reply, answer, memory: 0 });
-                        }
+                        answer => self.in_flight.push(kind, reply, answer),
                     }
                     if self.ending.is_some() {
                         break;
@@ -436,28 +408,9 @@ impl<'h, S: Service> Connection<'h, S> {
         }
     }
 
-    /// Polls the replies that are not ready, from this request on. `weighs`: nobody else charges them with the memory that they take.
-    fn poll_replies(&mut self, from: usize, weighs: bool, context: &mut Context<'_>) {
-        for request in self.in_flight.range_mut(from..).filter(|request| request.answer.is_none()) {
-            let meter = Meter::start();
-            if let Poll::Ready(answer) = request.reply.as_mut().poll(context) {
-                self.held_back += answer.length();
-                request.answer = Some(answer);
-            } else if weighs {
-                self.in_work -= request.memory;
-                request.memory = request.memory.saturating_add_signed(meter.taken());
-                self.in_work += request.memory;
-            }
-        }
-    }
-
     fn collect_answers(&mut self) {
-        while self.in_flight.front().is_some_and(|request| request.answer.is_some()) {
-            if let Some(InFlight { kind, answer: Some(answer), memory, .. }) = self.in_flight.pop_front() {
-                self.in_work -= memory;
-                self.held_back -= answer.length();
-                self.take_answer(kind, answer);
-            }
+        while let Some((kind, answer)) = self.in_flight.pop() {
+            self.take_answer(kind, answer);
         }
     }
 
@@ -497,8 +450,7 @@ impl<'h, S: Service> Connection<'h, S> {
 
     /// What is in flight is dropped, and the connection ends when the answers so far are out.
     fn refuse(&mut self) {
-        self.in_flight.clear();
-        (self.held_back, self.in_work) = (0, 0);
+        self.in_flight = Pipeline::default();
         self.ending = Some(End::Refused);
     }
 

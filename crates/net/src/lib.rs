@@ -14,6 +14,7 @@ mod frames;
 mod holdings;
 mod listener;
 mod outbox;
+mod pipeline;
 mod read_ahead;
 mod service;
 mod transport;
