@@ -9,12 +9,17 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::io;
 use std::os::fd::{BorrowedFd, OwnedFd, RawFd};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::sync::Notify;
+
+/// Shorter than consumers let a fetch wait.
+const TICK: Duration = Duration::from_millis(50);
 
 thread_local! {
     /// When this thread last ran out of work.
@@ -27,10 +32,15 @@ struct Polling {
     longest: Duration,
     /// Locked by the one who waits awake.
     epoll: OnceLock<Mutex<OwnedFd>>,
+    /// Somebody has waited awake since the last tick.
+    has_polled: AtomicBool,
+    is_ticking: AtomicBool,
+    tick_again: Notify,
 }
 
 pub(super) fn build(mut builder: Builder, longest: Duration) -> io::Result<Runtime> {
-    let polling = Arc::new(Polling { longest, epoll: OnceLock::new() });
+    let (epoll, has_polled, is_ticking, tick_again) = Default::default();
+    let polling = Arc::new(Polling { longest, epoll, has_polled, is_ticking, tick_again });
     let of_threads = polling.clone();
     builder.on_thread_park(move || of_threads.wait());
     builder.on_thread_unpark(|| LAST_WAIT.set(IDLE_SINCE.get().map_or(Duration::MAX, |since| since.elapsed())));
@@ -43,6 +53,7 @@ pub(super) fn build(mut builder: Builder, longest: Duration) -> io::Result<Runti
     // SAFETY: the runtime has opened it, and keeps it open beyond this statement.
     let epoll = unsafe { BorrowedFd::borrow_raw(number) }.try_clone_to_owned()?;
     polling.epoll.get_or_init(|| Mutex::new(epoll));
+    runtime.spawn(async move { polling.tick().await });
     Ok(runtime)
 }
 
@@ -55,6 +66,18 @@ fn epolls() -> io::Result<BTreeSet<RawFd>> {
 }
 
 impl Polling {
+    /// Keeps a timer near while threads wait awake. For a timer that is earlier than all others, as that of each fetch that waits would be, tokio
+    /// makes its epoll ready, finds no task, and goes to sleep without coming here again.
+    async fn tick(&self) {
+        loop {
+            self.tick_again.notified().await;
+            while self.has_polled.swap(false, Ordering::Relaxed) {
+                tokio::time::sleep(TICK).await;
+            }
+            self.is_ticking.store(false, Ordering::Relaxed);
+        }
+    }
+
     /// Returns when there is work, or when it is time to sleep.
     fn wait(&self) {
         let since = Instant::now();
@@ -62,6 +85,10 @@ impl Polling {
         let Some(epoll) = self.epoll.get().filter(|_| LAST_WAIT.get() < self.longest).and_then(Mutex::try_lock) else {
             return;
         };
+        self.has_polled.store(true, Ordering::Relaxed);
+        if !self.is_ticking.swap(true, Ordering::Relaxed) {
+            return self.tick_again.notify_one();
+        }
         let (mut asked, tasks) = ([PollFd::new(&*epoll, PollFlags::IN)], Handle::current().metrics());
         // tokio takes this thread for one that looks for work, and so wakes nobody for a task that comes from outside.
         while poll(&mut asked, Some(&Timespec::default())) == Ok(0)
