@@ -63,11 +63,21 @@ pub(crate) fn check(settings: &Settings, errors: &mut Vec<ConfigError>) {
     }
 }
 
-/// Keys that somebody has set to more than their share.
+/// What is in force of a key that has this value, where the budget has a say in that.
+pub(crate) fn in_force(total: i64, name: &str, value: &str) -> Option<i64> {
+    if name == TOTAL {
+        return Some(total);
+    }
+    let (_, most) = shares(total).find(|&(key, most)| key == name && most > 0)?;
+    (value.trim().parse::<i64>().ok()? > most).then_some(most)
+}
+
+/// Keys that somebody has set to more than their share, and the longest request where the longest batch does not fit into it.
 pub(crate) fn held_down(settings: &Settings) -> Vec<Warning> {
     let held = shares(settings.get_long(TOTAL)).filter_map(|(key, most)| {
-        let set: i64 = settings.explicit(key)?.trim().parse().ok()?;
-        (most > 0 && set > most).then_some(Warning::HeldToShare { key, most })
+        let set = settings.explicit(key).and_then(|set| set.trim().parse().ok()).unwrap_or(0);
+        let needed = if key == "socket.request.max.bytes" { settings.get_long("message.max.bytes") } else { 0 };
+        (most > 0 && needed.max(set) > most).then_some(Warning::HeldToShare { key, most })
     });
     held.collect()
 }
@@ -115,6 +125,14 @@ mod tests {
         let settings = settings.on_machine(64 * GIB);
         assert_eq!(settings.get_int("socket.request.max.bytes"), 16 << 20);
         assert_eq!(settings.held_down(), [Warning::HeldToShare { key: "socket.request.max.bytes", most: 16 << 20 }]);
+    }
+
+    #[test]
+    fn who_allows_batches_that_no_request_can_hold_is_told() {
+        let settings = settings(&[("message.max.bytes", "30000000")]).unwrap().on_machine(0);
+        assert_eq!(settings.held_down()[0].key(), "socket.request.max.bytes");
+        assert_eq!(settings.in_force("socket.request.max.bytes", "104857600"), Some(16 << 20));
+        assert_eq!(settings.in_force("socket.request.max.bytes", "1000"), None);
     }
 
     #[test]

@@ -118,6 +118,11 @@ impl Settings {
         self
     }
 
+    /// What is in force of a key with this value, where [`Settings::on_machine`] makes something else of it.
+    pub fn in_force(&self, name: &str, value: &str) -> Option<i64> {
+        memory::in_force(self.get_long(memory::TOTAL), name, value)
+    }
+
     /// For how many threads that serve there is memory.
     pub fn most_threads(&self) -> usize {
         usize::try_from(self.get_long(memory::TOTAL)).map_or(usize::MAX, |total| total / memory::THREAD_BYTES)

@@ -105,11 +105,12 @@ impl Frames {
         &mut self.buffer
     }
 
+    /// Makes room for so much more, and not for twice as much, as the buffer would by itself: the budget has granted this.
     fn reserve(&mut self, more: usize) {
-        let before = self.buffer.capacity();
-        self.buffer.reserve(more);
-        if self.buffer.capacity() > before {
-            self.block = self.buffer.capacity();
+        if !self.buffer.try_reclaim(more) {
+            let mut larger = BytesMut::with_capacity(self.buffer.len() + more);
+            larger.extend_from_slice(&self.buffer);
+            (self.block, self.buffer) = (larger.capacity(), larger);
         }
     }
 
@@ -190,10 +191,10 @@ impl Frames {
                 return Ok(Cut::Incomplete);
             }
             let target = if expected { whole } else { whole.min((2 * self.buffer.len()).max(2 * FIRST_BUFFER)) };
-            if target > FIRST_BUFFER && !self.covers(target) {
-                // What is here already is not counted while it waits. So it waits once: else many frames would grow beside each other, as far as
-                // each can.
-                return Ok(Cut::WantsBudget(if self.buffer.len() < MODEST_FRAME { target } else { whole }));
+            // What is here already is not counted while it waits. So where memory is short it waits early, and once: else many frames would grow
+            // beside each other, as far as each can.
+            if target > FIRST_BUFFER && !self.covers(if self.budget.is_contended() { whole } else { target }) {
+                return Ok(Cut::WantsBudget(whole));
             }
             // What follows a small frame is read with its rest.
             let target = if whole <= FIRST_BUFFER { self.room() } else { target };
@@ -354,6 +355,23 @@ mod tests {
         feed(&mut frames, &(length as i32).to_be_bytes());
         assert!(matches!(frames.cut(), Ok(Cut::WantsBudget(_))));
         assert_eq!(frames.memory(), FIRST_BUFFER);
+    }
+
+    #[test]
+    fn long_frames_that_arrive_side_by_side_hold_little_more_than_the_budget() {
+        let (length, limit) = (10_000_000, 24 << 20);
+        let budget = Budget::new(limit);
+        let mut all: Vec<_> = (0..16).map(|_| (Frames::new(length, budget.clone()), true)).collect();
+        all.iter_mut().for_each(|(frames, _)| feed(frames, &(length as i32).to_be_bytes()));
+        while all.iter().any(|(_, goes_on)| *goes_on) {
+            for (frames, goes_on) in all.iter_mut().filter(|(_, goes_on)| *goes_on) {
+                let buffer = frames.read_buffer();
+                buffer.resize(buffer.capacity().min(PREFIX + length - 1), 7);
+                *goes_on = buffer.len() < PREFIX + length - 1 && matches!(frames.cut(), Ok(Cut::Incomplete));
+            }
+        }
+        let held: usize = all.iter().map(|(frames, _)| frames.memory()).sum();
+        assert!(held <= limit / 2 * 3, "{held}");
     }
 
     #[test]

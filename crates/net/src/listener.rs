@@ -264,7 +264,7 @@ async fn serve<S: Service>(
 fn report(id: u64, peer: SocketAddr, end: End) {
     match end {
         End::Frame(error) => NO_FRAME.say(since_start(), |left_out| {
-            info!(id, %peer, %error, left_out, "closed a connection that does not speak the protocol");
+            info!(id, %peer, %error, left_out, "closed a connection that does not speak the protocol, or sends more than socket.request.max.bytes allows");
         }),
         End::Handshake(error) => NO_HANDSHAKE.say(since_start(), |left_out| {
             let told = error.get_ref().and_then(|inner| inner.downcast_ref::<tls::rustls::Error>());

@@ -35,6 +35,7 @@ use arc_swap::ArcSwap;
 use metadata::features::KRAFT_VERSION;
 use metadata::image::FeatureRange;
 use metadata::{Answer, ClusterImage, Command};
+use observe::Seldom;
 use runtime::{Clock, Permit};
 use tokio::sync::oneshot;
 use types::{ErrorCode, Offset, Str};
@@ -151,7 +152,16 @@ impl Cluster {
             Ok(Answer::CreateTopics(results)) => match results.into_iter().next().map(|result| result.result) {
                 Some(Ok(_)) => ErrorCode::None,
                 Some(Err(refusal)) if refusal.code == ErrorCode::TopicAlreadyExists => ErrorCode::None,
-                Some(Err(refusal)) => refusal.code,
+                Some(Err(refusal)) => {
+                    // The answer that the client gets has no place for the reason.
+                    static LINE: Seldom = Seldom::new();
+                    if refusal.code == ErrorCode::PolicyViolation {
+                        LINE.say(self.clock.monotonic(), |left_out| {
+                            tracing::info!(reason = %refusal.message, left_out, "a topic is not created on demand");
+                        });
+                    }
+                    refusal.code
+                }
                 None => ErrorCode::UnknownServerError,
             },
             Ok(_) => ErrorCode::UnknownServerError,

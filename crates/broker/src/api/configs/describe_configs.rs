@@ -5,7 +5,7 @@
 //! Version notes: 1+ synonyms; 3+ types and documentation.
 //! Authorization: DescribeConfigs on the topic, the group or the cluster.
 
-use config::{Resolved, Scope};
+use config::{Resolved, Scope, Settings};
 use metadata::ConfigResource;
 use metadata::image::ResourceType;
 use security::Operation;
@@ -102,7 +102,8 @@ fn describe(
                 let message = format!("this is broker {}; ask broker {} itself", node.id, asked.resource_name);
                 return Err((ErrorCode::InvalidRequest, message.into()));
             }
-            names(Scope::Broker).filter_map(|name| config::resolve_broker(name, &layers)).collect()
+            let resolved = names(Scope::Broker).filter_map(|name| config::resolve_broker(name, &layers));
+            resolved.map(|resolved| as_in_force(resolved, &node.settings)).collect()
         }
         ResourceType::GROUP => {
             let set = set_for(&image, &resource);
@@ -116,6 +117,14 @@ fn describe(
         _ => return Err((ErrorCode::InvalidRequest, "configurations of this type are not served".into())),
     };
     Ok(resolved.into_iter().map(|resolved| told(context, resolved, request)).collect())
+}
+
+/// A limit of memory is shown as the node's budget leaves it; its synonyms say what was set.
+fn as_in_force(mut resolved: Resolved, settings: &Settings) -> Resolved {
+    if let Some(held) = resolved.value.as_deref().and_then(|value| settings.in_force(&resolved.name, value)) {
+        resolved.value = Some(held.to_string());
+    }
+    resolved
 }
 
 /// Of what is set for all brokers only that layer is shown.

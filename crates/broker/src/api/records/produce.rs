@@ -11,6 +11,8 @@
 
 use std::sync::Arc;
 
+use batch::BatchError;
+use observe::Seldom;
 use security::Operation;
 use storage::{StorageError, VerificationGuard};
 use types::{ErrorCode, NO_OFFSET, NO_TIMESTAMP, Offset};
@@ -275,6 +277,13 @@ fn failure(context: &Context, number: i32, partition: &Partition, error: &Append
     let code = error.code();
     if let AppendError::Storage(full @ StorageError::DiskFull { .. }) = error {
         context.node.warn_of_full_disk(full);
+    }
+    // Most clients show no more than the code, which speaks of the size that was sent.
+    if let AppendError::Batch(BatchError::UnpacksTooLarge { limit }) = *error {
+        static LINE: Seldom = Seldom::new();
+        LINE.say(context.node.clock.monotonic(), |left_out| {
+            tracing::info!(%partition, limit, left_out, "refused a batch that unpacks to too much; the limit is at most a 64th of vltava.memory.bytes");
+        });
     }
     let (leader_id, leader_epoch) = partition.current_leader();
     let names_leader = code == ErrorCode::NotLeaderOrFollower && context.version() >= 10;
