@@ -3,7 +3,8 @@
 //! Memory follows what has arrived, not what is announced: a buffer begins at 64 KiB and doubles each time it is full; it goes
 //! straight to the frame's size where a frame before was as large. What exceeds the first buffer is taken from the node's
 //! budget, so many senders of large frames wait for each other instead of exhausting memory, and who only announces takes nothing.
-//! It is given back when the last part of the frame is let go, which may be long before the request is answered.
+//! While that budget is short, a frame that outgrows its buffer asks for all that it has announced.
+//! Memory is given back when the last part of the frame is let go, which may be long before the request is answered.
 //!
 //! Who sends more at once than the first buffer holds gets one of twice its size, as long as the budget has room for it: five
 //! requests of 16 KiB, the usual depth of a producer, then take one read, one write to the log and one answer.
