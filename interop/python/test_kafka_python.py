@@ -22,12 +22,18 @@ def consumer(group=None):
     )
 
 
-def join(group, topic):
-    """A consumer that subscribes when it knows the topic: a leader of this client that does not assigns nothing."""
-    member = consumer(group)
-    eventually("the topic is known", lambda: member.partitions_for_topic(topic), bool)
+def subscribe(member, topic):
+    """Subscribes, and has the metadata of the subscription before the first poll joins the group.
+
+    A leader that gets it later joins once more, and never takes its partitions if a poll ends during that (docs/compatibility.md).
+    """
     member.subscribe([topic])
+    eventually("the topic is known", member.topics, lambda topics: topic in topics)
     return member
+
+
+def join(group, topic):
+    return subscribe(consumer(group), topic)
 
 
 @pytest.fixture(scope="module")
@@ -198,7 +204,7 @@ def test_consumer_resumes_from_its_commit(admin):
     second = consumer(group)
     committed = second.committed(partition, metadata=True)
     assert (committed.offset, committed.metadata) == (6, "six are done")
-    second.subscribe([topic])
+    subscribe(second, topic)
     assert poll(second, 4)[0].offset == 6
     second.commit()
     assert second.committed(partition) == 10
