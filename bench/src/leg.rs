@@ -11,6 +11,9 @@ use crate::scratch::Scratch;
 use crate::servers::certificate::Certificate;
 use crate::servers::{Program, Server};
 
+/// A leg of which the host of a virtual machine takes more than this share says little.
+const STOLEN_LIMIT: f64 = 0.05;
+
 /// What a load needs to know of the leg that it makes.
 pub struct Leg<'a> {
     /// The program under test, for loads that start one of their own.
@@ -51,6 +54,8 @@ pub struct Measurement {
     pub broker_cpu_seconds: f64,
     /// CPU time of everything but the client and the bystander.
     pub system_cpu_seconds: f64,
+    /// The share of the machine's time, 0 to 1, that its host kept from it during the load.
+    pub stolen_share: f64,
     /// CPU time of the broker's process when it did the same in the clear, where the load was encrypted.
     pub clear_cpu_seconds: f64,
     /// Bytes of the batches of then.
@@ -128,8 +133,14 @@ impl Measurement {
             seconds: usage.seconds,
             broker_cpu_seconds: usage.broker_cpu_seconds,
             system_cpu_seconds: usage.system_cpu_seconds,
+            stolen_share: usage.stolen_share,
             ..Measurement::default()
         }
+    }
+
+    /// Did the host take so much time away that the figures are more its own than the server's?
+    pub fn is_disturbed(&self) -> bool {
+        self.stolen_share > STOLEN_LIMIT
     }
 }
 

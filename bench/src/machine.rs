@@ -11,6 +11,10 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::failure::{Failure, Within};
 
+/// Columns of the line `cpu user nice system idle iowait irq softirq steal …` in /proc/stat.
+const BUSY: [usize; 5] = [0, 1, 2, 5, 6];
+const STOLEN: [usize; 1] = [7];
+
 /// CPU time that a process has used in all its threads, user and system.
 pub fn process_cpu_seconds(pid: u32) -> Result<f64, Failure> {
     let path = format!("/proc/{pid}/stat");
@@ -20,8 +24,17 @@ pub fn process_cpu_seconds(pid: u32) -> Result<f64, Failure> {
 
 /// CPU time that everything on the machine has used, the kernel's own threads included; time stolen by the host is not.
 pub fn busy_cpu_seconds() -> Result<f64, Failure> {
+    machine_seconds(&BUSY)
+}
+
+/// Time for which the CPUs of a virtual machine had work and the host did not let them run; 0 on a real one.
+pub fn stolen_cpu_seconds() -> Result<f64, Failure> {
+    machine_seconds(&STOLEN)
+}
+
+fn machine_seconds(columns: &[usize]) -> Result<f64, Failure> {
     let text = fs::read_to_string("/proc/stat").within("/proc/stat")?;
-    busy_ticks(&text).map(seconds).ok_or_else(|| Failure::new("/proc/stat is not what it should be"))
+    machine_ticks(&text, columns).map(seconds).ok_or_else(|| Failure::new("/proc/stat is not what it should be"))
 }
 
 /// Memory of a process that is in RAM.
@@ -118,12 +131,11 @@ fn process_ticks(stat: &str) -> Option<u64> {
     Some(times.next()?.ok()? + times.next()?.ok()?)
 }
 
-/// The line `cpu user nice system idle iowait irq softirq steal …` without idle, iowait and steal.
-fn busy_ticks(stat: &str) -> Option<u64> {
+/// The sum of these columns in the line of all CPUs.
+fn machine_ticks(stat: &str, columns: &[usize]) -> Option<u64> {
     let line = stat.lines().next()?.strip_prefix("cpu ")?;
     let fields: Vec<u64> = line.split_ascii_whitespace().map(str::parse).collect::<Result<_, _>>().ok()?;
-    let busy = [0, 1, 2, 5, 6].map(|index| fields.get(index).copied());
-    busy.into_iter().sum()
+    columns.iter().map(|&column| fields.get(column).copied()).sum()
 }
 
 /// Behind the line of all CPUs comes one for each: `cpu0 …`.
@@ -148,8 +160,9 @@ mod tests {
 
     #[test]
     fn idle_waiting_and_stolen_time_is_not_busy() {
-        assert_eq!(busy_ticks("cpu  1 2 4 1000 1000 8 16 1000 0 0\ncpu0 9 9"), Some(31));
-        assert_eq!(busy_ticks("cpu  1 2"), None);
+        let stat = "cpu  1 2 4 1000 1000 8 16 700 0 0\ncpu0 9 9";
+        assert_eq!((machine_ticks(stat, &BUSY), machine_ticks(stat, &STOLEN)), (Some(31), Some(700)));
+        assert_eq!(machine_ticks("cpu  1 2", &BUSY), None);
     }
 
     #[test]

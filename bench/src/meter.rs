@@ -32,6 +32,8 @@ pub struct Usage {
     pub broker_cpu_seconds: f64,
     /// CPU time of the whole machine, without the client and without the other server, which stands by.
     pub system_cpu_seconds: f64,
+    /// The share of the machine's time, 0 to 1, that its host kept from it.
+    pub stolen_share: f64,
 }
 
 struct Look {
@@ -40,6 +42,7 @@ struct Look {
     bystander: f64,
     client: f64,
     machine: f64,
+    stolen: f64,
 }
 
 impl Meter {
@@ -54,8 +57,10 @@ impl Meter {
         let start = self.at_start;
         let apart = end.client - start.client + end.bystander - start.bystander;
         let broker_cpu_seconds = end.broker - start.broker;
+        let seconds = (end.time - start.time).as_secs_f64();
         Ok(Usage {
-            seconds: (end.time - start.time).as_secs_f64(),
+            seconds,
+            stolen_share: (end.stolen - start.stolen) / (seconds * machine::cpus() as f64),
             broker_cpu_seconds,
             // The machine's time is sampled, the broker's is exact: over a short time the part could exceed the whole.
             system_cpu_seconds: (end.machine - start.machine - apart).max(broker_cpu_seconds),
@@ -88,5 +93,6 @@ fn look(broker: u32, bystander: Option<u32>) -> Result<Look, Failure> {
         bystander: bystander.map_or(Ok(0.0), machine::process_cpu_seconds)?,
         client: machine::process_cpu_seconds(std::process::id())?,
         machine: machine::busy_cpu_seconds()?,
+        stolen: machine::stolen_cpu_seconds()?,
     })
 }

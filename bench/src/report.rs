@@ -39,3 +39,10 @@ pub struct Round {
     /// The subject's.
     pub subject: Result<Measurement, Failure>,
 }
+
+impl Round {
+    /// Is one of its legs [disturbed](Measurement::is_disturbed)?
+    pub fn is_disturbed(&self) -> bool {
+        self.reference.iter().chain([&self.subject]).flatten().any(Measurement::is_disturbed)
+    }
+}

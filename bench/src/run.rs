@@ -232,7 +232,12 @@ impl Run {
                 noise * 100.0
             ));
         }
-        self.leg(row, index, duration)
+        let measurement = self.leg(row, index, duration)?;
+        if measurement.is_disturbed() {
+            let (label, stolen) = (&self.contestants[index].label, measurement.stolen_share * 100.0);
+            self.warn(format!("{}, {label}: during a leg, the host took {stolen:.0} % of the machine", row.name));
+        }
+        Ok(measurement)
     }
 
     fn leg(&mut self, row: &Row, index: usize, duration: Duration) -> Result<Measurement, Failure> {

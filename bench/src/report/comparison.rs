@@ -28,6 +28,8 @@ pub enum Verdict {
     Pass,
     /// It does not.
     Below,
+    /// The host disturbed so many rounds that they decide the medians.
+    Disturbed,
     /// A leg failed: there is no verdict over the others.
     Failed,
 }
@@ -59,8 +61,12 @@ impl Comparison {
         let subject = Spread::of(subjects.iter().copied().flatten());
         let ratio_of_medians = reference.zip(subject).and_then(|(a, b)| better_by(figure.better, a.median, b.median));
         let failed = rounds.iter().any(|round| round.subject.is_err() || matches!(round.reference, Some(Err(_))));
-        let verdict =
-            if failed { Verdict::Failed } else { judge(figure.must, ratio_of_medians.zip(median_ratio), subject) };
+        let disturbed = rounds.iter().filter(|round| round.is_disturbed()).count();
+        let verdict = match judge(figure.must, ratio_of_medians.zip(median_ratio), subject) {
+            _ if failed => Verdict::Failed,
+            Verdict::Pass | Verdict::Below if 2 * disturbed >= rounds.len() => Verdict::Disturbed,
+            verdict => verdict,
+        };
         Comparison { reference, subject, ratio_of_medians, median_ratio, verdict }
     }
 
@@ -133,6 +139,17 @@ mod tests {
         let comparison = Comparison::of(&SECONDS, &[round(30.0, 1.0), failed]);
         assert_eq!(comparison.verdict, Verdict::Failed);
         assert_eq!(comparison.median_ratio, Some(30.0));
+    }
+
+    #[test]
+    fn no_verdict_rests_on_rounds_that_the_host_disturbed() {
+        let slowed = || Ok(Measurement { seconds: 90.0, stolen_share: 0.2, ..Measurement::default() });
+        let flattering = || Round { reference: Some(slowed()), subject: leg(10.0) };
+        let harmful = || Round { reference: Some(leg(30.0)), subject: slowed() };
+        let verdict = |rounds: &[Round]| Comparison::of(&SECONDS, rounds).verdict;
+        assert_eq!(verdict(&[flattering(), round(20.0, 10.0)]), Verdict::Disturbed);
+        assert_eq!(verdict(&[harmful(), harmful(), round(40.0, 10.0)]), Verdict::Disturbed);
+        assert_eq!(verdict(&[flattering(), round(20.0, 10.0), round(20.0, 10.0)]), Verdict::Below);
     }
 
     #[test]

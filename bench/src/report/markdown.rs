@@ -140,6 +140,7 @@ fn verdict(verdict: Verdict) -> &'static str {
         Verdict::Open => "–",
         Verdict::Pass => "PASS",
         Verdict::Below => "below",
+        Verdict::Disturbed => "disturbed",
         Verdict::Failed => "FAILED",
     }
 }

@@ -90,7 +90,7 @@ fn draw(svg: &mut String, bar: &Bar<'_>, top: f64, scale: &Scale) {
     let colour = match bar.verdict {
         Verdict::Pass => GOOD,
         Verdict::Below | Verdict::Failed => POOR,
-        Verdict::Open => OPEN,
+        Verdict::Open | Verdict::Disturbed => OPEN,
     };
     let (left, width) = (one.min(end), (end - one).abs().max(1.0));
     let baseline = top + BAR - 2.0;
