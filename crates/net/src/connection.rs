@@ -12,7 +12,9 @@ use runtime::{Budget, Permit};
 use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use crate::frames::{Cut, FrameError, Frames};
+use crate::backlog::Backlog;
+use crate::end::End;
+use crate::frames::{Cut, Frames};
 use crate::holdings::Holding;
 use crate::outbox::Outbox;
 use crate::pipeline::Pipeline;
@@ -24,8 +26,6 @@ use crate::{Admission, Answer, Segment, Service};
 /// As [`Bounds::outbox`], for a peer that has not shown who it is, and for everybody while the node has no memory left for answers.
 /// Requests are answered one by one then.
 const NARROW_OUTBOX_LIMIT: usize = 64 * 1024;
-/// So much memory of answers that wait is not counted.
-const UNCOUNTED_ANSWERS: usize = 128 * 1024;
 /// When requests that arrived together have taken so much memory, it is counted before the next one is started.
 const UNCOUNTED_WORK: isize = 1024 * 1024;
 /// How often a connection is looked at that has sent a part of a frame, or does not read its answers.
@@ -34,35 +34,6 @@ const PARTIAL_CHECK: Duration = Duration::from_secs(5);
 const PARTIAL_PATIENCE: Duration = Duration::from_secs(10);
 /// A peer that has closed its side may still read the answers to what it asked, for so long.
 const FAREWELL: Duration = Duration::from_secs(30);
-
-/// Why a connection ended.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum End {
-    #[error("closed by the peer")]
-    Peer,
-    #[error("its peer left in the middle of a frame")]
-    Torn,
-    #[error("idle for too long")]
-    Idle,
-    #[error("an unfinished frame held memory that others need")]
-    Stalled,
-    #[error("its answers were not read and held memory that others need")]
-    Deaf,
-    #[error("connections held too much memory (vltava.connection.memory.bytes), and it was among those that held most")]
-    Evicted,
-    #[error("not authenticated in time")]
-    Unknown,
-    #[error("the TLS handshake failed: {0}")]
-    Handshake(io::Error),
-    #[error("the node is stopping")]
-    Stopping,
-    #[error("a request could not be answered")]
-    Refused,
-    #[error(transparent)]
-    Frame(#[from] FrameError),
-    #[error(transparent)]
-    Io(#[from] io::Error),
-}
 
 /// What bounds a connection.
 #[derive(Clone, Debug)]
@@ -86,12 +57,7 @@ pub(crate) struct Connection<'h, S: Service> {
     holding: &'h Holding,
     outbox: Outbox,
     unsent: Unsent,
-    /// The right to the memory of the answers that wait, where it is much.
-    answers: Option<Permit>,
-    /// They take more than there is: nothing more is asked for before they are out.
-    is_crowded: bool,
-    /// How much the peer had taken of its answers, and when that was seen first.
-    taken: Option<(u64, Instant)>,
+    backlog: Backlog,
     waiting_for_memory: Option<Pin<Box<dyn Future<Output = Permit> + Send>>>,
     bounds: Bounds,
     alarm: Pin<Box<Sleep>>,
@@ -134,9 +100,7 @@ impl<'h, S: Service> Connection<'h, S> {
             holding,
             outbox: Outbox::default(),
             unsent: Unsent::default(),
-            answers: None,
-            is_crowded: false,
-            taken: None,
+            backlog: Backlog::new(bounds.answers.clone()),
             waiting_for_memory: None,
             alarm: Box::pin(sleep_until(first_look.unwrap_or(now + PARTIAL_CHECK))),
             bounds,
@@ -249,7 +213,7 @@ impl<'h, S: Service> Connection<'h, S> {
     }
 
     fn has_room(&self) -> bool {
-        if self.is_crowded || self.service.is_behind(&self.session) {
+        if self.backlog.is_crowded() || self.service.is_behind(&self.session) {
             return false;
         }
         let (pipeline, outbox) = match self.admitted_by {
@@ -277,40 +241,14 @@ impl<'h, S: Service> Connection<'h, S> {
     /// Tells the node what this connection holds.
     fn count_memory(&mut self) {
         let answers = self.outbox.memory() + self.in_flight.held_back_memory();
-        self.count_answers(answers);
+        self.backlog.count(answers);
+        if self.backlog.is_large() {
+            let now = Instant::now();
+            self.backlog.note_taken(self.outbox.taken(), now);
+            self.look_again_by(now + PARTIAL_CHECK);
+        }
         let own = self.stream.memory() + self.service.memory(&self.session);
         self.holding.set(own + self.frames.memory() + self.in_flight.in_work() + answers);
-    }
-
-    /// Counts the memory of the answers that wait in the node's budget for them. What goes out as a slice of a file takes none, and
-    /// most connections never have enough to be counted.
-    fn count_answers(&mut self, memory: usize) {
-        if memory <= UNCOUNTED_ANSWERS {
-            if self.answers.is_some() || self.is_crowded {
-                (self.answers, self.is_crowded, self.taken) = (None, false, None);
-            }
-            return;
-        }
-        if self.taken.is_none() {
-            let now = Instant::now();
-            self.taken = Some((self.outbox.taken(), now));
-            if self.alarm.deadline() > now + PARTIAL_CHECK {
-                self.alarm.as_mut().reset(now + PARTIAL_CHECK);
-            }
-        }
-        let counted = self.answers.as_ref().map_or(0, Permit::bytes);
-        if let Some(permit) = self.answers.as_mut().filter(|_| counted >= memory) {
-            drop(permit.split(counted - memory));
-            self.is_crowded = false;
-            return;
-        }
-        let more = self.bounds.answers.try_acquire(memory - counted);
-        self.is_crowded = more.is_none();
-        match (&mut self.answers, more) {
-            (Some(permit), Some(more)) => permit.merge(more),
-            (none, Some(more)) => *none = Some(more),
-            (_, None) => {}
-        }
     }
 
     /// Reads once and starts every request that is whole. `Pending`: nothing more to read or start now.
@@ -462,59 +400,71 @@ impl<'h, S: Service> Connection<'h, S> {
         match (self.frames.is_partial(), self.partial_since) {
             (true, None) => {
                 self.partial_since = Some(since);
-                let check = since + PARTIAL_CHECK;
-                if self.alarm.deadline() > check {
-                    self.alarm.as_mut().reset(check);
-                }
+                self.look_again_by(since + PARTIAL_CHECK);
             }
             (false, Some(_)) => self.partial_since = None,
             _ => {}
         }
     }
 
-    /// Ready when the connection has been silent, or has held an unfinished frame, for too long. The alarm is set again
+    fn look_again_by(&mut self, latest: Instant) {
+        if self.alarm.deadline() > latest {
+            self.alarm.as_mut().reset(latest);
+        }
+    }
+
+    /// Ready when the connection has been silent, or has held memory, for too long. The alarm is set again
     /// only when it rings: a busy connection touches no timer.
     fn poll_alarm(&mut self, context: &mut Context<'_>) -> Poll<End> {
         while self.alarm.as_mut().poll(context).is_ready() {
             let now = Instant::now();
-            if matches!(self.ending, Some(End::Peer)) && now - self.last_heard >= FAREWELL {
-                return Poll::Ready(End::Peer);
-            }
-            // A frame that waits for us is not the peer's fault. One that waits until the peer takes its answers is, where it holds memory.
-            let is_deaf = self.outbox.bytes() > 0 && self.frames.holds_budget();
-            let ours = self.waiting_for_memory.is_some() || (!self.has_room() && !is_deaf);
-            if ours {
+            if self.is_ours_to_go_on() {
                 self.partial_since = self.partial_since.map(|_| now);
             }
-            let is_overdue = self.partial_since.is_some_and(|since| now - since > PARTIAL_PATIENCE);
-            if is_overdue && self.frames.budget().is_contended() {
-                return Poll::Ready(End::Stalled);
-            }
-            if let Some((taken, since)) = self.taken {
-                if taken != self.outbox.taken() {
-                    self.taken = Some((self.outbox.taken(), now));
-                } else if self.bounds.answers.is_contended() && now - since > PARTIAL_PATIENCE {
-                    return Poll::Ready(End::Deaf);
-                }
-            }
+            self.backlog.note_taken(self.outbox.taken(), now);
             self.note_admission();
-            if self.admitted_by.is_some_and(|limit| now >= limit) {
-                return Poll::Ready(End::Unknown);
+            if let Some(end) = self.overdue(now) {
+                return Poll::Ready(end);
             }
-            if let Some(idle) = self.bounds.idle
-                && self.in_flight.is_empty()
-                && now - self.last_heard >= idle
-            {
-                return Poll::Ready(End::Idle);
-            }
-            let next = match (self.partial_since, self.bounds.idle) {
-                _ if self.taken.is_some() || matches!(self.ending, Some(End::Peer)) => now + PARTIAL_CHECK,
-                (Some(_), _) => now + PARTIAL_CHECK,
-                (None, Some(idle)) => (self.last_heard + idle).max(now + Duration::from_millis(10)),
-                (None, None) => now + Duration::from_secs(24 * 3600),
-            };
-            self.alarm.as_mut().reset(self.admitted_by.map_or(next, |limit| next.min(limit)));
+            let next = self.next_look(now);
+            self.alarm.as_mut().reset(next);
         }
         Poll::Pending
+    }
+
+    /// A frame that waits for us is not the peer's fault. One that waits until the peer takes its answers is, where it holds memory.
+    fn is_ours_to_go_on(&self) -> bool {
+        let is_deaf = self.outbox.bytes() > 0 && self.frames.holds_budget();
+        self.waiting_for_memory.is_some() || (!self.has_room() && !is_deaf)
+    }
+
+    /// What the peer has taken too long for.
+    fn overdue(&self, now: Instant) -> Option<End> {
+        let is_long_ago = |since: Option<Instant>| since.is_some_and(|since| now - since > PARTIAL_PATIENCE);
+        let silence = now - self.last_heard;
+        if matches!(self.ending, Some(End::Peer)) && silence >= FAREWELL {
+            Some(End::Peer)
+        } else if is_long_ago(self.partial_since) && self.frames.budget().is_contended() {
+            Some(End::Stalled)
+        } else if is_long_ago(self.backlog.unread_since()) && self.bounds.answers.is_contended() {
+            Some(End::Deaf)
+        } else if self.admitted_by.is_some_and(|limit| now >= limit) {
+            Some(End::Unknown)
+        } else if self.in_flight.is_empty() && self.bounds.idle.is_some_and(|idle| silence >= idle) {
+            Some(End::Idle)
+        } else {
+            None
+        }
+    }
+
+    fn next_look(&self, now: Instant) -> Instant {
+        let is_watched =
+            self.partial_since.is_some() || self.backlog.is_large() || matches!(self.ending, Some(End::Peer));
+        let next = match self.bounds.idle {
+            _ if is_watched => now + PARTIAL_CHECK,
+            Some(idle) => (self.last_heard + idle).max(now + Duration::from_millis(10)),
+            None => now + Duration::from_secs(24 * 3600),
+        };
+        self.admitted_by.map_or(next, |limit| next.min(limit))
     }
 }

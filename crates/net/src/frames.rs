@@ -167,43 +167,57 @@ impl Frames {
             Ok(length) if length >= 1 && length <= self.limit => length,
             _ => return Err(FrameError::Length { announced: announced.into(), limit: self.limit }),
         };
-        let whole = PREFIX + length;
-        if self.buffer.len() >= whole {
-            let memory = if length > self.uncounted { self.permit_for(length) } else { None };
-            if length > self.uncounted && memory.is_none() {
-                return Ok(Cut::WantsBudget(length));
-            }
-            self.hint = if length > FIRST_BUFFER { (whole + FIRST_BUFFER).min(MODEST_FRAME) } else { 0 };
-            let mut frame = self.buffer.split_to(whole).freeze();
-            frame.advance(PREFIX);
-            if whole > MODEST_FRAME && !self.buffer.is_empty() {
-                // The beginning of the next frame must not keep the memory of this one.
-                self.buffer = BytesMut::from(&self.buffer[..]);
-                self.block = self.buffer.capacity();
-            }
-            return Ok(Cut::Frame(match memory {
-                Some(memory) => Bytes::from_owner(Held { frame, _memory: memory }),
-                None => frame,
-            }));
-        }
-        if whole > self.buffer.capacity() {
-            let expected = whole <= FIRST_BUFFER.max(self.hint);
-            if !expected && self.buffer.len() < self.buffer.capacity() {
-                return Ok(Cut::Incomplete);
-            }
-            let target = if expected { whole } else { whole.min((2 * self.buffer.len()).max(2 * FIRST_BUFFER)) };
-            // What is here already is not counted while it waits. So where memory is short it waits early, and once: else many frames would grow
-            // beside each other, as far as each can.
-            if target > FIRST_BUFFER && !self.covers(if self.budget.is_contended() { whole } else { target }) {
-                return Ok(Cut::WantsBudget(whole));
-            }
-            // What follows a small frame is read with its rest.
-            let target = if whole <= FIRST_BUFFER { self.room() } else { target };
-            self.reserve(target.saturating_sub(self.buffer.len()));
-        }
-        Ok(Cut::Incomplete)
+        Ok(if self.buffer.len() >= PREFIX + length { self.take(length) } else { self.make_room_for(PREFIX + length) })
     }
 
+    /// Splits off the frame at the front, which is whole, if there is memory for it.
+    fn take(&mut self, length: usize) -> Cut {
+        let is_counted = length > self.uncounted;
+        if is_counted && !self.covers(length) {
+            return Cut::WantsBudget(length);
+        }
+        let whole = PREFIX + length;
+        self.hint = if length > FIRST_BUFFER { (whole + FIRST_BUFFER).min(MODEST_FRAME) } else { 0 };
+        let mut frame = self.buffer.split_to(whole).freeze();
+        frame.advance(PREFIX);
+        if whole > MODEST_FRAME && !self.buffer.is_empty() {
+            // The beginning of the next frame must not keep the memory of this one.
+            self.buffer = BytesMut::from(&self.buffer[..]);
+            self.block = self.buffer.capacity();
+        }
+        Cut::Frame(match self.granted.take_if(|_| is_counted) {
+            Some(memory) => Bytes::from_owner(Held { frame, _memory: memory }),
+            None => frame,
+        })
+    }
+
+    /// Lets the buffer grow towards a frame of so many bytes, if there is memory for that.
+    fn make_room_for(&mut self, whole: usize) -> Cut {
+        let Some(size) = self.next_size(whole) else { return Cut::Incomplete };
+        // What is here already is not counted while it waits. So where memory is short it waits early, and once: else many frames would grow
+        // beside each other, as far as each can.
+        if size > FIRST_BUFFER && !self.covers(if self.budget.is_contended() { whole } else { size }) {
+            return Cut::WantsBudget(whole);
+        }
+        // What follows a small frame is read with its rest.
+        let size = if whole <= FIRST_BUFFER { self.room() } else { size };
+        self.reserve(size.saturating_sub(self.buffer.len()));
+        Cut::Incomplete
+    }
+
+    /// The size of the next buffer on the way to a frame of so many bytes; none while this one will do.
+    fn next_size(&self, whole: usize) -> Option<usize> {
+        let (arrived, capacity) = (self.buffer.len(), self.buffer.capacity());
+        if whole <= capacity {
+            None
+        } else if whole <= FIRST_BUFFER.max(self.hint) {
+            Some(whole)
+        } else {
+            (arrived == capacity).then(|| whole.min(2 * arrived.max(FIRST_BUFFER)))
+        }
+    }
+
+    /// Has or takes the right to so many bytes.
     fn covers(&mut self, bytes: usize) -> bool {
         if self.granted.as_ref().is_some_and(|permit| permit.bytes() >= bytes) {
             return true;
@@ -216,13 +230,6 @@ impl Frames {
             self.granted = self.budget.try_acquire(bytes);
         }
         self.granted.is_some()
-    }
-
-    fn permit_for(&mut self, length: usize) -> Option<Permit> {
-        if !self.covers(length) {
-            return None;
-        }
-        self.granted.take()
     }
 }
 

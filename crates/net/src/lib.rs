@@ -9,7 +9,9 @@
 //! One task serves one connection, reading and writing. Requests of a connection are worked on together; only their answers
 //! keep the order. Nothing here knows what a request means: a frame is a length and that many bytes.
 
+mod backlog;
 mod connection;
+mod end;
 mod frames;
 mod holdings;
 mod listener;

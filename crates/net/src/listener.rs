@@ -16,7 +16,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
-use crate::connection::{Bounds, Connection, End};
+use crate::connection::{Bounds, Connection};
+use crate::end::End;
 use crate::holdings::{Holding, Holdings};
 use crate::transport::{IDLE_BYTES, TLS_BUFFER_BYTES, Transport};
 use crate::{ConnectionInfo, Entrance, Service};
