@@ -21,24 +21,23 @@ pub fn nearest_of<'a>(names: impl Iterator<Item = &'a str>, name: &str) -> Optio
 
 /// The edit distance in bytes, or nothing where it is above the limit.
 fn distance(a: &[u8], b: &[u8]) -> Option<usize> {
-    if a.len().abs_diff(b.len()) > MAX_DISTANCE {
+    if !is_within(MAX_DISTANCE, a, b) {
         return None;
     }
-    let mut previous: Vec<usize> = (0..=b.len()).collect();
-    for (row, left) in a.iter().enumerate() {
-        let mut current = Vec::with_capacity(b.len() + 1);
-        current.push(row + 1);
-        for (column, right) in b.iter().enumerate() {
-            let replaced = previous[column] + usize::from(left != right);
-            current.push(replaced.min(previous[column + 1] + 1).min(current[column] + 1));
-        }
-        // No later row has a smaller distance than the smallest of this one.
-        if current.iter().all(|distance| *distance > MAX_DISTANCE) {
-            return None;
-        }
-        previous = current;
+    (0..=MAX_DISTANCE).find(|&edits| is_within(edits, a, b))
+}
+
+/// Do so many edits make one of the other? Tries each kind at the first difference, which for three edits is less work than a table of all
+/// prefixes, and one request can name many unknown keys.
+fn is_within(edits: usize, a: &[u8], b: &[u8]) -> bool {
+    if a.len().abs_diff(b.len()) > edits {
+        return false;
     }
-    Some(previous[b.len()]).filter(|distance| *distance <= MAX_DISTANCE)
+    let alike = a.iter().zip(b).take_while(|(left, right)| left == right).count();
+    let (a, b) = (&a[alike..], &b[alike..]);
+    let ([_, rest_of_a @ ..], [_, rest_of_b @ ..]) = (a, b) else { return true };
+    let edited = [(rest_of_a, rest_of_b), (rest_of_a, b), (a, rest_of_b)];
+    edits > 0 && edited.into_iter().any(|(a, b)| is_within(edits - 1, a, b))
 }
 
 #[cfg(test)]
@@ -64,5 +63,8 @@ mod tests {
         assert_eq!(distance(b"abc", b"abd"), Some(1));
         assert_eq!(distance(b"abcdef", b"abc"), Some(3));
         assert_eq!(distance(b"abcd", b"wxyz"), None);
+        assert_eq!(distance(b"kitten", b"sitting"), Some(3));
+        assert_eq!(distance(b"xabcdef", b"abcdefx"), Some(2));
+        assert_eq!(distance(b"", b"abc"), Some(3));
     }
 }
