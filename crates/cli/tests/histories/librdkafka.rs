@@ -109,7 +109,7 @@ pub struct Work {
 
 /// What a poll gave.
 struct Polled {
-    /// Partition, offset and value of each record.
+    /// Partition, offset and value of each record since partitions last came or went. What came before is read again, by whoever has its partition now.
     records: Vec<(i32, i64, u64)>,
     /// Where the partitions ended that are the consumer's, if it has come to their ends.
     ended: Vec<(i32, Option<i64>)>,
@@ -266,26 +266,25 @@ impl Work {
     /// `None` where the consumer is of no more use.
     fn poll(&self, client: &mut Client, recording: &mut Recording) -> Option<Polled> {
         let answer = client.call("poll", json!([MOST, POLL])).ok()?;
-        let (mut all, mut together) = (Vec::new(), Vec::new());
-        let mut note = |recording: &mut Recording, together: &mut Vec<(i32, i64, u64)>| {
-            let placed = together.iter().map(|(number, offset, value)| ((TOPIC.to_owned(), *number), *offset, *value));
+        let mut records = Vec::new();
+        let note = |recording: &mut Recording, records: &[(i32, i64, u64)]| {
+            let placed = records.iter().map(|(number, offset, value)| ((TOPIC.to_owned(), *number), *offset, *value));
             recording.polled(placed.collect());
-            all.append(together);
         };
         for record in answer["seen"].as_array().expect("a list") {
             match (record[0].as_i64(), record[1].as_i64(), record[2].as_str()) {
                 (Some(number), Some(offset), Some(value)) => {
-                    together.push((number as i32, offset, value.parse().expect("every value is a number")));
+                    records.push((number as i32, offset, value.parse().expect("every value is a number")));
                 }
                 _ => {
-                    note(recording, &mut together);
+                    note(recording, &std::mem::take(&mut records));
                     recording.moved();
                 }
             }
         }
-        note(recording, &mut together);
+        note(recording, &records);
         let ended = answer["ended"].as_array().expect("a list").iter();
         let ended = ended.map(|it| (it[0].as_i64().expect("a number") as i32, it[1].as_i64())).collect();
-        Some(Polled { records: all, ended })
+        Some(Polled { records, ended })
     }
 }
