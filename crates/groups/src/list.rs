@@ -1,5 +1,7 @@
 //! ListGroups (16), versions 0-5: the groups of this partition, filtered by state (version 4) and type (version 5).
 
+use std::collections::BTreeSet;
+
 use machine::Ticket;
 use types::Str;
 
@@ -60,10 +62,8 @@ impl Turn<'_> {
         if is_wanted(GroupType::Consumer) {
             groups.extend(self.list_consumers());
         }
-        let states = &command.states;
-        groups.retain(|group: &ListedGroup| {
-            states.is_empty() || states.iter().any(|wanted| wanted.trim().eq_ignore_ascii_case(group.state))
-        });
+        let states: BTreeSet<String> = command.states.iter().map(|state| state.trim().to_ascii_lowercase()).collect();
+        groups.retain(|group: &ListedGroup| states.is_empty() || states.contains(&group.state.to_ascii_lowercase()));
         self.answer(ticket, Answer::List(Ok(groups)));
     }
 

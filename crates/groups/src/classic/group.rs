@@ -10,7 +10,7 @@ use types::{ErrorCode, Str, TimestampMs};
 use super::member::Member;
 use super::members::Members;
 use super::pending::PendingJoins;
-use super::subscription::subscribed_topics;
+use super::subscription::{each_assigned_topic, each_topic};
 use super::{CONSUMER, GroupState, JoinAnswer, JoinedMember, SyncAnswer};
 use crate::stored::StoredGroup;
 use crate::timers::{Timer, Timers};
@@ -45,8 +45,6 @@ pub(crate) struct ClassicGroup {
     pub(crate) initial_delay: Option<InitialDelay>,
     /// Members have committed offsets within transactions.
     pub(crate) commits_in_transactions: bool,
-    /// What the consumers of this generation read; `None` where that is not known.
-    subscribed_topics: Option<BTreeSet<Str>>,
 }
 
 impl ClassicGroup {
@@ -67,7 +65,6 @@ impl ClassicGroup {
             new_member_added: false,
             initial_delay: None,
             commits_in_transactions: false,
-            subscribed_topics: None,
         }
     }
 
@@ -83,7 +80,7 @@ impl ClassicGroup {
         for member in &stored.members {
             group.members.insert(Member::from_stored(member, stored.protocol_name.as_ref()));
         }
-        group.note_subscribed_topics();
+        group.members.note_stored();
         group
     }
 
@@ -154,37 +151,22 @@ impl ClassicGroup {
         if self.members.contains(member_id) { Ok(()) } else { Err(ErrorCode::UnknownMemberId) }
     }
 
-    /// Reads out of the members' metadata what the group reads.
-    pub(crate) fn note_subscribed_topics(&mut self) {
-        self.subscribed_topics = self.find_subscribed_topics();
-    }
-
-    fn find_subscribed_topics(&self) -> Option<BTreeSet<Str>> {
+    /// Those of these topics that the group reads. Of consumers it is assumed for all while their metadata does not tell.
+    pub(crate) fn read_among<'t>(&self, topics: impl Iterator<Item = &'t Str>) -> BTreeSet<&'t [u8]> {
         if !self.uses_consumer_protocol() {
-            return None;
+            return BTreeSet::new();
         }
-        if self.members.is_empty() {
-            return Some(BTreeSet::new());
-        }
-        let protocol_name = self.protocol_name.as_ref()?;
-        let mut topics = BTreeSet::new();
-        for member in self.members.iter() {
-            topics.extend(subscribed_topics(&member.metadata(protocol_name)).ok()?);
-        }
-        Some(topics)
-    }
-
-    /// Is it known what the group reads?
-    pub(crate) fn knows_subscribed_topics(&self) -> bool {
-        self.subscribed_topics.is_some()
-    }
-
-    /// Does the group read this topic? Of consumers it is assumed while it is not known.
-    pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
-        match &self.subscribed_topics {
-            Some(topics) => topics.contains(topic),
-            None => self.uses_consumer_protocol(),
-        }
+        let topics: BTreeSet<&[u8]> = topics.map(|topic| topic.as_bytes()).collect();
+        let protocol_name = self.protocol_name.as_deref();
+        let mut read = BTreeSet::new();
+        let is_told = self.members.iter().all(|member| {
+            // A static member that comes back with another subscription keeps what it had.
+            each_assigned_topic(&member.assignment, |name| read.extend(topics.get(name)));
+            protocol_name.is_some_and(|protocol_name| {
+                each_topic(&member.metadata(protocol_name), |name| read.extend(topics.get(name))).is_ok()
+            })
+        });
+        if is_told { read } else { topics }
     }
 
     /// What a member is told when the join phase is over; only the leader learns of the others.

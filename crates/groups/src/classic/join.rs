@@ -9,13 +9,16 @@
 use std::fmt::Write;
 
 use bytes::Bytes;
-use machine::Ticket;
+use machine::{Ticket, for_newcomers};
 use types::{ErrorCode, Str};
 
 use super::member::{Member, bytes_of, bytes_with, detached_protocols};
 use super::{GroupState, GroupTurn};
 use crate::coordinator::Turn;
 use crate::{Answer, GroupRecord};
+
+/// The longest protocol type. It is kept with the group's name, also when no member is left to be charged with it.
+const MOST_TYPE_BYTES: usize = 255;
 
 /// A member wants to be in a group.
 #[derive(Clone, Debug, PartialEq)]
@@ -152,6 +155,8 @@ impl Turn<'_> {
         } else if command.member_id.is_empty() && command.new_member_id.len() > i16::MAX as usize {
             // Made of a client id that is as long as it can be. No answer and no record could name the member.
             Err(ErrorCode::InvalidRequest)
+        } else if command.protocol_type.len() > MOST_TYPE_BYTES {
+            Err(ErrorCode::InconsistentGroupProtocol)
         } else if self.soft.is_being_deleted(&command.group_id) {
             Err(ErrorCode::CoordinatorLoadInProgress)
         } else if is_new_group && !command.member_id.is_empty() {
@@ -209,7 +214,7 @@ impl GroupTurn<'_> {
         }
     }
 
-    /// Is there memory for what the member says? Who says no more than before is always heard.
+    /// Is there memory for what the member says? Who says no more than before is always heard, and new ones leave room for the others.
     fn has_memory_for(&self, command: &JoinGroup) -> bool {
         let members = &self.group.members;
         let known = match &command.instance_id {
@@ -224,7 +229,9 @@ impl GroupTurn<'_> {
                 said + bytes_with(id, instance_id, &command.client_id, &command.client_host)
             }
         };
-        growth == 0 || members.bytes_of_all().saturating_add(growth) <= self.options.max_member_bytes
+        let limit = self.options.max_member_bytes;
+        let limit = if known.is_some() { limit } else { for_newcomers(limit) };
+        growth == 0 || members.bytes_of_all().saturating_add(growth) <= limit
     }
 
     fn join_unknown(&mut self, ticket: Ticket, command: JoinGroup) -> Result<(), Refused> {

@@ -13,8 +13,8 @@ pub(crate) type Protocols = Vec<(Str, Bytes)>;
 
 /// About what a member takes beside texts, its timers included.
 pub(super) const MEMBER_BYTES: usize = 512;
-/// About what a protocol takes beside its name and its metadata.
-const PROTOCOL_BYTES: usize = 64;
+/// About what a protocol takes beside its name and its metadata, the count of those who speak it included.
+const PROTOCOL_BYTES: usize = 160;
 
 /// About how many bytes protocols take.
 pub(super) fn bytes_of(protocols: &Protocols) -> usize {
@@ -113,5 +113,16 @@ pub(crate) fn detached_protocols(protocols: Protocols) -> Protocols {
             detached.push((name.detached(), Bytes::copy_from_slice(&metadata)));
         }
     }
+    detached.shrink_to_fit();
     detached
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_protocol_that_is_repeated_takes_the_room_of_one() {
+        assert_eq!(detached_protocols(vec![(Str::EMPTY, Bytes::new()); 1_000]).capacity(), 1);
+    }
 }

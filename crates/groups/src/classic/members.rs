@@ -19,7 +19,11 @@ pub(crate) struct Members {
     speakers: BTreeMap<Str, usize>,
     awaiting_join: usize,
     /// The bytes that they take.
-    bytes: Share,
+    bytes: usize,
+    /// The most that they took since the group was stored. Its record, and the name of its protocol, outlive what members said.
+    outlived: usize,
+    /// The larger of the two.
+    charged: Share,
 }
 
 impl Members {
@@ -58,17 +62,23 @@ impl Members {
 
     /// Their bytes are a part of this from now on.
     pub(crate) fn count_in(&mut self, usage: &Usage) {
-        self.bytes.move_to(&usage.member_bytes);
+        self.charged.move_to(&usage.member_bytes);
     }
 
-    /// How many bytes they take.
+    /// How many bytes they count for.
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes.amount()
+        self.charged.amount()
+    }
+
+    /// The group's record says what they say now.
+    pub(crate) fn note_stored(&mut self) {
+        self.outlived = self.bytes;
+        self.resize(0, 0);
     }
 
     /// How many bytes the members of all groups take that are counted together.
     pub(crate) fn bytes_of_all(&self) -> usize {
-        self.bytes.total().get()
+        self.charged.total().get()
     }
 
     /// How many joins wait.
@@ -95,6 +105,7 @@ impl Members {
             self.by_instance.remove(instance_id.as_str());
         }
         self.count(&member.protocols, false);
+        self.outlived = self.bytes();
         self.resize(0, member.bytes());
         self.awaiting_join -= usize::from(member.is_awaiting_join());
         Some(member)
@@ -106,6 +117,7 @@ impl Members {
         let before = std::mem::replace(&mut member.protocols, protocols.clone());
         self.count(&before, false);
         self.count(&protocols, true);
+        self.outlived = self.bytes();
         self.resize(bytes_of(&protocols), bytes_of(&before));
     }
 
@@ -158,7 +170,8 @@ impl Members {
     }
 
     fn resize(&mut self, more: usize, less: usize) {
-        self.bytes.set(self.bytes.amount() + more - less);
+        self.bytes = self.bytes + more - less;
+        self.charged.set(self.bytes.max(self.outlived));
     }
 
     fn count(&mut self, protocols: &Protocols, more: bool) {
@@ -218,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn what_members_say_counts_as_long_as_they_are_there() {
+    fn what_members_say_counts_until_the_group_is_stored_without_it() {
         let usage = Usage::default();
         let mut members = Members::default();
         members.insert(member("a", &["range"]));
@@ -227,10 +240,13 @@ mod tests {
         assert!(one > MEMBER_BYTES);
         members.insert(member("b", &["range", "sticky"]));
         members.set_protocols("b", vec![("range".into(), Bytes::from_static(&[0; 100]))]);
+        members.note_stored();
         assert_eq!(usage.member_bytes(), 2 * one + 100);
         members.assign([("b".into(), Bytes::from_static(&[0; 50])), ("c".into(), Bytes::from_static(&[0; 70]))].into());
         assert_eq!(usage.member_bytes(), 2 * one + 150);
         members.remove("b");
+        assert_eq!(usage.member_bytes(), 2 * one + 150, "the group's record may have it still");
+        members.note_stored();
         assert_eq!(usage.member_bytes(), one);
         drop(members);
         assert_eq!(usage.member_bytes(), 0);

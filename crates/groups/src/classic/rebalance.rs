@@ -79,7 +79,7 @@ impl GroupTurn<'_> {
         }
         if self.group.members.is_empty() {
             self.next_generation(GroupState::Empty);
-            self.out.records.push(self.group.record());
+            self.store(self.group.record());
         } else if self.elect_leader() {
             self.next_generation(GroupState::CompletingRebalance);
             self.answer_joins();
@@ -104,7 +104,6 @@ impl GroupTurn<'_> {
     fn next_generation(&mut self, state: GroupState) {
         self.group.generation = self.group.generation.checked_add(1).unwrap_or(1);
         self.group.protocol_name = self.group.members.elected_protocol();
-        self.group.note_subscribed_topics();
         self.transition_to(state);
         self.group.pending_syncs.clear();
     }

@@ -56,7 +56,7 @@ impl GroupTurn<'_> {
             self.prepare_rebalance();
             return;
         }
-        self.out.records.push(record);
+        self.store(record);
         let mut answer = self.group.join_answer(new_id);
         if can_skip {
             answer.skip_assignment = self.group.is_leader(new_id);

@@ -2,40 +2,44 @@
 //!
 //! The version number in front is not looked at, so that newer clients are understood; a version may only append fields.
 
-use bytes::{Buf, Bytes};
-use types::Str;
+use bytes::Buf;
 
 /// The bytes are not a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed consumer subscription")]
 pub(crate) struct MalformedSubscription;
 
-/// The topics a consumer subscribes to.
-pub(crate) fn subscribed_topics(metadata: &Bytes) -> Result<Vec<Str>, MalformedSubscription> {
-    let mut rest = metadata.clone();
+/// Shows the name of each topic that a consumer subscribes to. Nothing is kept: as texts they would take many times their bytes.
+pub(crate) fn each_topic(mut rest: &[u8], mut show: impl FnMut(&[u8])) -> Result<(), MalformedSubscription> {
     rest.try_get_i16().map_err(|_| MalformedSubscription)?;
     let count = rest.try_get_i32().map_err(|_| MalformedSubscription)?;
     if count < 0 {
         return Err(MalformedSubscription);
     }
-    let mut topics = Vec::new();
-    // Every round takes at least two bytes or fails, so a false count ends soon and nothing is allocated on its word.
+    // Every round takes at least two bytes or fails, so a false count ends soon.
     for _ in 0..count {
         let length = rest.try_get_i16().map_err(|_| MalformedSubscription)?;
-        let name = take(&mut rest, usize::try_from(length).map_err(|_| MalformedSubscription)?)?;
-        topics.push(Str::from(String::from_utf8_lossy(&name).into_owned()));
+        show(take(&mut rest, usize::try_from(length).map_err(|_| MalformedSubscription)?)?);
     }
     // The user data that follows is not wanted, but must be whole; -1 stands for none.
     let length = rest.try_get_i32().map_err(|_| MalformedSubscription)?;
-    take(&mut rest, usize::try_from(length).unwrap_or(0))?;
-    Ok(topics)
+    take(&mut rest, usize::try_from(length).unwrap_or(0)).map(drop)
 }
 
-fn take(rest: &mut Bytes, length: usize) -> Result<Bytes, MalformedSubscription> {
-    if length > rest.len() {
-        return Err(MalformedSubscription);
+/// The same for the topics of which it was assigned partitions (ConsumerProtocolAssignment), as far as that can be read.
+pub(crate) fn each_assigned_topic(mut rest: &[u8], mut show: impl FnMut(&[u8])) -> Option<()> {
+    rest.try_get_i16().ok()?;
+    for _ in 0..rest.try_get_i32().ok()? {
+        let length = usize::try_from(rest.try_get_i16().ok()?).ok()?;
+        show(take(&mut rest, length).ok()?);
+        let partitions = usize::try_from(rest.try_get_i32().ok()?).ok()?;
+        take(&mut rest, partitions.checked_mul(size_of::<i32>())?).ok()?;
     }
-    Ok(rest.split_to(length))
+    Some(())
+}
+
+fn take<'b>(rest: &mut &'b [u8], length: usize) -> Result<&'b [u8], MalformedSubscription> {
+    rest.split_off(..length).ok_or(MalformedSubscription)
 }
 
 #[cfg(test)]
@@ -44,26 +48,39 @@ mod tests {
 
     const TWO_TOPICS: &[u8] = b"\0\x03\0\0\0\x02\0\x01a\0\x02bc\xff\xff\xff\xff\0\0\0\0";
 
+    fn subscribed_topics(metadata: &[u8]) -> Result<Vec<Vec<u8>>, MalformedSubscription> {
+        let mut topics = Vec::new();
+        each_topic(metadata, |name| topics.push(name.to_vec())).map(|()| topics)
+    }
+
     #[test]
     fn a_newer_version_is_read_by_its_front() {
-        let topics = subscribed_topics(&Bytes::from_static(TWO_TOPICS)).unwrap();
-        assert_eq!(topics, [Str::from("a"), Str::from("bc")]);
+        let topics = subscribed_topics(TWO_TOPICS).unwrap();
+        assert_eq!(topics, [&b"a"[..], b"bc"]);
+    }
+
+    #[test]
+    fn an_assignment_names_its_topics() {
+        let mut topics = Vec::new();
+        let assignment = b"\0\0\0\0\0\x02\0\x01a\0\0\0\x01\0\0\0\x07\0\x02bc\0\0\0\0";
+        assert_eq!(each_assigned_topic(assignment, |name| topics.push(name.to_vec())), Some(()));
+        assert_eq!(topics, [&b"a"[..], b"bc"]);
     }
 
     #[test]
     fn every_cut_is_malformed_and_nothing_panics() {
         let whole = TWO_TOPICS.len() - 4;
         for end in 0..whole {
-            assert_eq!(subscribed_topics(&Bytes::from_static(&TWO_TOPICS[..end])), Err(MalformedSubscription), "{end}");
+            assert_eq!(subscribed_topics(&TWO_TOPICS[..end]), Err(MalformedSubscription), "{end}");
         }
-        assert!(subscribed_topics(&Bytes::from_static(&TWO_TOPICS[..whole])).is_ok());
+        assert!(subscribed_topics(&TWO_TOPICS[..whole]).is_ok());
     }
 
     #[test]
     fn counts_and_lengths_that_lie_are_malformed() {
-        assert!(subscribed_topics(&Bytes::from_static(b"\0\0\x7f\xff\xff\xff")).is_err());
-        assert!(subscribed_topics(&Bytes::from_static(b"\0\0\xff\xff\xff\xff\0\0\0\0")).is_err());
-        assert!(subscribed_topics(&Bytes::from_static(b"\0\0\0\0\0\x01\xff\xffa\0\0\0\0")).is_err());
-        assert!(subscribed_topics(&Bytes::from_static(b"\0\0\0\0\0\0\0\0\0\x09")).is_err());
+        assert!(subscribed_topics(b"\0\0\x7f\xff\xff\xff").is_err());
+        assert!(subscribed_topics(b"\0\0\xff\xff\xff\xff\0\0\0\0").is_err());
+        assert!(subscribed_topics(b"\0\0\0\0\0\x01\xff\xffa\0\0\0\0").is_err());
+        assert!(subscribed_topics(b"\0\0\0\0\0\0\0\0\0\x09").is_err());
     }
 }

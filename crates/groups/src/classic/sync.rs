@@ -133,7 +133,7 @@ impl GroupTurn<'_> {
             self.prepare_rebalance();
             return;
         }
-        self.out.records.push(record);
+        self.store(record);
         for member_id in self.group.members.ids() {
             let assignment = self.group.members.get(&member_id).map(|member| member.assignment.clone());
             let answer = self.group.sync_answer(assignment.unwrap_or_default());

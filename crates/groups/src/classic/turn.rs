@@ -22,6 +22,12 @@ pub(crate) struct GroupTurn<'a> {
 }
 
 impl GroupTurn<'_> {
+    /// Writes the group's record, which takes the place of the one before it in memory too.
+    pub(crate) fn store(&mut self, record: crate::GroupRecord) {
+        self.group.members.note_stored();
+        self.out.records.push(record);
+    }
+
     pub(crate) fn answer(&mut self, ticket: Ticket, answer: Answer) {
         self.out.answers.push((ticket, answer));
     }

@@ -73,7 +73,7 @@ impl Turn<'_> {
         if may_downgrade {
             return self.downgrade_with(draft, &change, has_changed, &owned, command);
         }
-        let target = draft.update_target(&topics, &options, self.now.wall_ms);
+        let target = self.retarget(&mut draft)?;
         let after = self.reconcile(&mut draft, &change, has_changed, Some(&owned))?;
         let group_id = draft.id.clone();
         let is_quiet = !draft.has_changed();

@@ -10,6 +10,7 @@ use super::record::{ConsumerEntry, ConsumerRecord};
 use crate::GroupRecord;
 
 /// A group with what is being decided about it.
+#[derive(Clone)]
 pub(crate) struct Draft<'a> {
     pub(crate) id: Str,
     base: Option<&'a ConsumerGroup>,

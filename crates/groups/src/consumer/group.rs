@@ -38,8 +38,14 @@ pub struct ConsumerGroup {
     readers: SharedMap<Str, u32>,
     /// About what the members take with what they say.
     said_bytes: usize,
-    /// About what the members take with what they have and shall have, and patterns with their topics.
+    /// About what their targets take, and patterns with their topics.
     given_bytes: usize,
+    /// About what the partitions take that members hold, and what those of their targets will.
+    held_bytes: usize,
+    promised_bytes: usize,
+    /// How many members subscribe to a pattern, and the most topics that one stands for.
+    pattern_readers: usize,
+    most_matched: usize,
 }
 
 impl ConsumerGroup {
@@ -78,9 +84,10 @@ impl ConsumerGroup {
         self.said_bytes
     }
 
-    /// About how many bytes the group takes.
+    /// About how many bytes the group takes. What a target promises counts at once, so that members need no more to reach it.
     pub(crate) fn bytes(&self) -> usize {
-        self.said_bytes + self.given_bytes
+        let matched = self.pattern_readers * self.most_matched * size::MATCHED_BYTES;
+        self.said_bytes + self.given_bytes + self.held_bytes.max(self.promised_bytes) + matched
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -192,15 +199,9 @@ impl ConsumerGroup {
             }
             ConsumerEntry::Target(id, Some(value)) => {
                 let topics = value.topic_partitions.iter().map(|topic| (topic.topic_id, topic.partitions.clone()));
-                let target = super::partitions::collect(topics);
-                self.given_bytes += size::of_target(&target);
-                let replaced = self.targets.insert(id.clone(), Arc::new(target));
-                self.given_bytes -= replaced.map_or(0, |target| size::of_target(&target));
+                self.set_target(id, Some(super::partitions::collect(topics)));
             }
-            ConsumerEntry::Target(id, None) => {
-                let removed = self.targets.remove(id.as_str());
-                self.given_bytes -= removed.map_or(0, |target| size::of_target(&target));
-            }
+            ConsumerEntry::Target(id, None) => self.set_target(id, None),
             ConsumerEntry::Assignment(id, Some(value)) => self.change(id, |member| member.set_assignment(value)),
             ConsumerEntry::Assignment(id, None) => {
                 if self.members.contains_key(id.as_str()) {
@@ -209,16 +210,34 @@ impl ConsumerGroup {
             }
             ConsumerEntry::Regex(regex, Some(value)) => {
                 let topics = value.topics.iter().cloned().collect();
-                let resolved = ResolvedRegex { topics, version: value.version, timestamp: value.timestamp };
-                self.given_bytes += size::of_pattern(regex, &resolved);
-                let replaced = self.regexes.insert(regex.clone(), Arc::new(resolved));
-                self.given_bytes -= replaced.map_or(0, |resolved| size::of_pattern(regex, &resolved));
+                self.set_regex(
+                    regex,
+                    Some(ResolvedRegex { topics, version: value.version, timestamp: value.timestamp }),
+                );
             }
-            ConsumerEntry::Regex(regex, None) => {
-                let removed = self.regexes.remove(regex.as_str());
-                self.given_bytes -= removed.map_or(0, |resolved| size::of_pattern(regex, &resolved));
-            }
+            ConsumerEntry::Regex(regex, None) => self.set_regex(regex, None),
         }
+    }
+
+    fn set_target(&mut self, id: &Str, target: Option<Partitions>) {
+        self.given_bytes += target.as_ref().map_or(0, size::of_target);
+        self.promised_bytes += target.as_ref().map_or(0, size::of_promised);
+        let before = match target {
+            Some(target) => self.targets.insert(id.clone(), Arc::new(target)),
+            None => self.targets.remove(id.as_str()),
+        };
+        self.given_bytes -= before.as_deref().map_or(0, size::of_target);
+        self.promised_bytes -= before.as_deref().map_or(0, size::of_promised);
+    }
+
+    fn set_regex(&mut self, regex: &Str, resolved: Option<ResolvedRegex>) {
+        self.given_bytes += resolved.as_ref().map_or(0, |resolved| size::of_pattern(regex, resolved));
+        let before = match resolved {
+            Some(resolved) => self.regexes.insert(regex.clone(), Arc::new(resolved)),
+            None => self.regexes.remove(regex.as_str()),
+        };
+        self.given_bytes -= before.map_or(0, |resolved| size::of_pattern(regex, &resolved));
+        self.most_matched = self.regexes.values().map(|resolved| resolved.topics.len()).max().unwrap_or(0);
     }
 
     /// Changes a member, or a new one: after compaction any of its records may come first.
@@ -240,8 +259,10 @@ impl ConsumerGroup {
     fn recount(&mut self, id: &Str, before: Option<&ConsumerMember>, after: Option<&ConsumerMember>) {
         self.said_bytes += after.map_or(0, |member| size::of_member(id, member));
         self.said_bytes -= before.map_or(0, |member| size::of_member(id, member));
-        self.given_bytes += after.map_or(0, size::of_held);
-        self.given_bytes -= before.map_or(0, size::of_held);
+        self.held_bytes += after.map_or(0, size::of_held);
+        self.held_bytes -= before.map_or(0, size::of_held);
+        self.pattern_readers += usize::from(after.and_then(ConsumerMember::pattern).is_some());
+        self.pattern_readers -= usize::from(before.and_then(ConsumerMember::pattern).is_some());
         let nobody = ConsumerMember::default();
         let (before, after) = (before.unwrap_or(&nobody), after.unwrap_or(&nobody));
         if before.assigned != after.assigned || before.revoking != after.revoking {

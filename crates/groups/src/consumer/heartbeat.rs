@@ -167,7 +167,7 @@ impl Turn<'_> {
         if names_changed || regex_changed || draft.group().epoch == 0 {
             draft.bump_epoch(&topics, true);
         }
-        let target = draft.update_target(&topics, &options, self.now.wall_ms);
+        let target = self.retarget(&mut draft)?;
         let owned = command.owned.clone().map(collect);
         let after = self.reconcile(&mut draft, &change, names_changed || regex_changed, owned.as_ref())?;
         let group_id = draft.id.clone();
@@ -243,7 +243,12 @@ impl Turn<'_> {
             // Since the coordinator started, nobody may have been there for whom new topics could be looked at.
             let living = self.soft.consumers.get(draft.id.as_str()).and_then(|all| all.get(change.id.as_str()));
             if is_old || (!is_new && !change.after.is_classic() && living.is_none_or(|it| it.viewer.is_none())) {
-                matches_others = self.resolve_pattern(draft, pattern, viewer);
+                let mut tried = draft.clone();
+                let are_others = self.resolve_pattern(&mut tried, pattern, viewer);
+                // Without memory for more topics, a pattern goes on with those that it had.
+                if resolved_ms.is_none() || self.check_memory(&tried).is_ok() {
+                    (*draft, matches_others) = (tried, are_others);
+                }
             }
         }
         Ok((change.before.topics != change.after.topics, old != new || matches_others))

@@ -81,8 +81,7 @@ impl Turn<'_> {
         }
         let topics = self.soft.topics.clone();
         draft.bump_epoch(&topics, true);
-        let options = self.soft.options.of_group(&group_id).clone();
-        let target = draft.update_target(&topics, &options, self.now.wall_ms);
+        let target = self.retarget(&mut draft)?;
         self.commit_draft(draft)?;
         for member_id in member_ids {
             self.forget_consumer(&group_id, member_id, code);

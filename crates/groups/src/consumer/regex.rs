@@ -2,12 +2,15 @@
 //!
 //! A pattern is matched against whole names, in linear time whatever it is, and its size is limited. Its topics are those that
 //! the member who asked may describe; they are written to the log, so that every coordinator agrees on them.
+//!
+//! Names of topics are ASCII, and so are the classes of patterns, as in Kafka's RE2. Folding the case of all Unicode takes milliseconds for
+//! each class, whatever the limits are.
 
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use regex::{Regex, RegexBuilder};
+use regex::bytes::{Regex, RegexBuilder};
 use types::Str;
 
 use super::topics::Topics;
@@ -65,21 +68,34 @@ pub(crate) fn compile(pattern: &str) -> Result<Regex, String> {
     if pattern.len() > MOST_PATTERN_BYTES {
         return Err(format!("it is longer than {MOST_PATTERN_BYTES} bytes"));
     }
+    if asks_for_unicode(pattern) {
+        return Err("there is no flag u".to_owned());
+    }
     // Checked alone first: what is put around it must not close a group that it has left open.
     build(pattern)?;
     build(&format!("^(?:{pattern})$"))
 }
 
+/// Is `u` among the flags of a group? With the flag `x`, blanks and comments may follow its bracket.
+fn asks_for_unicode(pattern: &str) -> bool {
+    let opens = |&(at, _): &(usize, &str)| pattern[..at].ends_with(|it: char| it == '(' || it.is_whitespace());
+    pattern.match_indices('?').filter(opens).any(|(at, _)| {
+        let rest = &pattern[at + 1..];
+        let behind = rest.trim_start_matches(|it| "imsRUux-".contains(it));
+        behind.starts_with([':', ')']) && rest[..rest.len() - behind.len()].contains('u')
+    })
+}
+
 fn build(pattern: &str) -> Result<Regex, String> {
     let mut builder = RegexBuilder::new(pattern);
-    builder.size_limit(MOST_COMPILED_BYTES).dfa_size_limit(MOST_COMPILED_BYTES);
+    builder.unicode(false).size_limit(MOST_COMPILED_BYTES).dfa_size_limit(MOST_COMPILED_BYTES);
     builder.build().map_err(|error| error.to_string())
 }
 
 /// The topics that a pattern stands for, as this viewer sees them. A pattern that is none, read from a log, stands for nothing.
 pub(crate) fn resolve(pattern: &str, topics: &Topics, viewer: &Viewer) -> BTreeSet<Str> {
     match compile(pattern) {
-        Ok(regex) => topics.names_that(|name| regex.is_match(name) && viewer.sees(name)),
+        Ok(regex) => topics.names_that(|name| regex.is_match(name.as_bytes()) && viewer.sees(name)),
         Err(_) => BTreeSet::new(),
     }
 }
@@ -91,8 +107,17 @@ mod tests {
     #[test]
     fn a_pattern_is_matched_against_the_whole_name() {
         let regex = compile("a|b.*").unwrap();
-        assert!(regex.is_match("a") && regex.is_match("bcd"));
-        assert!(!regex.is_match("ab") && !regex.is_match("xb") && !regex.is_match("a\n"));
+        assert!(regex.is_match(b"a") && regex.is_match(b"bcd"));
+        assert!(!regex.is_match(b"ab") && !regex.is_match(b"xb") && !regex.is_match(b"a\n"));
+    }
+
+    #[test]
+    fn classes_are_ascii() {
+        assert!(compile(r"(?i)\w{1,249}\.(logs?|[^a-c]+)").unwrap().is_match(b"Old.LOG"));
+        assert!(compile("(menu?u)").unwrap().is_match(b"menu"), "a letter is no flag");
+        for pattern in ["(?i)[\0-\u{10ffff}]{0}", "(?iu)a", "(?u:a)", "(?x)( ?u)a", "(?x)(#\n?u-s:a)"] {
+            assert!(compile(pattern).is_err(), "{pattern}");
+        }
     }
 
     #[test]

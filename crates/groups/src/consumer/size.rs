@@ -16,6 +16,8 @@ const TOPIC_BYTES: usize = 192;
 const HELD_BYTES: usize = 64;
 /// A partition that a member shall have.
 const WANTED_BYTES: usize = 8;
+/// A topic for each member that reads it by a pattern, while a target is computed.
+pub(super) const MATCHED_BYTES: usize = 24;
 
 /// What a member says of itself.
 pub(super) fn of_member(id: &Str, member: &ConsumerMember) -> usize {
@@ -35,13 +37,20 @@ pub(super) fn of_member(id: &Str, member: &ConsumerMember) -> usize {
 
 /// What a member holds.
 pub(super) fn of_held(member: &ConsumerMember) -> usize {
-    let bytes = |held: &HeldPartitions| -> usize { held.values().map(|it| TOPIC_BYTES + it.len() * HELD_BYTES).sum() };
-    bytes(&member.assigned) + bytes(&member.revoking)
+    let partitions = |held: &HeldPartitions| -> usize { held.values().map(|numbers| numbers.len()).sum() };
+    // As much while it gives a part up as before: giving up must never need memory.
+    let topics = member.assigned.len() + member.revoking.keys().filter(|it| !member.assigned.contains_key(it)).count();
+    topics * TOPIC_BYTES + (partitions(&member.assigned) + partitions(&member.revoking)) * HELD_BYTES
 }
 
 /// What a member shall have.
 pub(super) fn of_target(target: &Partitions) -> usize {
     target.values().map(|numbers| TOPIC_BYTES + numbers.len() * WANTED_BYTES).sum()
+}
+
+/// What a member will hold when it has reached its target.
+pub(super) fn of_promised(target: &Partitions) -> usize {
+    target.values().map(|numbers| TOPIC_BYTES + numbers.len() * HELD_BYTES).sum()
 }
 
 /// A pattern with its topics.

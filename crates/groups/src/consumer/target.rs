@@ -37,13 +37,10 @@ impl Draft<'_> {
         grows
     }
 
-    /// Computes the target for the group's epoch, unless it is there or the interval forbids it. That of a group without members is
+    /// Computes the target for the group's epoch, unless the interval forbids it. That of a group without members is
     /// nothing for nobody: its time is when the group became empty, from which its offsets have their retention.
-    pub(crate) fn update_target(&mut self, topics: &Topics, options: &ConsumerOptions, wall_ms: i64) -> Target {
+    pub(super) fn update_target(&mut self, topics: &Topics, options: &ConsumerOptions, wall_ms: i64) -> Target {
         let group = self.group();
-        if group.epoch <= group.target_epoch {
-            return Target::Current;
-        }
         let since_ms = wall_ms.saturating_sub(group.target_timestamp);
         // A clock that was set back must not keep a group waiting.
         let is_recent = group.target_timestamp != 0 && (0..options.assignment_interval_ms.into()).contains(&since_ms);

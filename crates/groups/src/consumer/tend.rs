@@ -15,6 +15,9 @@ use crate::Answer;
 use crate::coordinator::Turn;
 use crate::timers::Timer;
 
+/// A change of topics for which there was no memory, or no room in the log, is looked at again after so long.
+const RETRY_MS: i64 = 5_000;
+
 /// A member that hears something.
 struct News {
     member_id: Str,
@@ -42,18 +45,21 @@ impl Turn<'_> {
         if self.consumer_group(group_id).is_none() {
             return;
         }
-        let options = self.soft.options.of_group(group_id).clone();
         let topics = self.soft.topics.clone();
         let mut draft = self.draft(group_id);
         if is_stale && !draft.group().is_empty() {
             self.look_at_patterns(&mut draft);
             draft.bump_epoch(&topics, false);
         }
-        let target = draft.update_target(&topics, &options, self.now.wall_ms);
+        let target = self.retarget(&mut draft).unwrap_or(Target::Current);
         let (news, is_complete) = self.find_news(&mut draft);
         let has_changed = draft.has_changed();
-        // A log that cannot take it would not take it a second time: members ask again by themselves.
         if self.commit_draft(draft).is_err() {
+            // For what they shall have members ask by themselves, but nothing tells of the topics again.
+            if is_stale {
+                self.soft.stale_groups.insert(group_id.clone());
+                self.soft.timers.schedule(Timer::Consumers(group_id.clone()), self.now.after_ms(RETRY_MS));
+            }
             return;
         }
         for it in &news {

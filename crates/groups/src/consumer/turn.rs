@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use machine::for_newcomers;
 use types::{ErrorCode, Str, Uuid};
 
 use super::ConsumerHeartbeatAnswer;
@@ -62,7 +63,9 @@ impl<'a> Turn<'a> {
             // The log could not take it. Who asked hears of it, and the other groups of this log do not at all.
             return Err(ErrorCode::UnknownServerError.into());
         }
-        self.check_memory(&draft)?;
+        let growth = self.check_memory(&draft)?;
+        // One decision may let many groups grow.
+        self.soft.consumer_bytes.set(self.soft.consumer_bytes.amount() + growth);
         let id = draft.id.clone();
         let (mut records, changed) = draft.finish();
         if let Some(changed) = changed {
@@ -72,18 +75,38 @@ impl<'a> Turn<'a> {
         Ok(())
     }
 
-    /// Is there memory for the group as the draft leaves it? Members who say no more than before are always heard.
-    fn check_memory(&self, draft: &Draft<'_>) -> Result<(), Refusal> {
+    /// By how many bytes the draft lets the group grow, if there is memory for that. Members who say more than before leave room for the
+    /// topics of those who are there.
+    pub(super) fn check_memory(&self, draft: &Draft<'_>) -> Result<usize, Refusal> {
         let (before, after) = (self.consumer_group(&draft.id), draft.group());
-        if after.said_bytes() <= before.map_or(0, ConsumerGroup::said_bytes) {
-            return Ok(());
-        }
         let growth = after.bytes().saturating_sub(before.map_or(0, ConsumerGroup::bytes));
-        if self.soft.usage.member_bytes().saturating_add(growth) <= self.soft.options.max_member_bytes {
-            return Ok(());
+        let says_more = after.said_bytes() > before.map_or(0, ConsumerGroup::said_bytes);
+        let limit = self.soft.options.max_member_bytes;
+        let limit = if says_more { for_newcomers(limit) } else { limit };
+        if growth == 0 || self.soft.usage.member_bytes().saturating_add(growth) <= limit {
+            return Ok(growth);
         }
-        let message = "The members of all groups take as much memory as they may.";
-        Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message))
+        let message = "The members of all groups take as much memory as they may (vltava.group.memory.bytes).";
+        // Clients give up at the first code, and ask again at the second.
+        let code = if says_more { ErrorCode::GroupMaxSizeReached } else { ErrorCode::CoordinatorLoadInProgress };
+        Err(Refusal::new(code, message))
+    }
+
+    /// Computes the target for the group's epoch where that is due. Without memory for it, who asks for more is refused; the others go on with what they
+    /// have, and the next heartbeat tries again.
+    pub(super) fn retarget(&self, draft: &mut Draft<'_>) -> Result<Target, Refusal> {
+        if draft.group().epoch <= draft.group().target_epoch {
+            return Ok(Target::Current);
+        }
+        self.check_memory(draft)?;
+        let mut tried = draft.clone();
+        let target = tried.update_target(&self.soft.topics, self.soft.options.of_group(&draft.id), self.now.wall_ms);
+        match self.check_memory(&tried) {
+            Ok(_) => *draft = tried,
+            Err(refusal) if refusal.code == ErrorCode::GroupMaxSizeReached => return Err(refusal),
+            Err(_) => return Ok(Target::Current),
+        }
+        Ok(target)
     }
 
     /// Brings a member as far as it can go now, and writes that.

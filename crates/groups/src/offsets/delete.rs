@@ -39,14 +39,8 @@ pub struct DeletedOffsets {
 
 impl Turn<'_> {
     pub(crate) fn delete_offsets(&mut self, ticket: Ticket, command: DeleteOffsets) {
-        let answer = match self.check_delete_offsets(&command.group_id) {
-            Ok(()) => {
-                let mut gone = BTreeSet::new();
-                let topics = command.topics.iter().map(|(name, partitions)| {
-                    self.delete_topic_offsets(&command.group_id, name, partitions, &mut gone)
-                });
-                DeleteOffsetsAnswer { error: ErrorCode::None, topics: topics.collect() }
-            }
+        let answer = match self.check_delete_offsets(&command.group_id).and_then(|()| self.delete_unread(&command)) {
+            Ok(topics) => DeleteOffsetsAnswer { error: ErrorCode::None, topics },
             Err(error) => DeleteOffsetsAnswer { error, topics: Vec::new() },
         };
         self.answer(ticket, Answer::DeleteOffsets(answer));
@@ -67,30 +61,38 @@ impl Turn<'_> {
         }
     }
 
-    /// `gone` has what this request has removed: one tombstone for each, however often it is named.
-    fn delete_topic_offsets(
-        &mut self,
-        group_id: &Str,
-        name: &Str,
-        partitions: &[i32],
-        gone: &mut BTreeSet<(Str, i32)>,
-    ) -> DeletedOffsets {
-        let is_read = self.soft.groups.get(group_id.as_str()).is_some_and(|group| group.is_subscribed_to(name))
-            || self.consumer_group(group_id).is_some_and(|group| group.is_subscribed_to(name));
-        let mut results = Vec::with_capacity(partitions.len());
-        for &partition in partitions {
-            let mut error = ErrorCode::None;
-            if is_read {
-                error = ErrorCode::GroupSubscribedToTopic;
-            } else if (self.durable.offsets.get(group_id, name, partition).is_some()
-                || self.durable.pending.is_open(group_id, name, partition))
-                && gone.insert((name.clone(), partition))
-            {
-                self.out.records.push(GroupRecord::offset_tombstone(group_id, name, partition));
+    /// One tombstone for each offset, however often it is named.
+    fn delete_unread(&mut self, command: &DeleteOffsets) -> Result<Vec<DeletedOffsets>, ErrorCode> {
+        let (group_id, durable) = (&command.group_id, self.durable);
+        let named = command.topics.iter().map(|(name, _)| name);
+        let read = self.soft.groups.get(group_id.as_str()).map(|group| group.read_among(named)).unwrap_or_default();
+        let consumers = self.consumer_group(group_id);
+        let (committed, pending) = (durable.offsets.group(group_id), durable.pending.group(group_id));
+        let mut gone = BTreeSet::new();
+        let mut topics = Vec::with_capacity(command.topics.len());
+        for (name, partitions) in &command.topics {
+            let is_read = read.contains(name.as_bytes()) || consumers.is_some_and(|group| group.is_subscribed_to(name));
+            let committed = committed.and_then(|topics| topics.get(name.as_str()));
+            let pending = pending.and_then(|topics| topics.get(name.as_str()));
+            let is_there = |partition: &&i32| {
+                committed.is_some_and(|it| it.contains_key(partition))
+                    || pending.is_some_and(|it| it.contains_key(partition))
+            };
+            if !is_read {
+                gone.extend(partitions.iter().filter(is_there).map(|&partition| (name, partition)));
             }
-            results.push(PartitionResult { partition, error });
+            let error = if is_read { ErrorCode::GroupSubscribedToTopic } else { ErrorCode::None };
+            let partitions = partitions.iter().map(|&partition| PartitionResult { partition, error }).collect();
+            topics.push(DeletedOffsets { name: name.clone(), partitions });
         }
-        DeletedOffsets { name: name.clone(), partitions: results }
+        let tombstone = |(name, partition)| GroupRecord::offset_tombstone(group_id, name, partition);
+        let records: Vec<GroupRecord> = gone.into_iter().map(tombstone).collect();
+        if records.iter().map(GroupRecord::estimated_bytes).sum::<usize>() > self.soft.options.max_record_bytes {
+            // Each repeats the group's id, and the log could not take them.
+            return Err(ErrorCode::UnknownServerError);
+        }
+        self.out.records.extend(records);
+        Ok(topics)
     }
 }
 

@@ -76,7 +76,9 @@ impl Turn<'_> {
             Some(group) => since_of_living(group),
             None => since_of_stored(stored),
         };
-        let is_read = |topic: &str| living.is_some_and(|group| group.is_subscribed_to(topic));
+        let committed = self.durable.offsets.group(group_id).into_iter().flatten().map(|(topic, _)| topic);
+        let read = living.map(|group| group.read_among(committed)).unwrap_or_default();
+        let is_read = |topic: &str| read.contains(topic.as_bytes());
         let (mut records, all_expired) = self.expired_offsets(group_id, since, is_read);
         if all_expired && !self.durable.pending.has_group(group_id) && living.is_none_or(ClassicGroup::is_idle) {
             records.push(GroupRecord::group_tombstone(group_id));
@@ -127,7 +129,7 @@ fn since_of_living(group: &ClassicGroup) -> Since {
     match group.state() {
         _ if group.protocol_type.is_none() => Since::Commit,
         GroupState::Empty => group.state_timestamp().map_or(Since::Commit, Since::Moment),
-        GroupState::Stable if group.uses_consumer_protocol() && group.knows_subscribed_topics() => Since::Commit,
+        GroupState::Stable if group.uses_consumer_protocol() => Since::Commit,
         _ => Since::Never,
     }
 }

@@ -185,6 +185,26 @@ fn what_members_are_given_takes_memory_too() {
 }
 
 #[test]
+fn a_topic_that_is_made_later_gets_no_memory_that_is_not_there() {
+    let mut on = Coordinated::new(GroupOptions { max_member_bytes: 100_000, ..at_once() });
+    let (mut a, mut b) = (Client::new("a", &["large"]), Client::new("b", &["large"]));
+    settle(&mut on, &mut [&mut a, &mut b]);
+    on.set_topic("large", 10_000);
+    on.pass(0);
+    assert_eq!(on.group().target("a").map_or(0, |target| target.len()), 0);
+    let beat = ConsumerHeartbeat { may_hold: false, ..a.heartbeat() };
+    assert_eq!(a.ask(&mut on, beat).error, ErrorCode::None, "who is there goes on");
+    let mut c = Client::new("c", &["large"]);
+    assert_eq!(c.ask(&mut on, c.clone().heartbeat()).error, ErrorCode::GroupMaxSizeReached);
+    a.leave(&mut on);
+    assert_eq!(on.group().members().count(), 1, "who leaves is always heard");
+    on.set_topic("large", 0);
+    on.set_topic("large", 10);
+    settle(&mut on, &mut [&mut b]);
+    assert_eq!(b.count(), 10);
+}
+
+#[test]
 fn topics_that_come_grow_and_go_are_followed_without_a_heartbeat() {
     let mut on = Coordinated::with_topics(&[("t", 1)]);
     let mut a = Client::new("a", &["t", "u"]);

@@ -1,10 +1,10 @@
 //! Members that subscribe to a pattern: the coordinator resolves it.
 
-use groups::{ConsumerHeartbeat, Viewer};
+use groups::{ConsumerHeartbeat, ConsumerOptions, GroupOptions, Viewer};
 use types::{ErrorCode, Str};
 
 use super::client::{Client, settle};
-use super::coordinator::Coordinated;
+use super::coordinator::{Coordinated, at_once};
 
 fn reader(id: &str, pattern: &str) -> Client {
     Client { regex: Some(Str::from(pattern)), ..Client::new(id, &[]) }
@@ -70,4 +70,35 @@ fn a_topic_is_assigned_that_was_made_before_the_first_heartbeat_after_a_restart(
     on.pass(1);
     settle(&mut on, &mut [&mut a]);
     assert_eq!(a.count(), 6);
+}
+
+#[test]
+fn each_reader_of_a_pattern_is_charged_with_its_topics() {
+    let mut on = Coordinated::new(GroupOptions { max_member_bytes: 200_000, ..at_once() });
+    (0..200).for_each(|number| on.set_topic(&format!("t{number}"), 1));
+    let mut joins = |number: &i32| {
+        let member = reader(&number.to_string(), "t.*");
+        member.clone().ask(&mut on, member.heartbeat()).error.is_none()
+    };
+    let members = (0..30).take_while(&mut joins).count();
+    assert!((5..20).contains(&members), "{members}");
+}
+
+#[test]
+fn topics_for_which_there_was_no_memory_are_assigned_when_there_is() {
+    let mut on = Coordinated::with_topics(&[("t", 1)]);
+    let mut a = reader("a", "t.*");
+    settle(&mut on, &mut [&mut a]);
+    on.soft.set_options(GroupOptions { max_member_bytes: 1, ..at_once() });
+    on.set_topic("t2", 2);
+    on.pass(1);
+    assert_eq!(on.group().regex("t.*").map(|it| it.topics.len()), Some(1));
+    let consumer = ConsumerOptions { regex_refresh_interval_ms: 0, ..at_once().consumer };
+    on.soft.set_options(GroupOptions { max_member_bytes: 1, consumer, ..at_once() });
+    let refreshing = ConsumerHeartbeat { may_hold: false, ..a.heartbeat() };
+    assert_eq!(a.clone().ask(&mut on, refreshing).error, ErrorCode::None, "it goes on with what it has");
+    on.soft.set_options(at_once());
+    on.pass(6_000);
+    settle(&mut on, &mut [&mut a]);
+    assert_eq!(a.count(), 3);
 }

@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use groups::{
-    Command, CommitOffsets, CommitPartition, CommitTopic, DeleteGroups, GroupOptions, JoinGroup, Producer, SyncGroup,
-    Usage,
+    Command, CommitOffsets, CommitPartition, CommitTopic, DeleteGroups, DeleteOffsets, GroupOptions, JoinGroup,
+    Producer, SyncGroup, Usage,
 };
 use machine::Now;
 use types::{Str, Uuid};
 
-use super::commands::{commit, join, rejoin, sync};
+use super::commands::{assign, commit, join, rejoin, sync};
 use super::play::Play;
 
 /// A coordinator that counts here.
@@ -68,7 +68,7 @@ fn new_offsets_leave_room_for_the_transactions_of_those_that_are_there() {
 
 #[test]
 fn ids_that_nobody_uses_take_the_memory_of_members() {
-    let (mut play, usage) = counted(GroupOptions { max_member_bytes: 5_000, ..GroupOptions::default() });
+    let (mut play, usage) = counted(GroupOptions { max_member_bytes: 6_500, ..GroupOptions::default() });
     let asks = |name: &str| {
         let new_member_id = Str::from(format!("{name}-{}", "n".repeat(2_000)));
         Command::Join(JoinGroup { new_member_id, requires_known_member_id: true, ..join(name) })
@@ -98,4 +98,40 @@ fn what_the_leader_assigns_takes_the_memory_of_members() {
     let generation = play.generation;
     assert!(told(&mut play, assigns(1_000, generation)).starts_with("assigned xxx"));
     assert!(usage.member_bytes() > 1_000);
+}
+
+#[test]
+fn what_a_member_has_said_counts_as_long_as_the_record_of_its_group_has_it() {
+    let (mut play, usage) = counted(GroupOptions::default());
+    let says = |length| vec![(Str::from("range"), Bytes::from(vec![0; length]))];
+    play.ask("a joins", Command::Join(JoinGroup { protocols: says(100_000), ..join("a") }));
+    play.until(10_000);
+    play.ask("a assigns", Command::Sync(assign("a", play.generation, &["a"])));
+    play.ask("a rejoins", Command::Join(JoinGroup { protocols: says(0), ..rejoin("a") }));
+    assert!(usage.member_bytes() > 100_000);
+    play.ask("a assigns again", Command::Sync(assign("a", play.generation, &["a"])));
+    assert!(usage.member_bytes() < 10_000);
+}
+
+#[test]
+fn a_protocol_type_is_short() {
+    let (mut play, _) = counted(GroupOptions::default());
+    let long = JoinGroup { protocol_type: Str::from("x".repeat(1_000)), ..join("a") };
+    assert!(told(&mut play, Command::Join(long)).starts_with("INCONSISTENT_GROUP_PROTOCOL"));
+}
+
+#[test]
+fn no_more_offsets_are_deleted_at_once_than_the_log_takes() {
+    let (mut play, _) = counted(GroupOptions { max_record_bytes: 10_000, ..GroupOptions::default() });
+    let group_id = Str::from("g".repeat(3_000));
+    let topics: Vec<_> = (0..5).map(|number| (Str::from(format!("t{number}")), vec![0])).collect();
+    for (topic, _) in &topics {
+        told(&mut play, Command::CommitOffsets(CommitOffsets { group_id: group_id.clone(), ..commit(topic, 7) }));
+    }
+    let deletion =
+        |topics: &[_]| Command::DeleteOffsets(DeleteOffsets { group_id: group_id.clone(), topics: topics.to_vec() });
+    assert!(told(&mut play, deletion(&topics)).starts_with("UNKNOWN_SERVER_ERROR"));
+    assert!(play.coordinator.offset(&group_id, "t0", 0).is_some());
+    told(&mut play, deletion(&topics[..2]));
+    assert!(play.coordinator.offset(&group_id, "t0", 0).is_none());
 }

@@ -98,7 +98,7 @@ fn groups_and_pending_members_have_a_limit() {
 
 #[test]
 fn what_members_say_is_limited_when_they_join() {
-    let options = GroupOptions { max_record_bytes: 1_000, max_member_bytes: 3_000, ..GroupOptions::default() };
+    let options = GroupOptions { max_record_bytes: 1_000, max_member_bytes: 4_000, ..GroupOptions::default() };
     let mut play = Play::new(options);
     for (name, length) in [("too long", 1_001), ("a", 900), ("b", 900), ("c", 900)] {
         let metadata = Bytes::from(vec![0; length]);
