@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use config::{
-    BrokerLayers, GroupOptions, Properties, Scope, Settings, TopicOptions, append, resolve_broker, resolve_group,
-    resolve_topic, subtract, validate, validate_broker_change, validate_topic,
+    BrokerLayers, GroupOptions, Properties, Scope, Settings, TopicOptions, resolve_broker, resolve_group,
+    resolve_topic, validate, validate_broker_change, validate_topic,
 };
 use libfuzzer_sys::fuzz_target;
 
@@ -63,9 +63,6 @@ fn changes(pairs: &[(String, String)]) {
     for (name, value) in pairs {
         for scope in [Scope::Broker, Scope::Topic, Scope::Group] {
             let _ = validate(scope, name, value);
-            if let Ok(longer) = append(scope, name, Some(value), value) {
-                let _ = subtract(scope, name, Some(&longer), value);
-            }
         }
         let _ = validate_broker_change(name, value, true);
         let _ = validate_broker_change(name, value, false);

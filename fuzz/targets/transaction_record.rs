@@ -52,7 +52,9 @@ fn work(mut coordinator: TransactionCoordinator, ids: &BTreeSet<Str>) {
             Answer::WriteMarkers(order) => Some(order),
             _ => None,
         });
-        ordered.map(|order| MarkersWritten { transactional_id: order.transactional_id, producer: order.producer }).collect()
+        ordered
+            .map(|order| MarkersWritten { transactional_id: order.transactional_id, producer: order.producer })
+            .collect()
     };
     let list = Command::List(ListTransactions { longer_than_ms: Some(i64::MAX), ..ListTransactions::default() });
     let nothing: Vec<MarkersWritten> = step(&mut coordinator, 0, Some(list));
@@ -91,5 +93,13 @@ fn commands(id: &Str, producer: Producer) -> Vec<Command> {
         client_version: 2,
         partitions: [(Str::from("t"), [0].into())].into(),
     });
-    vec![Command::Describe(id.clone()), end(true, 0), add, end(false, 2), end(true, 2), init(Some(producer)), init(None)]
+    vec![
+        Command::Describe(id.clone()),
+        end(true, 0),
+        add,
+        end(false, 2),
+        end(true, 2),
+        init(Some(producer)),
+        init(None),
+    ]
 }

@@ -287,16 +287,12 @@ impl Directories {
     /// Removes files after the delay that readers are granted.
     pub(crate) fn later(&self, removal: Removal) {
         let delay = removal.delay();
-        let number = {
-            let mut removals = self.removals.lock();
-            removals.next += 1;
-            let number = removals.next;
-            removals.waiting.insert(number, removal);
-            number
-        };
+        let (number, may_wait) = self.removals.lock().add(removal);
         let removals = self.removals.clone();
         tasks::spawn(async move {
-            tasks::sleep(delay).await;
+            if may_wait {
+                tasks::sleep(delay).await;
+            }
             if removals.lock().fall_due(number) {
                 tasks::spawn_blocking(move || remove_due(&removals));
             }
@@ -354,6 +350,16 @@ impl Directories {
 }
 
 impl Removals {
+    /// Each takes most of a kilobyte, for as long as its topic has said.
+    const MOST_WAITING: usize = 4_096;
+
+    /// Its number, and whether it may wait for its time.
+    fn add(&mut self, removal: Removal) -> (u64, bool) {
+        self.next += 1;
+        self.waiting.insert(self.next, removal);
+        (self.next, self.waiting.len() <= Self::MOST_WAITING)
+    }
+
     /// The time of this one has come. True: somebody must begin with those that are due.
     fn fall_due(&mut self, number: u64) -> bool {
         let Some(removal) = self.waiting.remove(&number) else { return false };
@@ -389,6 +395,20 @@ mod tests {
     use runtime::{Clock, Disk};
 
     use super::*;
+
+    #[test]
+    fn only_so_many_removals_wait() {
+        let (disk, path) = (Disk::memory(), Path::new("/d"));
+        LogDirectory::format(&disk, path, "c", 1).unwrap();
+        let directory = LogDirectory::open(&disk, path, "c", 1, Clock::manual(0)).unwrap();
+        let mut removals = Removals::default();
+        let may_wait = |number: &i32| {
+            let log = directory.create_log(TopicPartition::new("t", *number), Uuid::ZERO, Arc::default());
+            log.roll().unwrap();
+            removals.add(log.delete().unwrap().unwrap()).1
+        };
+        assert_eq!((0..5_000).take_while(may_wait).count(), Removals::MOST_WAITING);
+    }
 
     #[test]
     fn one_thread_removes_all_that_is_due() {

@@ -110,6 +110,7 @@ impl Context {
             version: self.version(),
             correlation_id: self.header.correlation_id,
             bytes: self.bytes,
+            longest: self.node.memory.longest_answer.max(self.memory),
             started: self.started,
             writes_with_others: self.api == ApiKey::Produce,
             worked: None,
@@ -156,6 +157,8 @@ pub(crate) struct Finish {
     version: i16,
     correlation_id: i32,
     bytes: usize,
+    /// The most bytes of its answer.
+    longest: usize,
     started: Duration,
     /// Its first wait is for the write that it shares with others of its connection ([`Session::settled`]): that is work.
     writes_with_others: bool,
@@ -207,14 +210,17 @@ impl Finish {
             response.set_throttle_time_ms(pause.as_millis() as i32);
         }
         self.node.metrics.requests.count_errors(self.api, &response);
-        match wire::frame::response_frame(self.correlation_id, self.api, version, &response) {
+        match wire::frame::response_frame_within(self.longest, self.correlation_id, self.api, version, &response) {
             Ok(encoded) => {
                 self.measure(pause);
                 let segments = encoded.pieces.into_iter().filter_map(|piece| segment(piece, &slices)).collect();
                 if is_last { Answer::Last(segments) } else { Answer::Send(segments) }
             }
             Err(error) => {
-                tracing::error!(api = %self.api, version, %error, "a response cannot be encoded");
+                static LINE: Seldom = Seldom::new();
+                LINE.say(self.node.clock.monotonic(), |left_out| {
+                    tracing::error!(api = %self.api, version, %error, left_out, "a response cannot be encoded");
+                });
                 Answer::Close
             }
         }

@@ -1,4 +1,4 @@
-//! Changes at run time: which are allowed, and how lists are changed item by item.
+//! Changes at run time: which are allowed.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use crate::key::{Key, Kind, Scope, Update};
 use crate::settings::base_key;
 use crate::table::find;
 use crate::topic_options::TopicOptions;
-use crate::value::{list, parse};
+use crate::value::parse;
 
 /// Whether a value is one the key allows.
 pub fn validate(scope: Scope, name: &str, value: &str) -> Result<(), ConfigError> {
@@ -132,33 +132,6 @@ fn check_local(name: &str, local: i64, total_name: &str, total: i64, remote: boo
     Ok(())
 }
 
-/// A list with these items added that it did not have. `current` is the value set until now, if one was.
-pub fn append(scope: Scope, name: &str, current: Option<&str>, items: &str) -> Result<String, ConfigError> {
-    let mut result = current_items(scope, name, current)?;
-    for item in list(items) {
-        if !result.contains(&item) {
-            result.push(item);
-        }
-    }
-    Ok(result.join(","))
-}
-
-/// A list without these items. `current` is the value set until now, if one was.
-pub fn subtract(scope: Scope, name: &str, current: Option<&str>, items: &str) -> Result<String, ConfigError> {
-    let mut result = current_items(scope, name, current)?;
-    let gone = list(items);
-    result.retain(|item| !gone.contains(item));
-    Ok(result.join(","))
-}
-
-fn current_items(scope: Scope, name: &str, current: Option<&str>) -> Result<Vec<String>, ConfigError> {
-    let key = row(scope, name)?;
-    if key.kind != Kind::List {
-        return Err(ConfigError::NotAList { key: name.to_owned() });
-    }
-    Ok(list(current.or(key.default_text()).unwrap_or_default()))
-}
-
 fn row(scope: Scope, name: &str) -> Result<&'static Key, ConfigError> {
     let key = if scope == Scope::Broker { base_key(name) } else { find(scope, name) };
     key.ok_or_else(|| ConfigError::unknown(scope, name))
@@ -245,22 +218,5 @@ mod tests {
         assert_eq!(refused(&pairs), "local.retention.bytes");
         assert!(validate_topic(&map(&[("retention.ms", "10"), ("local.retention.ms", "11")]), |_| None).is_ok());
         assert_eq!(refused(&[("retention.ms", "x")]), "retention.ms");
-    }
-
-    #[test]
-    fn items_are_appended_once_and_taken_away() {
-        let name = "cleanup.policy";
-        assert_eq!(append(Scope::Topic, name, None, "compact").unwrap(), "delete,compact");
-        assert_eq!(append(Scope::Topic, name, Some("compact"), "compact,delete").unwrap(), "compact,delete");
-        assert_eq!(append(Scope::Topic, name, Some(""), "compact").unwrap(), "compact");
-        assert_eq!(subtract(Scope::Topic, name, Some("compact,delete"), "compact").unwrap(), "delete");
-        assert_eq!(subtract(Scope::Topic, name, Some("delete"), "compact,delete").unwrap(), "");
-    }
-
-    #[test]
-    fn only_lists_have_items() {
-        let error = append(Scope::Topic, "retention.ms", None, "1").unwrap_err();
-        assert_eq!(error, ConfigError::NotAList { key: "retention.ms".to_owned() });
-        assert!(subtract(Scope::Topic, "no.such.key", None, "1").is_err());
     }
 }

@@ -62,12 +62,6 @@ pub enum ConfigError {
         /// How it can be changed.
         reason: &'static str,
     },
-    /// APPEND and SUBTRACT need a list.
-    #[error("{key} is no list: nothing can be appended to it or taken from it")]
-    NotAList {
-        /// The key.
-        key: String,
-    },
 }
 
 impl ConfigError {
@@ -78,8 +72,7 @@ impl ConfigError {
             | ConfigError::Conflict { key, .. }
             | ConfigError::Unsupported { key, .. }
             | ConfigError::Unknown { key, .. }
-            | ConfigError::NotDynamic { key, .. }
-            | ConfigError::NotAList { key } => key,
+            | ConfigError::NotDynamic { key, .. } => key,
             ConfigError::Missing { key, .. } => key,
         }
     }

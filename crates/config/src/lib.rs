@@ -38,7 +38,7 @@ mod valid;
 mod value;
 
 pub use docs::markdown;
-pub use dynamic::{append, is_dynamic, subtract, validate, validate_broker_change, validate_group, validate_topic};
+pub use dynamic::{is_dynamic, validate, validate_broker_change, validate_group, validate_topic};
 pub use error::{ConfigError, Warning};
 pub use group_options::{GroupOptions, IsolationLevel, OffsetReset};
 pub use key::{Acted, DefaultValue, Importance, Key, Kind, Scope, Synonym, Update, Valid};

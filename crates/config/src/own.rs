@@ -70,6 +70,9 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "vltava.index.memory.bytes" Long = Is("8589934592"), AtLeast(1048576), Medium, ReadOnly, Yes;
         "The most memory for the indexes of segments that are being written, in bytes; beyond it the segments with the \
         largest ones are closed early."
+    "vltava.max.segments" Int = Is("1000000"), AtLeast(1), Medium, ReadOnly, Yes;
+        "While the logs that are written have so many segments together, one with four or more closes none before it has \
+        512 MiB, whatever its topic says."
     "vltava.disk.warn.bytes" Long = Is("4294967296"), AtLeast(0), Medium, ReadOnly, Yes;
         "When the disk of a log directory has less free space, the log and the metrics say so. At most a tenth of the disk."
     "vltava.disk.refuse.producers.bytes" Long = Is("536870912"), AtLeast(0), High, ReadOnly, Yes;

@@ -9,6 +9,18 @@ use types::{ErrorCode, Str};
 
 const ENTRIES: usize = 1_000;
 
+fn entry(topic: String) -> Acl {
+    Acl {
+        kind: ResourceType::Topic,
+        pattern: PatternType::Literal,
+        name: Str::from(topic),
+        principal: Str::from("User:alice"),
+        host: Str::from("*"),
+        operation: Granted::All,
+        permission: Permission::Allow,
+    }
+}
+
 fn delete(cluster: &mut Cluster, filters: usize) -> Vec<Result<usize, ErrorCode>> {
     let filters = vec![AclFilter::default(); filters];
     let Answer::DeleteAcls(results) = cluster.ask(Command::DeleteAcls(DeleteAcls { filters })) else {
@@ -20,17 +32,9 @@ fn delete(cluster: &mut Cluster, filters: usize) -> Vec<Result<usize, ErrorCode>
 #[test]
 fn the_answer_to_a_deletion_has_bounds() {
     let mut cluster = Cluster::of(version("4.3"), 1);
-    let entry = |number: usize| Acl {
-        kind: ResourceType::Topic,
-        pattern: PatternType::Literal,
-        name: Str::from(format!("t{number}")),
-        principal: Str::from("User:alice"),
-        host: Str::from("*"),
-        operation: Granted::All,
-        permission: Permission::Allow,
-    };
+    let acls = (0..ENTRIES).map(|number| entry(format!("t{number}"))).collect();
     let seed = cluster.seed();
-    let created = cluster.ask(Command::CreateAcls(CreateAcls { acls: (0..ENTRIES).map(entry).collect(), seed }));
+    let created = cluster.ask(Command::CreateAcls(CreateAcls { acls, seed }));
     assert!(matches!(&created, Answer::CreateAcls(results) if results.iter().all(Result::is_ok)));
 
     let refused = delete(&mut cluster, 101);
@@ -38,4 +42,13 @@ fn the_answer_to_a_deletion_has_bounds() {
     assert_eq!(cluster.image().acls().len(), ENTRIES, "nothing is gone");
     assert_eq!(delete(&mut cluster, 2), [Ok(ENTRIES), Ok(ENTRIES)], "each filter is told what it means");
     assert!(cluster.image().acls().is_empty());
+}
+
+#[test]
+fn the_bounds_are_in_bytes() {
+    let mut cluster = Cluster::of(version("4.3"), 1);
+    let seed = cluster.seed();
+    cluster.ask(Command::CreateAcls(CreateAcls { acls: vec![entry("x".repeat(32_000))], seed }));
+    assert_eq!(delete(&mut cluster, 1_000)[0], Err(ErrorCode::InvalidRequest));
+    assert_eq!(delete(&mut cluster, 10)[9], Ok(1));
 }

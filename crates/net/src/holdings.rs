@@ -70,6 +70,11 @@ impl Holdings {
         self.0.evictions.load(Ordering::Relaxed)
     }
 
+    /// How many connections there are, without those that were told to leave.
+    pub(crate) fn count(&self) -> usize {
+        self.0.holders.lock().len()
+    }
+
     /// A connection begins. `cut` is cancelled when it has to leave.
     pub(crate) fn enter(&self, id: u64, cut: CancellationToken) -> Holding {
         let (bytes, is_known, is_evicted) = Default::default();

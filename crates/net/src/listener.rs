@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use observe::Seldom;
-use runtime::{Budget, Port, socket};
+use runtime::{Budget, Descriptors, Port, socket};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
@@ -94,6 +94,11 @@ pub struct Stops {
     pub cut: CancellationToken,
 }
 
+/// Connections may have half of the descriptors, and none of the last eighth: logs cannot do without.
+fn has_descriptor_for(stream: &TcpStream, all: &Holdings) -> bool {
+    (all.count() as u64) < runtime::open_file_limit() / 2 && Descriptors::when_opening(stream) < Descriptors::Scarce
+}
+
 /// An open port.
 pub struct Listener {
     name: Arc<str>,
@@ -155,6 +160,12 @@ impl Listener {
         stops: &Stops,
         tasks: &TaskTracker,
     ) {
+        if !has_descriptor_for(&stream, &self.limits.holdings) {
+            return TOO_MANY.say(since_start(), |left_out| {
+                let limit = runtime::open_file_limit();
+                warn!(listener = %self.name, %peer, left_out, limit, "too many connections for the limit of open files: raise it (ulimit -n)");
+            });
+        }
         let (place, pause) = match service.enter(&self.name, peer.ip()) {
             Entrance::Open(place, pause) => (place, pause),
             Entrance::Later(place, after) => {

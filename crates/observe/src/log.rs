@@ -131,6 +131,11 @@ impl Levels {
     }
 }
 
+/// No module has a longer path.
+const LONGEST_NAME: usize = 128;
+/// So many loggers may have a level of their own.
+const MOST_OWN: usize = 100;
+
 impl Loggers {
     /// Starts logging, with a filter such as `info` or `warn,broker=debug`.
     pub fn start(filter: &str) -> Result<Loggers, LogError> {
@@ -159,12 +164,24 @@ impl Loggers {
     /// Is there a part of this name? A path inside a part counts.
     pub fn exists(&self, name: &str) -> bool {
         let part = name.split_once("::").map_or(name, |(part, _)| part);
-        name == ROOT || PARTS.contains(&part) || self.0.levels.lock().own.contains_key(name)
+        name == ROOT
+            || (PARTS.contains(&part) && name.len() <= LONGEST_NAME)
+            || self.0.levels.lock().own.contains_key(name)
+    }
+
+    /// May these loggers get levels of their own? The filter is made anew of all of them at every change.
+    pub fn has_room_for<'n>(&self, names: impl Iterator<Item = &'n str>) -> bool {
+        let levels = self.0.levels.lock();
+        let new = names.filter(|name| *name != ROOT && !levels.own.contains_key(*name)).count();
+        new == 0 || levels.own.len() + new <= MOST_OWN
     }
 
     /// Gives a logger a level; without one, it follows `root` again.
     pub fn set(&self, name: &str, level: Option<Level>) {
         let mut levels = self.0.levels.lock();
+        if name != ROOT && levels.own.get(name) == level.map(|level| level.0).as_ref() {
+            return;
+        }
         match (name, level) {
             (ROOT, level) => levels.root = level.map_or(LevelFilter::INFO, |level| level.0),
             (name, Some(level)) => {
@@ -206,6 +223,16 @@ mod tests {
         assert_eq!(loggers.0.levels.lock().level("broker::cluster::log"), LevelFilter::TRACE);
         assert_eq!(loggers.0.levels.lock().level("broker::api"), LevelFilter::WARN);
         assert!(loggers.exists("broker::api") && loggers.exists(ROOT) && !loggers.exists("kafka.server.KafkaApis"));
+    }
+
+    #[test]
+    fn loggers_are_few_and_their_names_short() {
+        let loggers = Loggers::default();
+        let names: Vec<String> = (0..MOST_OWN).map(|number| format!("net::{number}")).collect();
+        assert!(loggers.has_room_for(names.iter().map(String::as_str)));
+        names.iter().for_each(|name| loggers.set(name, Some("WARN".parse().unwrap())));
+        assert!(loggers.has_room_for(["net::0", ROOT].into_iter()) && !loggers.has_room_for(["net"].into_iter()));
+        assert!(!loggers.exists(&format!("net::{}", "x".repeat(LONGEST_NAME))));
     }
 
     #[test]

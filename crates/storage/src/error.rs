@@ -38,6 +38,9 @@ pub enum StorageError {
         /// The bytes that they may take.
         limit: usize,
     },
+    /// The descriptors that are left are kept for what the node cannot do without.
+    #[error("this node has nearly as many files open as it may: raise the limit (ulimit -n)")]
+    TooManyFiles,
     /// The directory failed earlier; nothing is written to it any more.
     #[error("the log directory is offline: {reason}")]
     Offline {
@@ -173,6 +176,7 @@ impl StorageError {
             | StorageError::DiskFull { .. }
             | StorageError::NearlyFull { .. }
             | StorageError::TooManyProducers { .. }
+            | StorageError::TooManyFiles
             | StorageError::Offline { .. }
             | StorageError::Occupied { .. }
             | StorageError::Deleted { .. } => ErrorCode::KafkaStorageError,

@@ -23,6 +23,7 @@ pub struct BrokerProcess {
     listeners: Vec<(String, u16)>,
     keeps_log: bool,
     threads: Option<usize>,
+    open_files: Option<usize>,
     child: Option<Child>,
 }
 
@@ -61,6 +62,7 @@ impl BrokerProcess {
             listeners,
             keeps_log: false,
             threads: None,
+            open_files: None,
             child: None,
         }
     }
@@ -69,6 +71,13 @@ impl BrokerProcess {
     #[must_use]
     pub fn with_threads(mut self, threads: usize) -> BrokerProcess {
         self.threads = Some(threads);
+        self
+    }
+
+    /// It may have so many files and sockets open, and cannot raise that.
+    #[must_use]
+    pub fn with_open_files(mut self, limit: usize) -> BrokerProcess {
+        self.open_files = Some(limit);
         self
     }
 
@@ -173,6 +182,10 @@ impl BrokerProcess {
 
     async fn start_with(&mut self, level: &str, stdout: Stdio, stderr: Stdio) {
         let mut command = Command::new(&self.program);
+        if let Some(limit) = self.open_files {
+            command = Command::new("sh");
+            command.args(["-c", &format!("ulimit -n {limit} && exec \"$0\" \"$@\"")]).arg(&self.program);
+        }
         command.args(["serve", "--log", level]).arg(self.configuration()).env("VLTAVA_CLOCK", self.clock());
         command.envs(self.threads.map(|threads| ("TOKIO_WORKER_THREADS", threads.to_string())));
         command.stdout(stdout).stderr(stderr);

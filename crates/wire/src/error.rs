@@ -84,6 +84,9 @@ pub enum EncodeError {
     /// A text, an array or a frame is longer than its length field can say.
     #[error("a length of {0} does not fit")]
     TooLong(usize),
+    /// The message is larger than its writer allows.
+    #[error("it takes more than {0} bytes")]
+    OverLimit(usize),
     /// Unknown tagged fields are set, but the version has no tagged fields.
     #[error("tagged fields are set, but version {0} has none")]
     TagsAbsent(i16),

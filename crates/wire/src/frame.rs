@@ -37,7 +37,18 @@ pub fn response_frame<M: Message>(
     version: i16,
     response: &M,
 ) -> Result<Encoded, EncodeError> {
-    let mut writer = Writer::with_capacity(TYPICAL_SIZE);
+    response_frame_within(usize::MAX, correlation_id, api, version, response)
+}
+
+/// The same, or an error where more than about `limit` bytes would be copied.
+pub fn response_frame_within<M: Message>(
+    limit: usize,
+    correlation_id: i32,
+    api: ApiKey,
+    version: i16,
+    response: &M,
+) -> Result<Encoded, EncodeError> {
+    let mut writer = Writer::with_capacity(TYPICAL_SIZE).limited_to(limit);
     writer.reserve_length();
     let header = ResponseHeader { correlation_id, ..ResponseHeader::default() };
     header.encode(&mut writer, api.response_header_version(version))?;

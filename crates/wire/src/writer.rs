@@ -29,6 +29,8 @@ pub struct Writer {
     flexible: bool,
     /// Within a tagged field everything must stay in the buffer, because its size is put in front afterwards.
     in_tag: bool,
+    /// Once the buffer is longer, no further text or list is taken.
+    limit: Option<usize>,
 }
 
 impl Writer {
@@ -40,6 +42,20 @@ impl Writer {
     /// An empty writer with room for so many bytes.
     pub fn with_capacity(capacity: usize) -> Writer {
         Writer { buffer: BytesMut::with_capacity(capacity), ..Writer::default() }
+    }
+
+    /// Gives up when it has copied more than so many bytes: a message that repeats a shared text is small until it is written.
+    #[must_use]
+    pub fn limited_to(self, bytes: usize) -> Writer {
+        Writer { limit: Some(bytes), ..self }
+    }
+
+    #[inline]
+    fn check_limit(&self) -> Result<(), EncodeError> {
+        match self.limit {
+            Some(limit) if self.buffer.len() > limit => Err(EncodeError::OverLimit(limit)),
+            _ => Ok(()),
+        }
     }
 
     /// How many bytes have been written, file slices included.
@@ -117,6 +133,7 @@ impl Writer {
 
     /// The length in front of a text; `None` is null.
     pub fn text_length(&mut self, length: Option<usize>) -> Result<(), EncodeError> {
+        self.check_limit()?;
         match length {
             Some(length) if length > MAX_TEXT_LENGTH => return Err(EncodeError::TooLong(length)),
             _ if self.flexible => self.compact_length(length),
@@ -128,6 +145,7 @@ impl Writer {
 
     /// The length in front of bytes or records, or the count in front of an array; `None` is null.
     pub fn length_prefix(&mut self, length: Option<usize>) -> Result<(), EncodeError> {
+        self.check_limit()?;
         match length {
             Some(length) if length >= i32::MAX as usize => return Err(EncodeError::TooLong(length)),
             _ if self.flexible => self.compact_length(length),
@@ -275,6 +293,15 @@ mod tests {
         assert_eq!(front.as_ref(), [0, 0, 0, 1, 0, 0, 0x10, 0x01]);
         assert_eq!(middle.as_ptr(), large.as_ptr());
         assert_eq!(back.as_ref(), [0, 2]);
+    }
+
+    #[test]
+    fn a_limit_ends_what_repeats_a_text_and_spares_what_is_not_copied() {
+        let mut writer = Writer::new().limited_to(1_000);
+        let records = vec![Records::Bytes(Bytes::from(vec![7; COPY_LIMIT + 1])); 10];
+        assert_eq!(writer.put(&records, 0), Ok(()));
+        assert_eq!(writer.put(&vec![types::Str::from("again"); 10_000], 0), Err(EncodeError::OverLimit(1_000)));
+        assert!(writer.buffer.len() < 1_100);
     }
 
     #[test]

@@ -29,6 +29,7 @@ pub(super) fn answer_bytes(node: &Node, api: ApiKey, request: &dyn Any, named: u
         DescribeTransactions | ListTransactions => 2 * node.markers.remembered().get(),
         DescribeProducers => node.memory.logs.producer_bytes(),
         DescribeAcls
+        | DeleteAcls
         | DescribeClientQuotas
         | DescribeUserScramCredentials
         | DescribeDelegationToken

@@ -13,6 +13,9 @@ use types::{ErrorCode, Str};
 
 use crate::live_config::LiveConfig;
 
+/// A longer default is not told to who makes a topic: only padding makes one so long, and the answer would repeat it for every topic.
+const LONGEST_DEFAULT: usize = 512;
+
 /// The table of keys, with this node's settings for the defaults.
 #[derive(Debug)]
 pub(crate) struct KeyTable {
@@ -128,8 +131,11 @@ impl ConfigRules for KeyTable {
             .filter(|key| key.importance != config::Importance::Internal)
             .filter_map(|key| config::resolve_topic(key.name, &set, &layers))
             .map(|resolved| EffectiveConfig {
+                value: resolved
+                    .value
+                    .filter(|value| value.len() <= LONGEST_DEFAULT || set.contains_key(&resolved.name[..]))
+                    .map(Str::from),
                 name: Str::from(resolved.name),
-                value: resolved.value.map(Str::from),
                 read_only: resolved.read_only,
                 source: resolved.source.code(),
                 is_sensitive: resolved.sensitive,

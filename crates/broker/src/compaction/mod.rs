@@ -118,10 +118,11 @@ fn clean(node: &Node, choice: &Choice, options: &Options, stop: &CancellationTok
             done
         }
         Ok(None) => Done::Further,
-        // Room, or a healthy disk, is all that is missing; a deleted log needs nothing.
+        // Room, descriptors or a healthy disk are all that is missing; a deleted log needs nothing.
         Err(
             error @ (StorageError::DiskFull { .. }
             | StorageError::Io { .. }
+            | StorageError::TooManyFiles
             | StorageError::Offline { .. }
             | StorageError::Deleted { .. }),
         ) => {

@@ -6,12 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use observe::Seldom;
+use runtime::Descriptors;
 use storage::{Log, LogDirectory, StorageError};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::ports::ending_certificates;
 use super::{register, room};
+use types::CLUSTER_METADATA;
 
 use crate::authentication::{Bearer, Encryption};
 use crate::compaction;
@@ -24,6 +27,9 @@ const PRODUCERS_CHECK: Duration = Duration::from_secs(30);
 
 /// How often logs with `flush.ms` or with padding are looked at, and the memory of indexes.
 const FLUSH_CHECK: Duration = Duration::from_secs(1);
+
+/// So many idle logs are closed in a round: each takes a few syncs, and a stop waits for the round.
+const RESTING_AT_ONCE: u64 = 500;
 
 /// How often the files of key stores and trust stores are looked at.
 const STORES_CHECK: Duration = Duration::from_secs(10);
@@ -58,7 +64,9 @@ pub(super) fn spawn(node: &Arc<Node>, tasks: &TaskTracker, stop: &CancellationTo
         flush(node);
         trim(node);
         memory::logs::close_segments(node);
+        memory::logs::warn_of_segments(node);
     });
+    repeat_blocking(node, tasks, stop, FLUSH_CHECK, spare_descriptors);
     repeat_blocking(node, tasks, stop, PRODUCERS_CHECK, memory::logs::forget_producers);
     tasks.spawn(compaction::run(node.clone(), tasks.clone(), stop.clone()));
     if node.doors.iter().any(|door| door.encryption().is_some()) {
@@ -146,6 +154,24 @@ fn retain(node: &Node) {
         node.directories.retain(&log, now_ms);
         // Whoever read an old segment has opened its file, and nobody else closes it.
         log.release_files();
+    }
+}
+
+/// Where logs are refused for want of descriptors, closes the files that can be, and some idle logs; says so where there are none.
+fn spare_descriptors(node: &Node) {
+    static LINE: Seldom = Seldom::new();
+    if Descriptors::now() < Descriptors::Few {
+        return;
+    }
+    let logs: Vec<Arc<Log>> = usable(node).flat_map(|(_, logs)| logs).collect();
+    logs.iter().for_each(|log| log.release_files());
+    let limit = runtime::open_file_limit();
+    // A log that fails here has said so; the metadata log is never idle for long.
+    let closed = logs.iter().filter(|log| &*log.partition().topic != CLUSTER_METADATA && log.rest().unwrap_or(false));
+    if closed.take((limit / 16).min(RESTING_AT_ONCE) as usize).count() == 0 && Descriptors::now() >= Descriptors::Few {
+        LINE.say(node.clock.monotonic(), |_| {
+            tracing::warn!(limit, "three quarters of the limit of open files are used, and producers of further partitions must wait: raise it (ulimit -n)");
+        });
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use observe::Seldom;
 use storage::StorageError;
 
 use crate::node::Node;
@@ -30,8 +31,24 @@ pub(crate) fn close_segments(node: &Node) {
     {
         match partition.log().roll() {
             Ok(())
-            | Err(StorageError::Offline { .. } | StorageError::Deleted { .. } | StorageError::DiskFull { .. }) => {}
+            | Err(
+                StorageError::Offline { .. }
+                | StorageError::Deleted { .. }
+                | StorageError::DiskFull { .. }
+                | StorageError::TooManyFiles,
+            ) => {}
             Err(error) => tracing::error!(%partition, %error, "a segment cannot be closed"),
         }
+    }
+}
+
+/// Says so while logs keep writing to segments that their topics would have closed.
+pub(crate) fn warn_of_segments(node: &Node) {
+    static LINE: Seldom = Seldom::new();
+    if node.memory.logs.has_too_many_segments() {
+        LINE.say(node.clock.monotonic(), |_| {
+            let segments = node.memory.logs.segments();
+            tracing::warn!(segments, "there are as many segments as vltava.max.segments allows: small ones are not closed, so retention and compaction come later");
+        });
     }
 }

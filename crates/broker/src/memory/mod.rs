@@ -38,8 +38,11 @@ pub(crate) struct Memory {
     pub(crate) connections: Holdings,
     /// What threads take for a moment (`vltava.work.memory.bytes`).
     pub(crate) work: Arc<Work>,
-    /// What open logs take (`vltava.producer.memory.bytes`, `vltava.index.memory.bytes`).
+    /// What open logs take (`vltava.producer.memory.bytes`, `vltava.index.memory.bytes`, `vltava.max.segments`).
     pub(crate) logs: LogMemory,
+    /// An eighth of `vltava.memory.bytes`, in bytes: twice what may be remembered of any kind. Only an answer that repeats something gets there,
+    /// or one that is known beforehand to be larger.
+    pub(crate) longest_answer: usize,
     /// From a quarter of `vltava.memory.bytes` on, what is free does not stay with the process.
     pub(crate) ceiling: Ceiling,
 }
@@ -55,7 +58,8 @@ impl Memory {
             answers: Budget::new(bytes("vltava.answer.memory.bytes")),
             connections: Holdings::new(bytes("vltava.connection.memory.bytes")),
             work: Arc::new(Work::new(bytes("vltava.work.memory.bytes"), threads)),
-            logs: LogMemory::new(bytes("vltava.producer.memory.bytes")),
+            logs: LogMemory::new(bytes("vltava.producer.memory.bytes"), bytes("vltava.max.segments")),
+            longest_answer: total / 8,
             ceiling: Ceiling { resident: total as u64 / 4, stride: total / 32 / threads },
         }
     }
@@ -70,6 +74,7 @@ impl Memory {
     /// What is taken now, and what may be.
     pub(crate) fn print(&self, page: &mut Page) {
         page.counter("vltava_memory_evicted_connections_total", &[], self.connections.evictions());
+        page.gauge("vltava_log_segments", &[], self.logs.segments() as f64);
         page.counter("vltava_memory_large_work_total", &[], self.work.turns());
         let budgets = [
             ("requests", &self.requests),

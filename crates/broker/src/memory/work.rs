@@ -5,11 +5,12 @@
 //! as one with two. What needs more than that half is refused. The last quarter is for what waits in the controller's queue, where it outlives
 //! its connection.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::ReentrantMutex;
 use runtime::Budget;
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::sync::{Mutex, MutexGuard, OwnedMutexGuard};
 
 /// About what one thing that a request names takes: decoded, in the work on it, and in the answer.
 pub(crate) const NAMED_BYTES: usize = 512;
@@ -25,6 +26,7 @@ pub(crate) struct Work {
     turn: ReentrantMutex<()>,
     turns: AtomicU64,
     queue: Mutex<()>,
+    aside: Arc<Mutex<()>>,
     for_controller: Budget,
 }
 
@@ -56,6 +58,7 @@ impl Work {
             turn: ReentrantMutex::new(()),
             turns: AtomicU64::new(0),
             queue: Mutex::new(()),
+            aside: Arc::default(),
             for_controller: Budget::new(bytes / 4),
         }
     }
@@ -82,6 +85,11 @@ impl Work {
         let _turn = self.turn.lock();
         self.turns.fetch_add(1, Ordering::Relaxed);
         work()
+    }
+
+    /// The right to do slow work on a thread that does not serve. One has it at a time, and takes it along to that thread.
+    pub(crate) async fn aside(&self) -> OwnedMutexGuard<()> {
+        self.aside.clone().lock_owned().await
     }
 
     /// How often the turn was taken.

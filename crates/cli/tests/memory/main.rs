@@ -2,6 +2,7 @@
 //! one flood after the other comes on top. After each step the system is asked for the most that the process has ever had, and a client that has
 //! been there all the time writes a record.
 
+mod echoes;
 mod floods;
 mod remembered;
 
@@ -89,6 +90,10 @@ async fn the_node_stays_within_its_memory_whatever_is_sent() {
     let address = node.process.address();
     let mut client = Client::connect(address).await;
     node.after("topics that are only tried out", floods::trial_topics(address)).await;
+    node.after("a topic's id under many names", echoes::topic_id(&mut client)).await;
+    node.after("a long name of many partitions", echoes::topic_name(&mut client)).await;
+    node.after("a long name among many features", echoes::feature_name(&mut client)).await;
+    node.after("long defaults of many topics", echoes::padded_default(&mut client)).await;
     node.after("partitions", remembered::partitions(&mut client)).await;
     node.after("producers", remembered::producers(&mut client)).await;
     node.after("offsets", remembered::offsets(&mut client)).await;

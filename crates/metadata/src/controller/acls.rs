@@ -16,8 +16,10 @@ use crate::image::acl::{entry, record};
 
 /// The most entries that one request may create or delete.
 pub const MAX_ACLS_PER_REQUEST: usize = 10_000;
-/// The most entries that the answer to a deletion names. One that several filters mean is named for each of them.
-const MAX_ACLS_TOLD: usize = 10 * MAX_ACLS_PER_REQUEST;
+/// The answer to a deletion names an entry for each filter that means it. Those that it names again may take so many bytes.
+const MAX_REPEATED_BYTES: usize = 4 * 1024 * 1024;
+/// About what an entry takes in an answer beside its texts.
+const TOLD_BYTES: usize = 256;
 
 /// Access control entries are added.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,14 +97,18 @@ pub(super) fn delete(draft: &mut Draft<'_>, command: &DeleteAcls) -> Vec<Result<
     let entries: Vec<(Uuid, Acl)> =
         draft.image().acls().iter().filter_map(|(id, record)| Some((*id, entry(record)?))).collect();
     let mut gone = BTreeSet::new();
-    let mut told = 0;
+    let mut repeated = 0;
     let mut results = Vec::new();
     for filter in &command.filters {
         let meant: Vec<&(Uuid, Acl)> = entries.iter().filter(|(_, acl)| filter.matches(acl)).collect();
-        gone.extend(meant.iter().map(|(id, _)| *id));
-        told += meant.len();
-        if gone.len() > MAX_ACLS_PER_REQUEST || told > MAX_ACLS_TOLD {
-            let message = format!("Cannot remove more than {MAX_ACLS_PER_REQUEST} acls in a single delete operation.");
+        let again = meant.iter().filter(|(id, _)| !gone.insert(*id));
+        repeated +=
+            again.map(|(_, acl)| TOLD_BYTES + acl.name.len() + acl.principal.len() + acl.host.len()).sum::<usize>();
+        if gone.len() > MAX_ACLS_PER_REQUEST || repeated > MAX_REPEATED_BYTES {
+            let message = match gone.len() > MAX_ACLS_PER_REQUEST {
+                true => format!("Cannot remove more than {MAX_ACLS_PER_REQUEST} acls in a single delete operation."),
+                false => "Too many filters mean the same acls: send fewer at once.".to_owned(),
+            };
             return vec![Err(Refusal::new(ErrorCode::InvalidRequest, message)); command.filters.len()];
         }
         results.push(Ok(meant.into_iter().map(|(_, acl)| acl.clone()).collect()));

@@ -76,8 +76,7 @@ fn alter_one(
     let topic = draft.image().topic(name).cloned();
     let found = topic.as_ref().and_then(|topic| Some((topic, topic.partitions.get(&number)?)));
     let Some((topic, partition)) = found else {
-        let message = format!("There is no partition {number} of a topic '{name}'.");
-        return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
+        return Err(Refusal::no_partition(name, number));
     };
     match replicas {
         Some(target) => begin(draft, topic, number, partition, &target, may_change_factor),

@@ -98,8 +98,7 @@ fn elect_one(draft: &mut Draft<'_>, election_type: ElectionType, name: &str, num
     let topic = draft.image().topic(name).cloned();
     let found = topic.as_ref().and_then(|topic| Some((topic, topic.partitions.get(&number)?)));
     let Some((topic, partition)) = found else {
-        let message = format!("There is no partition {number} of a topic '{name}'.");
-        return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
+        return Err(Refusal::no_partition(name, number));
     };
     let not_needed = match election_type {
         ElectionType::Preferred => Some(partition.leader) == partition.preferred_leader(),

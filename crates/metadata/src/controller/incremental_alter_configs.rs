@@ -98,12 +98,12 @@ fn new_value(draft: &Draft<'_>, resource: &ConfigResource, change: &ConfigChange
     let present = draft.image().config(resource, &change.name).cloned();
     let present = present.or_else(|| rules.default_value(resource.kind, &change.name)).unwrap_or_default();
     let mut elements: Vec<&str> = present.split(',').filter(|element| !element.is_empty()).collect();
-    for element in value.split(',') {
-        match change.operation {
-            ConfigOperation::Append if elements.contains(&element) => {}
-            ConfigOperation::Append => elements.push(element),
-            _ => elements.retain(|other| *other != element),
-        }
+    if change.operation == ConfigOperation::Append {
+        let mut there: BTreeSet<&str> = elements.iter().copied().collect();
+        elements.extend(value.split(',').filter(|element| there.insert(element)));
+    } else {
+        let gone: BTreeSet<&str> = value.split(',').collect();
+        elements.retain(|element| !gone.contains(element));
     }
     Ok(Some(Str::from(elements.join(","))))
 }

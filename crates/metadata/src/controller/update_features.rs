@@ -11,6 +11,7 @@ use types::{ErrorCode, Str};
 use super::draft::{Draft, MIN_IN_SYNC_REPLICAS};
 use crate::features::{ELIGIBLE_LEADER_REPLICAS_VERSION, Feature, KRAFT_VERSION, METADATA_VERSION};
 use crate::image::{ConfigResource, FeatureRange, ResourceType, feature_record};
+use crate::refusal::{REPEATED_BYTES, abridged};
 use crate::{MetadataVersion, Refusal};
 
 /// Features change their levels.
@@ -93,7 +94,7 @@ fn update_all(draft: &mut Draft<'_>, updates: &[FeatureUpdate]) -> Result<(), Re
 fn refused(update: &FeatureUpdate, why: &str) -> Refusal {
     Refusal::new(
         ErrorCode::InvalidUpdateVersion,
-        format!("{} cannot be set to {}: {why}", update.feature, update.level),
+        format!("{} cannot be set to {}: {why}", abridged(&update.feature, REPEATED_BYTES), update.level),
     )
 }
 

@@ -12,6 +12,8 @@ use memory::{MemoryDisk, MemoryFile};
 use os::OsFile;
 use simulated::SimulatedFile;
 
+use crate::Descriptors;
+
 pub use simulated::{Fault, SimulatedDisk};
 
 /// A file system. Cheap to clone; clones see the same files.
@@ -95,6 +97,11 @@ impl Disk {
     /// Is this a disk in memory?
     pub fn is_memory(&self) -> bool {
         !matches!(self.0, Kind::Os)
+    }
+
+    /// How far the process's descriptors are used up, where files of this disk take any.
+    pub fn descriptors(&self) -> Descriptors {
+        if self.is_memory() { Descriptors::Plenty } else { Descriptors::now() }
     }
 
     /// Opens a file.

@@ -138,7 +138,7 @@ impl Log {
             open.producers.check_verified(&header, append.guard)?;
         }
         let mut group = open.queue.take().unwrap_or_else(|| Group::new(header.base_offset(), open));
-        let added = group.add(open, header, append.batch.body().clone(), append.origin);
+        let added = group.add(open, header, append.batch.body().clone(), append.origin, &options);
         let queued = added.map(|()| Queued { info: self.info(&header), outcome: Some(group.outcome()) });
         if group.is_large(open) {
             let _ = self.write_group(open, group);
@@ -185,14 +185,14 @@ impl Log {
             None => (self.log_end_offset(), open.active.size),
         };
         let header = place(append, next_offset)?;
-        if !open.active.is_full(options, &header, &self.clock, self.home.partition.partition, position) {
+        if !self.must_roll(open, options, &header, position) {
             return Ok(header);
         }
         self.write_queue(open);
         // After a failed write the offsets are free again.
         let next_offset = self.log_end_offset();
         let header = place(append, next_offset)?;
-        if open.active.size > 0 || header.last_offset() - open.active.segment.base_offset > i64::from(i32::MAX) {
+        if open.active.size > 0 || open.active.is_beyond_reach(&header) {
             self.home.check()?;
             self.roll_at(open, next_offset)?;
         }
@@ -247,12 +247,12 @@ impl Log {
         }
         for (header, body) in batches {
             let options = self.options.load();
-            if open.active.is_full(&options, &header, &self.clock, self.home.partition.partition, group.position) {
+            if self.must_roll(open, &options, &header, group.position) {
                 self.write_group(open, group)?;
                 self.roll_at(open, header.base_offset())?;
                 group = Group::new(self.log_end_offset(), open);
             }
-            if let Err(error) = group.add(open, header, body, origin) {
+            if let Err(error) = group.add(open, header, body, origin, &options) {
                 group.refuse(open, error.clone());
                 return Err(error);
             }

@@ -14,6 +14,7 @@ use super::{Log, Origin};
 use crate::error::StorageError;
 use crate::format::padding;
 use crate::format::txn_index::AbortedTransaction;
+use crate::options::LogOptions;
 use crate::producers::{Applied, CompletedTransaction, Undo};
 
 /// A batch that passed its checks.
@@ -84,8 +85,9 @@ impl Group {
         header: Header,
         body: Bytes,
         origin: Origin,
+        options: &LogOptions,
     ) -> Result<(), StorageError> {
-        let (applied, undo) = if header.has_producer_id() {
+        let (applied, undo) = if open.remembers(options, &header) {
             let marker = end_marker(&header, &body)?;
             let (applied, undo) = open.producers.apply(&header, marker, origin)?;
             (applied, Some(undo))
@@ -225,7 +227,7 @@ impl Log {
             state.recent.push(group.next_offset, group.position, bytes);
         });
         group.planned.clear();
-        open.count_in(&options.memory);
+        self.count_memory(open);
         beside
     }
 

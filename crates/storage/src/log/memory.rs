@@ -1,15 +1,17 @@
-//! `LogMemory`: what grows with the records of open logs, counted for all logs of a node: their producers, and the indexes of the segments
-//! that are being written.
+//! `LogMemory`: what grows with the records of open logs, counted for all logs of a node: their producers, their segments, and the indexes of
+//! those that are being written.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use batch::Header;
 use runtime::Clock;
 
 use super::Log;
 use super::writer::OpenLog;
 use crate::error::StorageError;
+use crate::options::LogOptions;
 
 /// So long after a refusal, batches may arrive that were sent before their producer heard of it.
 const ON_THEIR_WAY: Duration = Duration::from_secs(10);
@@ -22,18 +24,35 @@ pub struct LogMemory(Arc<Counts>);
 struct Counts {
     producers: AtomicUsize,
     indexes: AtomicUsize,
+    segments: AtomicUsize,
     producer_limit: usize,
+    segment_limit: usize,
 }
 
 impl LogMemory {
-    /// While producers take so many bytes, logs refuse those that they do not know yet.
-    pub fn new(producer_limit: usize) -> LogMemory {
-        LogMemory(Arc::new(Counts { producers: AtomicUsize::new(0), indexes: AtomicUsize::new(0), producer_limit }))
+    /// While producers take so many bytes, logs refuse those that they do not know yet. While there are so many segments, only large ones are closed.
+    pub fn new(producer_limit: usize, segment_limit: usize) -> LogMemory {
+        let (producers, indexes, segments) = Default::default();
+        LogMemory(Arc::new(Counts { producers, indexes, segments, producer_limit, segment_limit }))
+    }
+
+    /// Segments of the logs that were opened for writing.
+    pub fn segments(&self) -> usize {
+        self.0.segments.load(Ordering::Relaxed)
+    }
+
+    /// Are there so many that small ones are not closed?
+    pub fn has_too_many_segments(&self) -> bool {
+        self.segments() >= self.0.segment_limit
     }
 
     /// Bytes that producers take.
     pub fn producer_bytes(&self) -> usize {
         self.0.producers.load(Ordering::Relaxed)
+    }
+
+    fn is_full(&self) -> bool {
+        self.producer_bytes() >= self.0.producer_limit
     }
 
     /// Bytes that indexes take. [`Log::roll`] frees those of a log.
@@ -45,7 +64,7 @@ impl LogMemory {
 impl Default for LogMemory {
     /// Without a limit.
     fn default() -> LogMemory {
-        LogMemory::new(usize::MAX)
+        LogMemory::new(usize::MAX, usize::MAX)
     }
 }
 
@@ -59,22 +78,30 @@ impl PartialEq for LogMemory {
 #[derive(Debug)]
 pub(crate) struct Counted {
     of: LogMemory,
+    part: Part,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct Part {
     producers: usize,
     index: usize,
+    segments: usize,
 }
 
 impl Counted {
-    fn new(of: &LogMemory, producers: usize, index: usize) -> Counted {
-        of.0.producers.fetch_add(producers, Ordering::Relaxed);
-        of.0.indexes.fetch_add(index, Ordering::Relaxed);
-        Counted { of: of.clone(), producers, index }
+    fn new(of: &LogMemory, part: Part) -> Counted {
+        of.0.producers.fetch_add(part.producers, Ordering::Relaxed);
+        of.0.indexes.fetch_add(part.index, Ordering::Relaxed);
+        of.0.segments.fetch_add(part.segments, Ordering::Relaxed);
+        Counted { of: of.clone(), part }
     }
 }
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        self.of.0.producers.fetch_sub(self.producers, Ordering::Relaxed);
-        self.of.0.indexes.fetch_sub(self.index, Ordering::Relaxed);
+        self.of.0.producers.fetch_sub(self.part.producers, Ordering::Relaxed);
+        self.of.0.indexes.fetch_sub(self.part.index, Ordering::Relaxed);
+        self.of.0.segments.fetch_sub(self.part.segments, Ordering::Relaxed);
     }
 }
 
@@ -89,7 +116,7 @@ impl OpenLog {
         clock: &Clock,
     ) -> Result<(), StorageError> {
         let limit = memory.0.producer_limit;
-        let is_full = memory.producer_bytes() >= limit;
+        let is_full = memory.is_full();
         // A producer that is not known may begin with any number: a batch must not overtake the one that was refused before it.
         let may_overtake = sequence != 0 && self.refused_at.is_some_and(|at| clock.monotonic() < at + ON_THEIR_WAY);
         if !(is_full || may_overtake) || self.producers.knows(producer_id) {
@@ -101,16 +128,25 @@ impl OpenLog {
         Err(StorageError::TooManyProducers { limit })
     }
 
-    /// Brings its part of the counts up to date. Tables grow by doubling, so this seldom touches what all logs share.
-    pub(super) fn count_in(&mut self, memory: &LogMemory) {
-        let (producers, index) = (self.producers.bytes(), self.active.segment.index_memory());
-        if !self.counted.as_ref().is_some_and(|it| (&it.of, it.producers, it.index) == (memory, producers, index)) {
-            self.counted = Some(Counted::new(memory, producers, index));
-        }
+    /// Is the producer of this batch to be remembered? A marker cannot be refused. Where there is no room, one that ends nothing here leaves no
+    /// trace, provided that a late batch of its producer will be verified, and so refused, by the coordinator.
+    pub(super) fn remembers(&self, options: &LogOptions, batch: &Header) -> bool {
+        let is_dispensable = batch.is_control() && options.transaction_verification && options.memory.is_full();
+        batch.has_producer_id() && (!is_dispensable || self.producers.knows(batch.producer_id()))
     }
 }
 
 impl Log {
+    /// Brings its part of the counts up to date. Tables grow by doubling, so this seldom touches what all logs share.
+    pub(super) fn count_memory(&self, open: &mut OpenLog) {
+        let (producers, index) = (open.producers.bytes(), open.active.segment.index_memory());
+        let part = Part { producers, index, segments: self.segment_count() };
+        let memory = &self.options.load().memory;
+        if !open.counted.as_ref().is_some_and(|it| (&it.of, it.part) == (memory, part)) {
+            open.counted = Some(Counted::new(memory, part));
+        }
+    }
+
     /// Its part of [`LogMemory::index_bytes`].
     pub fn index_bytes(&self) -> usize {
         self.state.load().active().map_or(0, |segment| segment.index_memory())

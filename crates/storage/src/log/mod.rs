@@ -388,7 +388,7 @@ impl Log {
         let memory = &self.options.load().memory;
         open.admit_producer(memory, producer_id, sequence, &self.clock)?;
         let guard = open.producers.begin_verification(producer_id, epoch, sequence, supports_epoch_bump, now);
-        open.count_in(memory);
+        self.count_memory(open);
         Ok(guard)
     }
 
@@ -405,7 +405,7 @@ impl Log {
         let mut writer = self.writer.lock();
         if let Some(open) = writer.opened() {
             open.producers.expire(now, expired_before);
-            open.count_in(&options.memory);
+            self.count_memory(open);
             self.producer_count.store(open.producers.len(), Ordering::Relaxed);
         }
     }

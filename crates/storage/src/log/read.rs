@@ -143,7 +143,7 @@ impl Log {
         }
         let is_active = found.index + 1 == state.segments.len();
         let bytes = if is_active { state.recent.bytes_of(found.start, length) } else { None };
-        let slice = FileSlice { file: segment.file()?, position: found.start, length, bytes };
+        let slice = FileSlice { file: segment.file_to_send()?, position: found.start, length, bytes };
         if from < self.recovery_point() {
             // Nobody waits for the disk here. Who asks again has just brought the batch into memory.
             self.bookmarks.note(from, next_offset, || match socket::is_cached(&slice) {

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use types::{LeaderEpoch, Offset, TimestampMs, canary};
 
+use super::writer::OpenLog;
 use super::{EpochsOnDemand, Log};
 use crate::error::StorageError;
 use crate::format::logs_checkpoint::Summary;
@@ -77,7 +78,7 @@ impl Log {
         }
     }
 
-    fn seal(&self, segment: &Segment) -> Result<(), StorageError> {
+    pub(super) fn seal(&self, segment: &Segment) -> Result<(), StorageError> {
         match segment.sync() {
             Err(StorageError::Deleted { .. }) => Ok(()),
             synced => synced.inspect_err(|error| self.home.health().fail(error)),
@@ -175,7 +176,7 @@ impl Log {
     }
 
     /// Of the snapshots that are at no segment's beginning, only the newest is of use.
-    pub(super) fn remove_stray_snapshots(&self, open: &mut super::writer::OpenLog) -> Result<(), StorageError> {
+    pub(super) fn remove_stray_snapshots(&self, open: &mut OpenLog) -> Result<(), StorageError> {
         let state = self.state.load();
         let newest = open.producers.snapshots.last().copied();
         let stray: Vec<Offset> = open
@@ -197,27 +198,7 @@ impl Log {
     pub(crate) fn close(&self) -> Result<Summary, StorageError> {
         let mut writer = self.writer.lock();
         if let Some(open) = writer.opened() {
-            self.write_queue(open);
-            self.home.check()?;
-            open.active.give_back()?;
-            open.producers.set_end(self.log_end_offset());
-            self.write_snapshot(open)?;
-            let segment: Arc<Segment> = open.active.segment.clone();
-            // A sync that began before the cut does not cover it.
-            drop(self.sync_turn.lock());
-            if self.synced_offset() >= self.log_end_offset() {
-                self.seal_before(self.log_end_offset())?;
-                self.seal(&segment)?;
-            }
-            self.sync_up_to(self.log_end_offset())?;
-            segment.close_index()?;
-            let state = self.state.load();
-            let first = state.floor(self.recovery_point()).unwrap_or(0);
-            state.segments[first..].iter().try_for_each(|segment| segment.sync_beside())?;
-            self.remove_stray_snapshots(open)?;
-            self.write_epochs(true)?;
-            self.home.sync_names()?;
-            self.promise(self.log_end_offset());
+            self.finish_writing(open)?;
         } else if self.synced_offset() < self.log_end_offset() {
             self.sync_up_to(self.log_end_offset())?;
             let state = self.state.load();
@@ -228,6 +209,47 @@ impl Log {
         self.close_seams()?;
         writer.close();
         Ok(self.summary())
+    }
+
+    /// Closes the file of a log that was not written since its last checkpoint, until its next use; false where it is in use, or not open.
+    pub fn rest(&self) -> Result<bool, StorageError> {
+        let (Some(_turn), Some(mut writer)) = (self.maintenance.try_lock(), self.writer.try_lock()) else {
+            return Ok(false);
+        };
+        let is_idle = |open: &&mut OpenLog| {
+            open.queue.is_none() && !open.producers.is_verifying() && self.recovery_point() >= self.log_end_offset()
+        };
+        let Some(open) = writer.opened().filter(is_idle) else { return Ok(false) };
+        self.finish_writing(open)?;
+        writer.let_go();
+        self.release_files();
+        Ok(true)
+    }
+
+    /// Leaves the files as the next writer wants to find them, in this process or another.
+    fn finish_writing(&self, open: &mut OpenLog) -> Result<(), StorageError> {
+        self.write_queue(open);
+        self.home.check()?;
+        open.active.give_back()?;
+        open.producers.set_end(self.log_end_offset());
+        self.write_snapshot(open)?;
+        let segment: Arc<Segment> = open.active.segment.clone();
+        // A sync that began before the cut does not cover it.
+        drop(self.sync_turn.lock());
+        if self.synced_offset() >= self.log_end_offset() {
+            self.seal_before(self.log_end_offset())?;
+            self.seal(&segment)?;
+        }
+        self.sync_up_to(self.log_end_offset())?;
+        segment.close_index()?;
+        let state = self.state.load();
+        let first = state.floor(self.recovery_point()).unwrap_or(0);
+        state.segments[first..].iter().try_for_each(|segment| segment.sync_beside())?;
+        self.remove_stray_snapshots(open)?;
+        self.write_epochs(true)?;
+        self.home.sync_names()?;
+        self.promise(self.log_end_offset());
+        Ok(())
     }
 
     fn latest_epoch_with_records(&self, log_end: Offset) -> Option<LeaderEpoch> {

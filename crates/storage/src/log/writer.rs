@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use runtime::{Clock, File};
-use types::{NO_TIMESTAMP, Offset, TimestampMs};
+use runtime::{Clock, Descriptors, File};
+use types::{CLUSTER_METADATA, NO_TIMESTAMP, Offset, TimestampMs, is_internal};
 
 use super::group::Group;
 use super::headroom::Headroom;
@@ -17,6 +17,11 @@ use crate::error::StorageError;
 use crate::names;
 use crate::producers::Producers;
 use crate::segment::{Headers, Segment, Step};
+
+/// While the node has too many segments, none is closed before it has so many bytes, whatever its topic says: the disk bounds them then.
+const SMALLEST_WHEN_MANY: u64 = 512 * 1024 * 1024;
+/// A log with fewer is not to blame for that, and goes on as ever.
+const FEW_SEGMENTS: usize = 4;
 
 /// The writer's side of a log.
 #[derive(Debug, Default)]
@@ -117,12 +122,22 @@ impl Log {
         }
         self.check_room_for(origin)?;
         if writer.open.is_none() {
-            writer.open.insert(Box::new(self.open_now()?)).count_in(&self.options.load().memory);
+            self.check_descriptors(match origin {
+                _ if is_internal(&self.home.partition.topic) => Descriptors::Exhausted,
+                Origin::Client => Descriptors::Few,
+                _ => Descriptors::Scarce,
+            })?;
+            self.count_memory(writer.open.insert(Box::new(self.open_now()?)));
         }
         match writer.open.as_deref_mut() {
             Some(open) => Ok(open),
             None => unreachable!("opened above"),
         }
+    }
+
+    /// An error where descriptors are used up so far. The last ones are for the metadata log, among others.
+    fn check_descriptors(&self, refused_at: Descriptors) -> Result<(), StorageError> {
+        if &*self.home.partition.topic == CLUSTER_METADATA { Ok(()) } else { self.home.check_descriptors(refused_at) }
     }
 
     fn open_now(&self) -> Result<OpenLog, StorageError> {
@@ -194,8 +209,18 @@ impl Log {
         })
     }
 
+    /// Must a new segment begin before a batch like this, which would lie at this position?
+    pub(super) fn must_roll(&self, open: &OpenLog, options: &LogOptions, batch: &batch::Header, position: u64) -> bool {
+        let is_put_off = options.memory.has_too_many_segments()
+            && position < SMALLEST_WHEN_MANY
+            && self.segment_count() >= FEW_SEGMENTS
+            && !open.active.is_beyond_reach(batch);
+        !is_put_off && open.active.is_full(options, batch, &self.clock, self.home.partition.partition, position)
+    }
+
     /// Closes the active segment and begins the next one, at this offset.
     pub(super) fn roll_at(&self, open: &mut OpenLog, base_offset: Offset) -> Result<(), StorageError> {
+        self.check_descriptors(Descriptors::Exhausted)?;
         let old = open.active.segment.clone();
         open.active.give_back()?;
         // A recovery that begins at a snapshot trusts what lies before it, if it was promised that much earlier: also that the file
@@ -209,9 +234,26 @@ impl Log {
         self.write_snapshot(open)?;
         self.mark_seam(base_offset, has_gap)?;
         open.active = self.begin_segment(base_offset, |segments, segment| segments.push(segment))?;
-        open.count_in(&self.options.load().memory);
+        self.count_memory(open);
         old.close_index()?;
+        self.spare_descriptor()?;
         tracing::debug!(partition = %self.home.partition, base_offset, "new segment");
+        Ok(())
+    }
+
+    /// Where descriptors get short, lets go the file of the closed segment before the last: a producer can make segments faster than anything else closes
+    /// them. That of a large one the system has written out by now.
+    fn spare_descriptor(&self) -> Result<(), StorageError> {
+        let state = self.state.load();
+        let [.., earlier, last] = closed(&state) else { return Ok(()) };
+        if self.home.disk.descriptors() >= Descriptors::Half {
+            if self.synced_offset() < last.base_offset {
+                // Of two who sync one file at once, only one hears of a failure.
+                let _turn = self.sync_turn.lock();
+                self.seal(earlier)?;
+            }
+            earlier.release();
+        }
         Ok(())
     }
 
@@ -268,16 +310,14 @@ impl Active {
         };
     }
 
-    /// Must a new segment begin before a batch like this?
-    pub(super) fn is_full(
-        &self,
-        options: &LogOptions,
-        batch: &batch::Header,
-        clock: &Clock,
-        partition: i32,
-        size: u64,
-    ) -> bool {
-        let beyond_reach = batch.last_offset() - self.segment.base_offset > i64::from(i32::MAX);
+    /// Are this batch's offsets too far from the segment's first for its indexes?
+    pub(super) fn is_beyond_reach(&self, batch: &batch::Header) -> bool {
+        batch.last_offset() - self.segment.base_offset > i64::from(i32::MAX)
+    }
+
+    /// Is it full or old by the options of its topic, for a batch like this?
+    fn is_full(&self, options: &LogOptions, batch: &batch::Header, clock: &Clock, partition: i32, size: u64) -> bool {
+        let beyond_reach = self.is_beyond_reach(batch);
         if size == 0 {
             return beyond_reach;
         }

@@ -145,6 +145,11 @@ impl Producers {
         self.entries.contains_key(&producer_id) || self.verifications.contains_key(&producer_id)
     }
 
+    /// Does a transaction wait for the coordinator's word? No snapshot has that.
+    pub(crate) fn is_verifying(&self) -> bool {
+        !self.verifications.is_empty()
+    }
+
     /// About how much memory they take.
     pub(crate) fn bytes(&self) -> usize {
         table_bytes(&self.entries) + table_bytes(&self.verifications)

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::{Mutex, RwLock};
-use runtime::{Disk, Entry, File, Open};
+use runtime::{Descriptors, Disk, Entry, File, Open};
 use types::{TopicPartition, Uuid};
 
 use super::{Health, Room};
@@ -79,6 +79,11 @@ impl Home {
         } else {
             Err(StorageError::NearlyFull { path: place.path.clone() })
         }
+    }
+
+    /// An error where the process's descriptors are used up so far.
+    pub(crate) fn check_descriptors(&self, refused_at: Descriptors) -> Result<(), StorageError> {
+        if self.disk.descriptors() < refused_at { Ok(()) } else { Err(StorageError::TooManyFiles) }
     }
 
     /// Is the log in the log directory with this health?

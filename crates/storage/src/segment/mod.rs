@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::RwLock;
-use runtime::{File, Open};
+use runtime::{Descriptors, File, Open};
 use types::{NO_TIMESTAMP, Offset, TimestampMs};
 
 pub(crate) use cleaned::{CleanedSegment, FinishedSegment};
@@ -105,7 +105,7 @@ impl Segment {
         self.size.store(size, Ordering::Release);
     }
 
-    /// The file of batches.
+    /// The file of batches. That of a closed segment stays open only while there are plenty of descriptors.
     pub(crate) fn file(&self) -> Result<File, StorageError> {
         if let Some(file) = &self.parts.read().file {
             return Ok(file.clone());
@@ -122,8 +122,19 @@ impl Segment {
             }
             return Err(self.home.failed("open", &self.home.file(&name), std::io::ErrorKind::NotFound.into()));
         };
-        parts.file = Some(file.clone());
+        if parts.index.is_some() || self.home.disk.descriptors() == Descriptors::Plenty {
+            parts.file = Some(file.clone());
+        }
         Ok(file)
+    }
+
+    /// The same for an answer, which holds it for as long as its client likes.
+    pub(crate) fn file_to_send(&self) -> Result<File, StorageError> {
+        if let Some(file) = &self.parts.read().file {
+            return Ok(file.clone());
+        }
+        self.home.check_descriptors(Descriptors::Exhausted)?;
+        self.file()
     }
 
     /// Lets the file go; it is opened again when it is needed. The segment that is written keeps its own.

@@ -2,6 +2,8 @@
 //!
 //! A logger is a part of this program (`broker`, `storage`, `broker::cluster` …); `root` stands for all without a level of their own.
 
+use std::collections::BTreeMap;
+
 use observe::{Level, ROOT};
 use security::Operation;
 use types::{ErrorCode, Str};
@@ -38,7 +40,7 @@ pub(super) fn describe(context: &Context, asked: &Described) -> Result<Vec<Confi
 pub(super) fn alter(context: &Context, asked: &Altered, validate_only: bool) -> Result<(), Refused> {
     authorize(context, Operation::AlterConfigs, ResourceType::BROKER_LOGGER, &asked.resource_name)?;
     check_is_this_node(context, &asked.resource_name)?;
-    let mut changes: Vec<(&str, Option<Level>)> = Vec::with_capacity(asked.configs.len());
+    let mut changes: BTreeMap<&str, Option<Level>> = BTreeMap::new();
     for config in &asked.configs {
         let name = config.name.as_str();
         let invalid = |message: String| Err((ErrorCode::InvalidConfig, message.into()));
@@ -57,7 +59,10 @@ pub(super) fn alter(context: &Context, asked: &Altered, validate_only: bool) -> 
             let known: Vec<_> = context.node.loggers.levels().into_keys().collect();
             return invalid(format!("there is no logger {name}; there are {}", known.join(", ")));
         }
-        changes.push((name, level));
+        changes.insert(name, level);
+    }
+    if !context.node.loggers.has_room_for(changes.iter().filter(|(_, level)| level.is_some()).map(|(name, _)| *name)) {
+        return Err((ErrorCode::PolicyViolation, "too many loggers have a level of their own: delete some".into()));
     }
     if !validate_only {
         for (name, level) in changes {

@@ -4,8 +4,6 @@
 //! Version notes: 2+ an error for the whole; 5+ leader epochs; 7+ `require_stable`; 8+ several groups; 10 topics by id.
 //! Authorization: Describe on each group, Describe on each topic; topics that may not be seen are left out of "all".
 
-use std::collections::HashSet;
-
 use groups::{Answer, Command, FetchGroup, FetchOffsets, FetchTopic, FetchedGroup, FetchedPartition, FetchedTopic};
 use security::{Operation, Resource};
 use types::{ErrorCode, NO_EPOCH, NO_OFFSET, Str, Uuid};
@@ -16,6 +14,7 @@ use wire::offset_fetch_response::{
 use wire::{OffsetFetchRequest, OffsetFetchResponse};
 
 use super::ask;
+use crate::api::once::Seen;
 use crate::api::once::once;
 use crate::api::together::{AT_ONCE, together};
 use crate::router::Context;
@@ -115,9 +114,10 @@ async fn fetch(context: &Context, mut group: FetchGroup, require_stable: bool) -
     let all = group.topics.is_none();
     let mut order = Vec::new();
     if let Some(mut topics) = group.topics.take() {
-        let mut seen = HashSet::new();
+        let mut seen = Seen::default();
         for topic in &mut topics {
-            topic.partitions.retain(|number| seen.insert((topic.name.clone(), topic.topic_id, *number)));
+            let seen = seen.of((topic.name.clone(), topic.topic_id));
+            topic.partitions.retain(|number| seen.insert(*number));
         }
         let (visible, hidden) = visible(context, topics, &mut order);
         group.topics = Some(visible);

@@ -2,22 +2,21 @@
 //!
 //! Behaviour: a partition that is named twice is told once. Authorization: Read on each topic.
 
-use std::collections::HashSet;
-
 use security::{Operation, Resource};
 use types::ErrorCode;
 use wire::describe_producers_response::{ActiveProducer, Partition, Topic};
 use wire::{DescribeProducersRequest, DescribeProducersResponse};
 
+use crate::api::once::Seen;
 use crate::router::Context;
 
 pub(crate) async fn handle(context: Context, request: DescribeProducersRequest) -> DescribeProducersResponse {
-    let mut seen = HashSet::new();
+    let mut seen = Seen::default();
     let topics = request.topics.into_iter().map(|topic| {
         let allowed = context.allows(Operation::Read, Resource::topic(&topic.name));
         let found = context.node.partitions.topic(&topic.name);
-        let (name, seen) = (&topic.name, &mut seen);
-        let numbers = topic.partition_indexes.into_iter().filter(|number| seen.insert((name.clone(), *number)));
+        let seen = seen.of(topic.name.clone());
+        let numbers = topic.partition_indexes.into_iter().filter(|number| seen.insert(*number));
         let partitions = numbers.map(|number| {
             let partition = found.as_ref().and_then(|topic| topic.partition(number));
             let result = match partition {

@@ -263,6 +263,8 @@ impl FetchSession {
         if !request.forgotten.is_empty() {
             let partitions = &state.partitions;
             state.line.retain(|partition| partitions.contains_key(partition));
+            // What is forgotten is not counted any more.
+            state.line.shrink_to(2 * partitions.len());
         }
         let in_line = state.line.iter();
         Ok(in_line
@@ -350,6 +352,17 @@ mod tests {
         assert_eq!(line(sessions.place(request(id, 2, &[], &[]), Duration::ZERO).unwrap()), [1, 2]);
         let unknown = sessions.place(request(id ^ 1, 1, &[], &[]), Duration::ZERO).unwrap_err();
         assert_eq!(unknown, ErrorCode::FetchSessionIdNotFound);
+    }
+
+    #[test]
+    fn what_a_session_forgets_takes_no_memory() {
+        let sessions = FetchSessions::new(10, 10_000, Random::seeded(1));
+        let (id, many) = (begun(&sessions, &[0]), Vec::from_iter(1..1_000));
+        let Ok(FetchContext::Incremental(session, _)) = sessions.place(request(id, 1, &many, &many), Duration::ZERO)
+        else {
+            panic!("incremental")
+        };
+        assert!(session.state.lock().line.capacity() <= 2);
     }
 
     #[test]

@@ -7,14 +7,13 @@
 //! Version notes: 4+ leader epochs are checked and told. A partition that is named twice: INVALID_REQUEST.
 //! Authorization: Describe on each topic.
 
-use std::collections::HashSet;
-
 use security::{Operation, Resource};
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_OFFSET, NO_TIMESTAMP, Offset, TimestampMs};
 use wire::list_offsets_request::Partition as Asked;
 use wire::list_offsets_response::{Partition as Answer, Topic};
 use wire::{ListOffsetsRequest, ListOffsetsResponse};
 
+use crate::api::once::Seen;
 use crate::partition::{Isolation, Partition};
 use crate::router::Context;
 
@@ -29,18 +28,19 @@ const CONSUMER: i32 = -1;
 
 pub(crate) async fn handle(context: Context, request: ListOffsetsRequest) -> ListOffsetsResponse {
     let isolation = if request.isolation_level == 1 { Isolation::Committed } else { Isolation::Uncommitted };
-    let mut seen = HashSet::new();
+    let mut seen = Seen::default();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let allowed = context.allows(Operation::Describe, Resource::topic(&topic.name));
         let found = context.node.partitions.topic(&topic.name);
+        let seen = seen.of(topic.name.clone());
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for asked in topic.partitions {
             let number = asked.partition_index;
             let partition = found.as_ref().and_then(|topic| topic.partition(number));
             let result = if !allowed {
                 Err(ErrorCode::TopicAuthorizationFailed)
-            } else if !seen.insert((topic.name.clone(), number)) {
+            } else if !seen.insert(number) {
                 Err(ErrorCode::InvalidRequest)
             } else {
                 partition

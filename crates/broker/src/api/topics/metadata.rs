@@ -40,7 +40,9 @@ pub(crate) async fn handle(context: Context, request: MetadataRequest) -> Metada
         topics.extend(visible.map(|topic| describe(&context, &image, topic, &request)));
     } else {
         let asked = request.topics.as_deref().unwrap_or_default();
-        for asked in once(asked, |topic| (topic.topic_id, topic.name.as_deref())) {
+        // Beside an id, a name says nothing.
+        let goes_by_name = |topic: &Asked| topic.topic_id.is_zero() || version < FIRST_BY_ID;
+        for asked in once(asked, |topic| (topic.topic_id, topic.name.as_deref().filter(|_| goes_by_name(topic)))) {
             topics.push(one(&context, asked, &request, may_create).await);
         }
     }

@@ -3,27 +3,36 @@
 //! Behaviour: names of states that there are not are told back. While a coordinator is loading, COORDINATOR_LOAD_IN_PROGRESS
 //! instead of half a list. Version notes: 1+ only those open for longer (KIP-994); 2+ only those whose whole id matches a
 //! regular expression (KIP-1152). Authorization: Describe on each transactional id; others are left out.
+//!
+//! The right expression takes seconds on the right ids. So expressions are made and matched beside the threads that serve, one request at a time,
+//! and one that takes too long is INVALID_REGULAR_EXPRESSION.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use regex::{Regex, RegexBuilder};
 use security::{Operation, Resource};
-use transactions::{Answer, Command, ListTransactions, TransactionState as State};
+use transactions::{Answer, Command, ListTransactions, ListedTransaction, TransactionState as State};
 use types::{ErrorCode, Str};
 use wire::list_transactions_response::TransactionState;
 use wire::{ListTransactionsRequest, ListTransactionsResponse};
 
 use crate::router::Context;
+use crate::tasks;
 
 /// The most memory that a client's expression may take, in bytes.
 const PATTERN_BYTES: usize = 1024 * 1024;
 /// That limit holds for what it is made into. Before, each `\w` takes six kilobytes.
 const PATTERN_LENGTH: usize = 1024;
+/// No further id is matched after so long.
+const MATCHING: Duration = Duration::from_secs(5);
 
 pub(crate) async fn handle(context: Context, request: ListTransactionsRequest) -> ListTransactionsResponse {
-    let pattern = match pattern(request.transactional_id_pattern.as_deref()) {
-        Ok(pattern) => pattern,
-        Err(code) => return ListTransactionsResponse { error_code: code.code(), ..Default::default() },
+    let refused = |code: ErrorCode| ListTransactionsResponse { error_code: code.code(), ..Default::default() };
+    let pattern = match request.transactional_id_pattern.filter(|text| !text.is_empty()) {
+        Some(text) if text.len() > PATTERN_LENGTH => return refused(ErrorCode::InvalidRegularExpression),
+        Some(text) => Some((text, context.node.memory.work.aside().await)),
+        None => None,
     };
     let (known, unknown): (Vec<Str>, Vec<Str>) =
         request.state_filters.into_iter().partition(|name| State::from_name(name).is_some());
@@ -36,18 +45,28 @@ pub(crate) async fn handle(context: Context, request: ListTransactionsRequest) -
     });
     let (answers, loading) = context.node.transactions.ask_all(command).await;
     if loading {
-        let error_code = ErrorCode::CoordinatorLoadInProgress.code();
-        return ListTransactionsResponse { error_code, ..Default::default() };
+        return refused(ErrorCode::CoordinatorLoadInProgress);
     }
     let listed = answers.into_iter().filter_map(|answer| match answer {
         Answer::Listed(listed) => listed.ok(),
         _ => None,
     });
-    let listed = listed.flatten().filter(|it| {
-        pattern.as_ref().is_none_or(|pattern| pattern.is_match(&it.transactional_id))
-            && context.allows(Operation::Describe, Resource::transactional_id(&it.transactional_id))
-    });
-    let transaction_states = listed.map(|it| TransactionState {
+    let is_visible =
+        |it: &ListedTransaction| context.allows(Operation::Describe, Resource::transactional_id(&it.transactional_id));
+    let mut listed: Vec<ListedTransaction> = listed.flatten().filter(is_visible).collect();
+    if let Some((text, turn)) = pattern {
+        let clock = context.node.clock.clone();
+        let matched = tasks::blocking(move || {
+            let (_turn, until) = (turn, clock.monotonic() + MATCHING);
+            matching(&text, listed, || clock.monotonic() > until)
+        });
+        match matched.await {
+            Ok(Some(matched)) => listed = matched,
+            Ok(None) => return refused(ErrorCode::InvalidRegularExpression),
+            Err(_) => return refused(ErrorCode::UnknownServerError),
+        }
+    }
+    let transaction_states = listed.into_iter().map(|it| TransactionState {
         transactional_id: it.transactional_id,
         producer_id: it.producer_id,
         transaction_state: Str::from_static(it.state.name()),
@@ -60,16 +79,26 @@ pub(crate) async fn handle(context: Context, request: ListTransactionsRequest) -
     }
 }
 
-/// The expression, which must match the whole id; none where it is empty.
-fn pattern(text: Option<&str>) -> Result<Option<Regex>, ErrorCode> {
-    let Some(text) = text.filter(|text| !text.is_empty()) else { return Ok(None) };
-    if text.len() > PATTERN_LENGTH {
-        return Err(ErrorCode::InvalidRegularExpression);
+/// Those whose id the expression matches; none where it is no expression, or time is up.
+fn matching(text: &str, listed: Vec<ListedTransaction>, is_late: impl Fn() -> bool) -> Option<Vec<ListedTransaction>> {
+    let pattern = pattern(text)?;
+    let mut matched = Vec::new();
+    for transaction in listed {
+        if is_late() {
+            return None;
+        }
+        if pattern.is_match(&transaction.transactional_id) {
+            matched.push(transaction);
+        }
     }
-    let build = |pattern: &str| RegexBuilder::new(pattern).size_limit(PATTERN_BYTES).build();
+    Some(matched)
+}
+
+/// The expression, which must match the whole id.
+fn pattern(text: &str) -> Option<Regex> {
+    let build = |pattern: &str| RegexBuilder::new(pattern).size_limit(PATTERN_BYTES).build().ok();
     // Checked alone first: what is put around it must not close a group that it has left open.
-    let built = build(text).and_then(|_| build(&format!("^(?:{text})$")));
-    built.map(Some).map_err(|_| ErrorCode::InvalidRegularExpression)
+    build(text).and_then(|_| build(&format!("^(?:{text})$")))
 }
 
 #[cfg(test)]
@@ -78,12 +107,17 @@ mod tests {
 
     #[test]
     fn a_pattern_matches_whole_ids() {
-        let matches = |text, id| pattern(Some(text)).unwrap().unwrap().is_match(id);
+        let matches = |text, id| pattern(text).unwrap().is_match(id);
         assert!(matches("pay.*", "payments") && !matches("pay", "payments") && !matches("a|b", "ab"));
-        assert!(pattern(None).unwrap().is_none() && pattern(Some("")).unwrap().is_none());
-        assert_eq!(pattern(Some(&"a".repeat(2_000))).unwrap_err(), ErrorCode::InvalidRegularExpression);
-        assert_eq!(pattern(Some("(")).unwrap_err(), ErrorCode::InvalidRegularExpression);
-        assert_eq!(pattern(Some("a)|(b")).unwrap_err(), ErrorCode::InvalidRegularExpression);
-        assert_eq!(pattern(Some("(?:a{1000}){1000}")).unwrap_err(), ErrorCode::InvalidRegularExpression);
+        for text in ["(", "a)|(b", "(?:a{1000}){1000}"] {
+            assert!(pattern(text).is_none(), "{text}");
+        }
+    }
+
+    #[test]
+    fn nobody_gets_half_a_list_when_time_is_up() {
+        let one = |id: &str| ListedTransaction { transactional_id: id.into(), producer_id: 0, state: State::Empty };
+        assert_eq!(matching("a", vec![one("a"), one("b")], || false), Some(vec![one("a")]));
+        assert_eq!(matching("a", vec![one("a"), one("b")], || true), None);
     }
 }

@@ -23,7 +23,7 @@ use crate::router::Context;
 const NO_SEQUENCE: i32 = -1;
 
 /// What became of the partitions, by topic and number.
-type Codes = BTreeMap<(Str, i32), ErrorCode>;
+type Codes = BTreeMap<Str, BTreeMap<i32, ErrorCode>>;
 
 pub(crate) async fn handle(context: Context, request: TxnOffsetCommitRequest) -> TxnOffsetCommitResponse {
     let transactional = Resource::transactional_id(&request.transactional_id);
@@ -44,10 +44,10 @@ pub(crate) async fn handle(context: Context, request: TxnOffsetCommitRequest) ->
         false => commit(&context, &request, topics).await,
     };
     respond(&context, &request, |topic, number| {
-        let place = (topic.clone(), number);
-        match (refused.get(&place), &told) {
-            (Some(code), _) => *code,
-            (None, Ok(codes)) => codes.get(&place).copied().unwrap_or(UNEXPECTED),
+        let among = |codes: &Codes| codes.get(topic)?.get(&number).copied();
+        match (among(&refused), &told) {
+            (Some(code), _) => code,
+            (None, Ok(codes)) => among(codes).unwrap_or(UNEXPECTED),
             (None, Err(code)) => *code,
         }
     })
@@ -60,6 +60,7 @@ fn commits(context: &Context, request: &TxnOffsetCommitRequest, refused: &mut Co
     for asked in &request.topics {
         let allowed = context.allows(Operation::Read, Resource::topic(&asked.name));
         let topic = image.topic(&asked.name);
+        let refused = refused.entry(asked.name.clone()).or_default();
         let mut partitions = Vec::with_capacity(asked.partitions.len());
         for partition in &asked.partitions {
             let number = partition.partition_index;
@@ -69,7 +70,7 @@ fn commits(context: &Context, request: &TxnOffsetCommitRequest, refused: &mut Co
                 true => ErrorCode::UnknownTopicOrPartition,
             };
             if !code.is_none() {
-                refused.insert((asked.name.clone(), number), code);
+                refused.insert(number, code);
                 continue;
             }
             partitions.push(CommitPartition {
@@ -109,11 +110,11 @@ async fn commit(
     let asked = node.groups.ask_at(number, command, &Terms { guard, transaction_version: 0 })?;
     match asked.answer().await {
         Answer::CommitOffsets(topics) => {
-            let codes = topics.into_iter().flat_map(|topic| {
-                let name = topic.name;
-                topic.partitions.into_iter().map(move |it| ((name.clone(), it.partition), it.error))
-            });
-            Ok(codes.collect())
+            let mut codes = Codes::new();
+            for topic in topics {
+                codes.entry(topic.name).or_default().extend(topic.partitions.iter().map(|it| (it.partition, it.error)));
+            }
+            Ok(codes)
         }
         Answer::Done(code) => Err(code),
         _ => Err(UNEXPECTED),

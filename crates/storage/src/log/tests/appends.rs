@@ -334,7 +334,7 @@ fn queue_of_a_directory_that_went_offline_is_refused() {
 
 #[test]
 fn no_batch_overtakes_one_that_was_refused_for_want_of_memory() {
-    let memory = LogMemory::new(1);
+    let memory = LogMemory::new(1, usize::MAX);
     let bench = Bench::new(LogOptions { memory: memory.clone(), ..LogOptions::default() });
     let send = |id, sequence| {
         let appended = bench.log().append(Append::from_client(from_producer(id, 0, sequence, 1, false), 0));
@@ -344,4 +344,49 @@ fn no_batch_overtakes_one_that_was_refused_for_want_of_memory() {
     bench.log().expire_producers_after(0);
     assert_eq!(memory.producer_bytes(), 0);
     assert_eq!((send(2, 1), send(2, 0), send(2, 1)), (Err(ErrorCode::KafkaStorageError), Ok(1), Ok(2)));
+}
+
+#[test]
+fn markers_bring_no_new_producers_when_memory_is_full_unless_nothing_else_would_fence_them() {
+    for (transaction_verification, remembered) in [(true, 1), (false, 3)] {
+        let memory = LogMemory::new(1, usize::MAX);
+        let bench = Bench::new(LogOptions { memory, transaction_verification, ..LogOptions::default() });
+        let guard = bench.log().begin_verification(1, 0, 0, false).unwrap();
+        bench.log().append(Append { guard, ..Append::from_client(from_producer(1, 0, 0, 1, true), 0) }).unwrap();
+        for producer in [3, 2, 1] {
+            end_transaction(bench.log(), producer, 0, true).unwrap();
+        }
+        assert_eq!(bench.log().log_end_offset(), 4);
+        let known = bench.log().active_producers().unwrap();
+        assert!(known.len() == remembered && known.iter().all(|it| it.transaction_start.is_none()), "{known:?}");
+    }
+}
+
+#[test]
+fn small_segments_are_not_closed_while_there_are_too_many() {
+    let memory = LogMemory::new(usize::MAX, 5);
+    let bench = Bench::new(LogOptions { memory: memory.clone(), segment_ms: 1, ..LogOptions::default() });
+    for number in 1..=20 {
+        bench.log().append(Append::from_client(plain(1, 10, number * 1_000), 0)).unwrap();
+    }
+    assert_eq!((bench.log().log_end_offset(), bench.log().segment_count(), memory.segments()), (20, 5, 5));
+}
+
+#[test]
+fn a_log_that_has_rested_goes_on_where_it_was() {
+    let mut bench = Bench::new(unverified());
+    let send =
+        |log: &Log, sequence| log.append(Append::from_client(from_producer(1, 0, sequence, 1, true), 0)).unwrap();
+    (0..3).for_each(|sequence| assert!(!send(bench.log(), sequence).duplicate));
+    assert!(!bench.log().rest().unwrap(), "it was written since its checkpoint");
+    bench.checkpoint();
+    assert!(bench.log().rest().unwrap() && !bench.log().rest().unwrap());
+    bench.log().advance_high_watermark(3);
+    assert_eq!(bench.log().last_stable_offset(), 0, "its transaction is open");
+    assert!(send(bench.log(), 2).duplicate);
+    assert_eq!(send(bench.log(), 3).base_offset, 3);
+    bench.checkpoint();
+    assert!(bench.log().rest().unwrap());
+    assert!(bench.crash().is_empty());
+    assert_eq!(read_all(bench.log(), 0, Isolation::LogEnd), [0, 1, 2, 3]);
 }

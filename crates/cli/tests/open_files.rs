@@ -1,0 +1,98 @@
+//! Nothing that clients make the program hold open takes the descriptors that its logs need: a log directory goes offline when a file cannot be opened.
+
+use std::path::Path;
+
+use batch::BatchBuilder;
+use testkit::{BrokerProcess, Client, eventually, produce_request};
+use tokio::net::TcpStream;
+use types::ErrorCode;
+use wire::create_topics_request::Topic;
+use wire::{CreateTopicsRequest, FetchRequest, ProduceRequest, fetch_request};
+
+const LIMIT: usize = 256;
+const TOPIC: &str = "t";
+/// A segment is closed when a batch is so much later than its first.
+const LATER_MS: i64 = 8 * 86_400_000;
+const KEEPING: (&str, &str) = ("log.retention.ms", "-1");
+
+async fn start(set: &[(&str, &str)]) -> (BrokerProcess, Client) {
+    let program = Path::new(env!("CARGO_BIN_EXE_vltava"));
+    let mut process = BrokerProcess::prepare(program, set).with_open_files(LIMIT).keeping_log();
+    process.format();
+    process.start().await;
+    let mut client = Client::connect(process.address()).await;
+    let topic =
+        Topic { name: TOPIC.into(), num_partitions: 2 * LIMIT as i32, replication_factor: 1, ..Topic::default() };
+    client.ask(5, &CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..Default::default() }).await;
+    (process, client)
+}
+
+/// Writes a record that begins a segment of its own if its number is higher than those before.
+async fn write(client: &mut Client, partition: usize, number: usize) -> ErrorCode {
+    let mut builder = BatchBuilder::new(0);
+    builder.append(1 + number as i64 * LATER_MS, None, None, &[]);
+    let mut request = ProduceRequest { acks: 1, ..produce_request(TOPIC, partition as i32, &["replaced"]) };
+    request.topic_data[0].partition_data[0].records = Some(builder.build().expect("a batch").into());
+    ErrorCode::from_code(client.ask(9, &request).await.responses[0].partition_responses[0].error_code)
+}
+
+/// A clean stop writes all that a node has, and opens a file for each.
+fn stop(mut process: BrokerProcess) {
+    process.stop();
+    let log = process.log();
+    assert!(!log.contains("offline"), "{log}");
+}
+
+#[tokio::test]
+async fn connections_leave_room_for_logs() {
+    let (process, mut client) = start(&[KEEPING]).await;
+    let mut strangers = Vec::new();
+    for _ in 0..LIMIT {
+        strangers.push(TcpStream::connect(process.address()).await.expect("the node listens"));
+    }
+    eventually("the last are sent away", async || process.log().contains("ulimit -n")).await;
+    for partition in 0..LIMIT / 16 {
+        assert_eq!(write(&mut client, partition, 0).await, ErrorCode::None);
+    }
+    stop(process);
+}
+
+#[tokio::test]
+async fn more_segments_than_descriptors_are_written_and_read() {
+    let (process, mut client) = start(&[KEEPING]).await;
+    for number in 0..2 * LIMIT {
+        assert_eq!(write(&mut client, 0, number).await, ErrorCode::None, "{number}");
+    }
+    for fetch_offset in 0..2 * LIMIT as i64 {
+        let wanted = fetch_request::Partition { fetch_offset, partition_max_bytes: 1, ..Default::default() };
+        let topic = fetch_request::Topic { topic: TOPIC.into(), partitions: vec![wanted], ..Default::default() };
+        let request = FetchRequest { replica_id: -1, max_bytes: 1, topics: vec![topic], ..Default::default() };
+        assert_eq!(client.ask(4, &request).await.responses[0].partitions[0].error_code, 0, "{fetch_offset}");
+    }
+    stop(process);
+}
+
+#[tokio::test]
+async fn partitions_beyond_the_descriptors_are_refused_and_the_others_go_on() {
+    let (process, mut client) = start(&[KEEPING]).await;
+    let mut written = 0;
+    while write(&mut client, written, 0).await == ErrorCode::None {
+        written += 1;
+    }
+    assert!((LIMIT / 2..LIMIT).contains(&written), "{written}");
+    assert_eq!(write(&mut client, written, 0).await, ErrorCode::KafkaStorageError);
+    let mut newcomer = Client::connect(process.address()).await;
+    assert_eq!(write(&mut newcomer, 0, 1).await, ErrorCode::None);
+    eventually("the log says why", async || process.log().contains("ulimit -n")).await;
+    stop(process);
+}
+
+#[tokio::test]
+async fn idle_logs_make_room_for_others_and_for_retention() {
+    let often = [("log.flush.offset.checkpoint.interval.ms", "100"), ("log.retention.check.interval.ms", "100")];
+    let (process, mut client) = start(&often).await;
+    for partition in 0..LIMIT + LIMIT / 8 {
+        eventually("there is room", async || write(&mut client, partition, 0).await == ErrorCode::None).await;
+    }
+    stop(process);
+}

@@ -1,0 +1,65 @@
+//! `Descriptors`: how many of the files and sockets that this process may have open are in use.
+//!
+//! A log directory goes offline when one of its files cannot be opened. So whatever clients can make a node hold stops short of the limit, the less
+//! important things first, and the last sixteenth is for files that are open for a moment.
+//!
+//! Nothing is counted: the system hands out the lowest number that is free, so the next one says how many below it are taken.
+
+use std::os::fd::{AsRawFd, RawFd};
+
+use rustix::fs::{Mode, OFlags};
+
+use crate::host::open_file_limit;
+
+/// How far the descriptors are used up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Descriptors {
+    /// Less than half are in use.
+    Plenty,
+    /// Half or more: files of closed segments do not stay open.
+    Half,
+    /// Three quarters: no further log is opened for a producer, and idle ones are closed.
+    Few,
+    /// Seven eighths: no further connection is taken, and only the logs of coordinators are opened.
+    Scarce,
+    /// Fifteen sixteenths: nothing is opened that would stay open, but for the metadata log.
+    Exhausted,
+}
+
+impl Descriptors {
+    /// As they are now. Takes three system calls.
+    pub fn now() -> Descriptors {
+        match rustix::fs::open("/dev/null", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty()) {
+            Ok(next) => Descriptors::when_opening(&next),
+            Err(rustix::io::Errno::MFILE | rustix::io::Errno::NFILE) => Descriptors::Exhausted,
+            Err(_) => Descriptors::Plenty,
+        }
+    }
+
+    /// As they were when this file or socket was opened.
+    pub fn when_opening(opened: &impl AsRawFd) -> Descriptors {
+        Descriptors::of(opened.as_raw_fd(), open_file_limit())
+    }
+
+    fn of(number: RawFd, limit: u64) -> Descriptors {
+        match u64::from(number.unsigned_abs()) * 16 / limit.max(1) {
+            0..8 => Descriptors::Plenty,
+            8..12 => Descriptors::Half,
+            12..14 => Descriptors::Few,
+            14 => Descriptors::Scarce,
+            _ => Descriptors::Exhausted,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Descriptors::{self, *};
+
+    #[test]
+    fn the_steps_are_parts_of_the_limit() {
+        let steps = [511, 512, 767, 768, 895, 896, 959, 960].map(|number| Descriptors::of(number, 1024));
+        assert_eq!(steps, [Plenty, Half, Half, Few, Few, Scarce, Scarce, Exhausted]);
+        assert_eq!(Descriptors::of(i32::MAX, u64::MAX), Plenty);
+    }
+}
