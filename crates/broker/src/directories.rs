@@ -396,31 +396,28 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn only_so_many_removals_wait() {
+    /// Removals of ever more deleted logs.
+    fn deleted_logs() -> impl Iterator<Item = Removal> {
         let (disk, path) = (Disk::memory(), Path::new("/d"));
         LogDirectory::format(&disk, path, "c", 1).unwrap();
         let directory = LogDirectory::open(&disk, path, "c", 1, Clock::manual(0)).unwrap();
-        let mut removals = Removals::default();
-        let may_wait = |number: &i32| {
-            let log = directory.create_log(TopicPartition::new("t", *number), Uuid::ZERO, Arc::default());
+        (0..).map(move |number| {
+            let log = directory.create_log(TopicPartition::new("t", number), Uuid::ZERO, Arc::default());
             log.roll().unwrap();
-            removals.add(log.delete().unwrap().unwrap()).1
-        };
-        assert_eq!((0..5_000).take_while(may_wait).count(), Removals::MOST_WAITING);
+            log.delete().unwrap().unwrap()
+        })
+    }
+
+    #[test]
+    fn only_so_many_removals_wait() {
+        let mut removals = Removals::default();
+        let may_wait = deleted_logs().take(5_000).map(|removal| removals.add(removal).1);
+        assert_eq!(may_wait.take_while(|&may_wait| may_wait).count(), Removals::MOST_WAITING);
     }
 
     #[test]
     fn one_thread_removes_all_that_is_due() {
-        let (disk, path) = (Disk::memory(), Path::new("/d"));
-        LogDirectory::format(&disk, path, "c", 1).unwrap();
-        let directory = LogDirectory::open(&disk, path, "c", 1, Clock::manual(0)).unwrap();
-        let mut removals = Removals::default();
-        for number in 0..3 {
-            let log = directory.create_log(TopicPartition::new("t", number), Uuid::ZERO, Arc::default());
-            log.roll().unwrap();
-            removals.waiting.insert(number as u64, log.delete().unwrap().unwrap());
-        }
+        let mut removals = Removals { waiting: (0..3).zip(deleted_logs()).collect(), ..Removals::default() };
         assert!(removals.fall_due(0), "somebody must begin");
         assert!(!removals.fall_due(1) && !removals.fall_due(7), "somebody has begun");
         assert!(removals.next_due().is_some() && removals.next_due().is_some() && removals.next_due().is_none());

@@ -11,11 +11,10 @@ use runtime::Descriptors;
 use storage::{Log, LogDirectory, StorageError};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use types::CLUSTER_METADATA;
 
 use super::ports::ending_certificates;
 use super::{register, room};
-use types::CLUSTER_METADATA;
-
 use crate::authentication::{Bearer, Encryption};
 use crate::compaction;
 use crate::memory;

@@ -118,7 +118,7 @@ impl OpenLog {
         let limit = memory.0.producer_limit;
         let is_full = memory.is_full();
         // A producer that is not known may begin with any number: a batch must not overtake the one that was refused before it.
-        let may_overtake = sequence != 0 && self.refused_at.is_some_and(|at| clock.monotonic() < at + ON_THEIR_WAY);
+        let may_overtake = sequence != 0 && self.has_just_refused(clock);
         if !(is_full || may_overtake) || self.producers.knows(producer_id) {
             return Ok(());
         }
@@ -126,6 +126,11 @@ impl OpenLog {
             self.refused_at = Some(clock.monotonic());
         }
         Err(StorageError::TooManyProducers { limit })
+    }
+
+    /// May batches still be on their way that were sent behind one that was refused?
+    pub(super) fn has_just_refused(&self, clock: &Clock) -> bool {
+        self.refused_at.is_some_and(|at| clock.monotonic() < at + ON_THEIR_WAY)
     }
 
     /// Is the producer of this batch to be remembered? A marker cannot be refused. Where there is no room, one that ends nothing here leaves no

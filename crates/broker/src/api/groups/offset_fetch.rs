@@ -14,8 +14,7 @@ use wire::offset_fetch_response::{
 use wire::{OffsetFetchRequest, OffsetFetchResponse};
 
 use super::ask;
-use crate::api::once::Seen;
-use crate::api::once::once;
+use crate::api::once::{Seen, once};
 use crate::api::together::{AT_ONCE, together};
 use crate::router::Context;
 

@@ -29,10 +29,10 @@ const MATCHING: Duration = Duration::from_secs(5);
 
 pub(crate) async fn handle(context: Context, request: ListTransactionsRequest) -> ListTransactionsResponse {
     let refused = |code: ErrorCode| ListTransactionsResponse { error_code: code.code(), ..Default::default() };
-    let pattern = match request.transactional_id_pattern.filter(|text| !text.is_empty()) {
-        Some(text) if text.len() > PATTERN_LENGTH => return refused(ErrorCode::InvalidRegularExpression),
-        Some(text) => Some((text, context.node.memory.work.aside().await)),
-        None => None,
+    let pattern = match expression(request.transactional_id_pattern) {
+        Ok(Some(text)) => Some((text, context.node.memory.work.aside().await)),
+        Ok(None) => None,
+        Err(code) => return refused(code),
     };
     let (known, unknown): (Vec<Str>, Vec<Str>) =
         request.state_filters.into_iter().partition(|name| State::from_name(name).is_some());
@@ -79,6 +79,14 @@ pub(crate) async fn handle(context: Context, request: ListTransactionsRequest) -
     }
 }
 
+/// The text of the request's expression; none where it is empty.
+fn expression(text: Option<Str>) -> Result<Option<Str>, ErrorCode> {
+    match text.filter(|text| !text.is_empty()) {
+        Some(text) if text.len() > PATTERN_LENGTH => Err(ErrorCode::InvalidRegularExpression),
+        text => Ok(text),
+    }
+}
+
 /// Those whose id the expression matches; none where it is no expression, or time is up.
 fn matching(text: &str, listed: Vec<ListedTransaction>, is_late: impl Fn() -> bool) -> Option<Vec<ListedTransaction>> {
     let pattern = pattern(text)?;
@@ -109,6 +117,8 @@ mod tests {
     fn a_pattern_matches_whole_ids() {
         let matches = |text, id| pattern(text).unwrap().is_match(id);
         assert!(matches("pay.*", "payments") && !matches("pay", "payments") && !matches("a|b", "ab"));
+        assert_eq!((expression(None), expression(Some(Str::EMPTY))), (Ok(None), Ok(None)));
+        assert_eq!(expression(Some("a".repeat(2_000).into())), Err(ErrorCode::InvalidRegularExpression));
         for text in ["(", "a)|(b", "(?:a{1000}){1000}"] {
             assert!(pattern(text).is_none(), "{text}");
         }

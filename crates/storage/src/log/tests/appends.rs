@@ -390,3 +390,12 @@ fn a_log_that_has_rested_goes_on_where_it_was() {
     assert!(bench.crash().is_empty());
     assert_eq!(read_all(bench.log(), 0, Isolation::LogEnd), [0, 1, 2, 3]);
 }
+
+#[test]
+fn a_log_does_not_rest_while_a_batch_could_overtake_one_that_it_has_refused() {
+    let bench = Bench::new(LogOptions { memory: LogMemory::new(1, usize::MAX), ..LogOptions::default() });
+    let send = |id| bench.log().append(Append::from_client(from_producer(id, 0, 0, 1, false), 0));
+    assert!(send(1).is_ok() && send(2).is_err());
+    bench.checkpoint();
+    assert!(!bench.log().rest().unwrap());
+}
