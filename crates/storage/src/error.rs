@@ -41,6 +41,14 @@ pub enum StorageError {
     /// The descriptors that are left are kept for what the node cannot do without.
     #[error("this node has nearly as many files open as it may: raise the limit (ulimit -n)")]
     TooManyFiles,
+    /// A batch was refused a moment ago, which may have been an earlier one of this producer, whom the log does not know.
+    #[error("batch {sequence} of producer {producer_id} must be sent again: one before it may just have been refused")]
+    MayOvertake {
+        /// The producer.
+        producer_id: i64,
+        /// Of the batch's first record.
+        sequence: i32,
+    },
     /// The directory failed earlier; nothing is written to it any more.
     #[error("the log directory is offline: {reason}")]
     Offline {
@@ -169,6 +177,17 @@ impl StorageError {
         matches!(self, StorageError::DiskFull { .. })
     }
 
+    /// Was something lacking that may be there again at the next try?
+    pub(crate) fn is_shortage(&self) -> bool {
+        matches!(
+            self,
+            StorageError::DiskFull { .. }
+                | StorageError::NearlyFull { .. }
+                | StorageError::TooManyProducers { .. }
+                | StorageError::TooManyFiles
+        )
+    }
+
     /// The code in the answer to the client.
     pub fn code(&self) -> ErrorCode {
         match self {
@@ -177,6 +196,7 @@ impl StorageError {
             | StorageError::NearlyFull { .. }
             | StorageError::TooManyProducers { .. }
             | StorageError::TooManyFiles
+            | StorageError::MayOvertake { .. }
             | StorageError::Offline { .. }
             | StorageError::Occupied { .. }
             | StorageError::Deleted { .. } => ErrorCode::KafkaStorageError,

@@ -54,13 +54,13 @@ impl Log {
     /// does not keep the others out, a write that fails fails for all that it held.
     pub fn append_all(&self, appends: &[Append]) -> Vec<Result<AppendInfo, StorageError>> {
         let mut writer = self.writer.lock();
-        let open = match self.opened(&mut writer) {
+        let open = match self.opened(&mut writer).inspect_err(|error| self.note_refusal(error)) {
             Ok(open) => open,
             Err(error) => return appends.iter().map(|_| Err(error.clone())).collect(),
         };
         let queue = |append: &Append| {
-            self.check_room_for(append.origin)?;
-            self.queue_in(open, append)
+            let queued = self.check_room_for(append.origin).and_then(|()| self.queue_in(open, append));
+            queued.inspect_err(|error| self.note_refusal(error))
         };
         let queued: Vec<_> = appends.iter().map(queue).collect();
         self.write_queue(open);
@@ -71,8 +71,8 @@ impl Log {
     /// with all others that were queued by then. Whoever queues must call that, and soon.
     pub fn queue(&self, append: &Append) -> Result<Queued, StorageError> {
         let mut writer = self.writer.lock();
-        let open = self.opened_for(&mut writer, append.origin)?;
-        self.queue_in(open, append)
+        let queued = self.opened_for(&mut writer, append.origin).and_then(|open| self.queue_in(open, append));
+        queued.inspect_err(|error| self.note_refusal(error))
     }
 
     /// Writes what is queued; [`Queued::written`] has the results.
@@ -91,8 +91,7 @@ impl Log {
     /// Did a write keep its thread waiting a short while ago? Then the next may, too, and does not belong on a thread that others
     /// wait for.
     pub fn is_slow(&self) -> bool {
-        let until = self.slow_until.load(Ordering::Relaxed);
-        until > 0 && self.clock.monotonic().as_nanos() < u128::from(until)
+        self.is_before(&self.slow_until)
     }
 
     /// A write began then and is over.
@@ -126,11 +125,11 @@ impl Log {
         if append.origin != Origin::RaftLeader {
             self.check_leadership(open, append.leader_epoch)?;
         }
-        let sent = append.batch.header();
-        if append.origin == Origin::Client && sent.has_producer_id() {
-            open.admit_producer(&options.memory, sent.producer_id(), sent.base_sequence(), &self.clock)?;
-        }
         let header = self.begin_group_for(open, append, &options)?;
+        // Only now: a new segment has the queue written, and where that failed, its producers are not known any more.
+        if append.origin == Origin::Client && header.has_producer_id() {
+            self.admit_producer(open, header.producer_id(), header.base_sequence())?;
+        }
         if options.transaction_verification
             && header.has_producer_id()
             && matches!(append.origin, Origin::Client | Origin::Coordinator { .. })

@@ -161,7 +161,7 @@ impl Log {
         if group.is_empty() {
             return Ok(());
         }
-        let written = self.write_and_take_in(open, &mut group);
+        let written = self.write_and_take_in(open, &mut group).inspect_err(|error| self.note_refusal(error));
         // Nobody else sets it.
         let _ = group.outcome.set(written.clone());
         written

@@ -3,18 +3,13 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 use batch::Header;
-use runtime::Clock;
 
 use super::Log;
 use super::writer::OpenLog;
 use crate::error::StorageError;
 use crate::options::LogOptions;
-
-/// So long after a refusal, batches may arrive that were sent before their producer heard of it.
-const ON_THEIR_WAY: Duration = Duration::from_secs(10);
 
 /// What the logs take whose options have it. Clones count together.
 #[derive(Clone, Debug)]
@@ -53,6 +48,11 @@ impl LogMemory {
 
     fn is_full(&self) -> bool {
         self.producer_bytes() >= self.0.producer_limit
+    }
+
+    /// An error where there is no room for one more producer. Forgetting another one instead would let its batches in twice.
+    pub(super) fn check_producers(&self) -> Result<(), StorageError> {
+        if self.is_full() { Err(StorageError::TooManyProducers { limit: self.0.producer_limit }) } else { Ok(()) }
     }
 
     /// Bytes that indexes take. [`Log::roll`] frees those of a log.
@@ -106,33 +106,6 @@ impl Drop for Counted {
 }
 
 impl OpenLog {
-    /// An error where the log would have to remember one more producer, whose batch has this sequence number, and there is no room for that.
-    /// Forgetting another one instead would let its batches in twice.
-    pub(super) fn admit_producer(
-        &mut self,
-        memory: &LogMemory,
-        producer_id: i64,
-        sequence: i32,
-        clock: &Clock,
-    ) -> Result<(), StorageError> {
-        let limit = memory.0.producer_limit;
-        let is_full = memory.is_full();
-        // A producer that is not known may begin with any number: a batch must not overtake the one that was refused before it.
-        let may_overtake = sequence != 0 && self.has_just_refused(clock);
-        if !(is_full || may_overtake) || self.producers.knows(producer_id) {
-            return Ok(());
-        }
-        if is_full {
-            self.refused_at = Some(clock.monotonic());
-        }
-        Err(StorageError::TooManyProducers { limit })
-    }
-
-    /// May batches still be on their way that were sent behind one that was refused?
-    pub(super) fn has_just_refused(&self, clock: &Clock) -> bool {
-        self.refused_at.is_some_and(|at| clock.monotonic() < at + ON_THEIR_WAY)
-    }
-
     /// Is the producer of this batch to be remembered? A marker cannot be refused. Where there is no room, one that ends nothing here leaves no
     /// trace, provided that a late batch of its producer will be verified, and so refused, by the coordinator.
     pub(super) fn remembers(&self, options: &LogOptions, batch: &Header) -> bool {

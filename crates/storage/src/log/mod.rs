@@ -9,6 +9,7 @@
 //! One writer at a time (`append`, `truncate`, `retention`), readers beside it (`read`, `timestamps`), syncs beside both
 //! (`sync`). `relocate` moves it to another log directory. `recovery` brings a directory into order before it is opened.
 
+mod admission;
 mod append;
 mod bookmarks;
 mod compaction;
@@ -158,6 +159,8 @@ pub struct Log {
     bookmarks: bookmarks::Bookmarks,
     /// On the clock's monotonic scale, in nanoseconds: writes may keep their thread waiting until then.
     slow_until: AtomicU64,
+    /// On the same scale: until then, batches may arrive that were sent behind one that was refused.
+    refused_until: AtomicU64,
     /// Producers that are remembered, as of the last write.
     producer_count: AtomicUsize,
     /// Held by the one who syncs; the others wait for the result.
@@ -240,6 +243,7 @@ impl Log {
             is_followed: AtomicBool::new(false),
             bookmarks: bookmarks::Bookmarks::default(),
             slow_until: AtomicU64::new(0),
+            refused_until: AtomicU64::new(0),
             producer_count: AtomicUsize::new(0),
             sync_turn: Mutex::new(()),
             maintenance: Mutex::new(()),
@@ -272,11 +276,17 @@ impl Log {
     }
 
     /// An error where records of this origin are refused at once: the directory is offline, or has too little room.
-    pub fn check_room_for(&self, origin: Origin) -> Result<(), StorageError> {
+    fn check_room_for(&self, origin: Origin) -> Result<(), StorageError> {
         match origin.refused_at() {
             Some(room) => self.home.check_room(room),
             None => self.home.check(),
         }
+    }
+
+    /// Is it earlier than this, in nanoseconds on the clock's monotonic scale? While that was never set, the clock is not asked.
+    fn is_before(&self, until: &AtomicU64) -> bool {
+        let until = until.load(Ordering::Relaxed);
+        until > 0 && self.clock.monotonic().as_nanos() < u128::from(until)
     }
 
     /// The options in force.
@@ -384,9 +394,8 @@ impl Log {
         let now = self.clock.now_ms();
         // What is queued counts: it has its place, and nothing here needs the file.
         let mut writer = self.writer.lock();
-        let open = self.opened_with_queue(&mut writer)?;
-        let memory = &self.options.load().memory;
-        open.admit_producer(memory, producer_id, sequence, &self.clock)?;
+        let open = self.opened_with_queue(&mut writer).inspect_err(|error| self.note_refusal(error))?;
+        self.admit_producer(open, producer_id, sequence).inspect_err(|error| self.note_refusal(error))?;
         let guard = open.producers.begin_verification(producer_id, epoch, sequence, supports_epoch_bump, now);
         self.count_memory(open);
         Ok(guard)

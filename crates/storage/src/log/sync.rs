@@ -217,9 +217,7 @@ impl Log {
             return Ok(false);
         };
         let is_idle = |open: &&mut OpenLog| {
-            // No file has these.
-            let expects_more = open.producers.is_verifying() || open.has_just_refused(&self.clock);
-            open.queue.is_none() && !expects_more && self.recovery_point() >= self.log_end_offset()
+            open.queue.is_none() && !open.producers.is_verifying() && self.recovery_point() >= self.log_end_offset()
         };
         let Some(open) = writer.opened().filter(is_idle) else { return Ok(false) };
         self.finish_writing(open)?;

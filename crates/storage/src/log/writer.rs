@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use runtime::{Clock, Descriptors, File};
 use types::{CLUSTER_METADATA, NO_TIMESTAMP, Offset, TimestampMs, is_internal};
@@ -39,8 +38,6 @@ pub(crate) struct OpenLog {
     /// Batches that have their place and wait to be written together.
     pub queue: Option<Group>,
     pub counted: Option<Counted>,
-    /// When a producer was last refused for want of memory, on the clock's monotonic scale.
-    pub refused_at: Option<Duration>,
 }
 
 /// The segment that is written.
@@ -151,7 +148,7 @@ impl Log {
             self.publish(|_, transactions| {
                 transactions.reset(producers.open_transactions().map(|(offset, _)| offset));
             });
-            return Ok(OpenLog { active, producers, queue: None, counted: None, refused_at: None });
+            return Ok(OpenLog { active, producers, queue: None, counted: None });
         }
         self.home.make()?;
         self.home.write_identity(self.topic_id)?;
@@ -159,7 +156,7 @@ impl Log {
         let active = self.begin_segment(state.end.offset, |segments, segment| {
             segments.push(segment);
         })?;
-        Ok(OpenLog { active, producers, queue: None, counted: None, refused_at: None })
+        Ok(OpenLog { active, producers, queue: None, counted: None })
     }
 
     fn open_active(&self, segment: Arc<Segment>, size: u64) -> Result<Active, StorageError> {

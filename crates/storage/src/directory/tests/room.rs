@@ -1,6 +1,7 @@
 //! A disk that fills up: who is refused when, what goes on, and what comes back.
 
 use runtime::{Fault, Open, SimulatedDisk};
+use types::ErrorCode;
 
 use super::*;
 use crate::log::{Isolation, Origin};
@@ -73,6 +74,28 @@ fn producers_are_refused_first_then_coordinators_and_room_lets_them_in_again() {
             }
         };
         assert_eq!((takes(Origin::Client), takes(COORDINATOR)), (producers, coordinators), "{left}");
+    }
+}
+
+#[test]
+fn no_batch_overtakes_one_that_was_refused_for_want_of_room() {
+    // Refused before the write, and by it.
+    for is_foreseen in [true, false] {
+        let bench = Bench::new();
+        let send = |sequence| {
+            let mut builder = BatchBuilder::new(0).producer(1, 0, sequence);
+            builder.append(1, None, Some(b"v"), &[]);
+            bench.append(builder, Origin::Client).map_err(|error| error.code())
+        };
+        bench.write(Origin::Client).unwrap();
+        bench.leave(0);
+        if is_foreseen {
+            bench.look();
+        }
+        assert_eq!(send(0), Err(ErrorCode::KafkaStorageError));
+        bench.leave(50_000);
+        bench.look();
+        assert_eq!((send(1), send(0), send(1)), (Err(ErrorCode::KafkaStorageError), Ok(()), Ok(())), "{is_foreseen}");
     }
 }
 

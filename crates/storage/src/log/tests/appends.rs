@@ -392,10 +392,14 @@ fn a_log_that_has_rested_goes_on_where_it_was() {
 }
 
 #[test]
-fn a_log_does_not_rest_while_a_batch_could_overtake_one_that_it_has_refused() {
+fn a_log_that_has_rested_still_knows_that_it_has_just_refused_a_batch() {
     let bench = Bench::new(LogOptions { memory: LogMemory::new(1, usize::MAX), ..LogOptions::default() });
-    let send = |id| bench.log().append(Append::from_client(from_producer(id, 0, 0, 1, false), 0));
-    assert!(send(1).is_ok() && send(2).is_err());
+    let send = |id, sequence| bench.log().append(Append::from_client(from_producer(id, 0, sequence, 1, false), 0));
+    assert!(send(1, 0).is_ok() && send(2, 0).is_err());
+    bench.log().expire_producers_after(0);
     bench.checkpoint();
-    assert!(!bench.log().rest().unwrap());
+    assert!(bench.log().rest().unwrap());
+    assert!(matches!(send(2, 1), Err(StorageError::MayOvertake { .. })));
+    bench.clock.advance(Duration::from_secs(10));
+    assert!(send(2, 1).is_ok(), "nothing is on its way for so long");
 }
