@@ -16,6 +16,8 @@ pub struct Tally {
     pub classic_rebalances: u64,
     /// Epochs that groups of the consumer protocol have begun: each is a rebalance.
     pub consumer_rebalances: u64,
+    /// Times that such a group went on with what it had, because there was no memory for what it should have.
+    pub targets_put_off: u64,
 }
 
 impl Tally {

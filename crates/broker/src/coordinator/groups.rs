@@ -3,6 +3,7 @@
 //! Offsets that are committed in a transaction stand in transactional batches, and its end is a control batch, as in any partition.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use batch::{BatchBuilder, BatchError, BatchView, EndTransactionMarker, NO_SEQUENCE, Record, Records};
 use bytes::Bytes;
@@ -87,6 +88,8 @@ pub(crate) struct GroupCounts {
     deleted: Counter,
     classic_rebalances: Counter,
     consumer_rebalances: Counter,
+    /// A group has gone without its assignment since that was last said.
+    lacks_memory: AtomicBool,
 }
 
 impl GroupCounts {
@@ -96,6 +99,18 @@ impl GroupCounts {
         self.deleted.add(tally.offsets_deleted);
         self.classic_rebalances.add(tally.classic_rebalances);
         self.consumer_rebalances.add(tally.consumer_rebalances);
+        if tally.targets_put_off > 0 {
+            self.lacks_memory.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Says so where a group has gone without its assignment since the last call: its members hear of no error.
+    pub(crate) fn warn_of_memory(&self) {
+        if self.lacks_memory.swap(false, Ordering::Relaxed) {
+            tracing::warn!(
+                "a group has no memory for its partitions, and stays Assigning with those that it has: raise vltava.group.memory.bytes, or vltava.memory.bytes"
+            );
+        }
     }
 
     /// Every count, under Kafka's name for what is counted.

@@ -21,8 +21,8 @@ use crate::memory;
 use crate::moves;
 use crate::node::Node;
 
-/// How often the memory of producers is looked at.
-const PRODUCERS_CHECK: Duration = Duration::from_secs(30);
+/// How often the memory of producers and of groups is looked at.
+const MEMORY_CHECK: Duration = Duration::from_secs(30);
 
 /// How often logs with `flush.ms` or with padding are looked at, and the memory of indexes.
 const FLUSH_CHECK: Duration = Duration::from_secs(1);
@@ -66,7 +66,10 @@ pub(super) fn spawn(node: &Arc<Node>, tasks: &TaskTracker, stop: &CancellationTo
         memory::logs::warn_of_segments(node);
     });
     repeat_blocking(node, tasks, stop, FLUSH_CHECK, spare_descriptors);
-    repeat_blocking(node, tasks, stop, PRODUCERS_CHECK, memory::logs::forget_producers);
+    repeat_blocking(node, tasks, stop, MEMORY_CHECK, |node| {
+        memory::logs::forget_producers(node);
+        node.groups.counted().decisions.warn_of_memory();
+    });
     tasks.spawn(compaction::run(node.clone(), tasks.clone(), stop.clone()));
     if node.doors.iter().any(|door| door.encryption().is_some()) {
         repeat_blocking(node, tasks, stop, STORES_CHECK, |node| {

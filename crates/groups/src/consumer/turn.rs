@@ -78,9 +78,9 @@ impl<'a> Turn<'a> {
     /// By how many bytes the draft lets the group grow, if there is memory for that. Members who say more than before leave room for the
     /// topics of those who are there.
     pub(super) fn check_memory(&self, draft: &Draft<'_>) -> Result<usize, Refusal> {
-        let (before, after) = (self.consumer_group(&draft.id), draft.group());
-        let growth = after.bytes().saturating_sub(before.map_or(0, ConsumerGroup::bytes));
-        let says_more = after.said_bytes() > before.map_or(0, ConsumerGroup::said_bytes);
+        let before = self.consumer_group(&draft.id).map_or(0, ConsumerGroup::bytes);
+        let growth = draft.group().bytes().saturating_sub(before);
+        let says_more = self.says_more(draft);
         let limit = self.soft.options.max_member_bytes;
         let limit = if says_more { for_newcomers(limit) } else { limit };
         if growth == 0 || self.soft.usage.member_bytes().saturating_add(growth) <= limit {
@@ -92,9 +92,14 @@ impl<'a> Turn<'a> {
         Err(Refusal::new(code, message))
     }
 
+    /// Do members join in this draft, or subscribe to more?
+    fn says_more(&self, draft: &Draft<'_>) -> bool {
+        draft.group().said_bytes() > self.consumer_group(&draft.id).map_or(0, ConsumerGroup::said_bytes)
+    }
+
     /// Computes the target for the group's epoch where that is due. Without memory for it, who asks for more is refused; the others go on with what they
     /// have, and the next heartbeat tries again.
-    pub(super) fn retarget(&self, draft: &mut Draft<'_>) -> Result<Target, Refusal> {
+    pub(super) fn retarget(&mut self, draft: &mut Draft<'_>) -> Result<Target, Refusal> {
         if draft.group().epoch <= draft.group().target_epoch {
             return Ok(Target::Current);
         }
@@ -103,8 +108,11 @@ impl<'a> Turn<'a> {
         let target = tried.update_target(&self.soft.topics, self.soft.options.of_group(&draft.id), self.now.wall_ms);
         match self.check_memory(&tried) {
             Ok(_) => *draft = tried,
-            Err(refusal) if refusal.code == ErrorCode::GroupMaxSizeReached => return Err(refusal),
-            Err(_) => return Ok(Target::Current),
+            Err(refusal) if self.says_more(&tried) => return Err(refusal),
+            Err(_) => {
+                self.soft.tally.targets_put_off += 1;
+                return Ok(Target::Current);
+            }
         }
         Ok(target)
     }
