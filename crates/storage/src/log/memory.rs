@@ -10,6 +10,7 @@ use super::Log;
 use super::writer::OpenLog;
 use crate::error::StorageError;
 use crate::options::LogOptions;
+use crate::producers::Producers;
 
 /// What the logs take whose options have it. Clones count together.
 #[derive(Clone, Debug)]
@@ -117,11 +118,15 @@ impl OpenLog {
 impl Log {
     /// Brings its part of the counts up to date. Tables grow by doubling, so this seldom touches what all logs share.
     pub(super) fn count_memory(&self, open: &mut OpenLog) {
-        let (producers, index) = (open.producers.bytes(), open.active.segment.index_memory());
-        let part = Part { producers, index, segments: self.segment_count() };
+        self.count(&mut open.counted, &open.producers, open.active.segment.index_memory());
+    }
+
+    /// The same, with so many bytes of index.
+    pub(super) fn count(&self, counted: &mut Option<Counted>, producers: &Producers, index: usize) {
+        let part = Part { producers: producers.bytes(), index, segments: self.segment_count() };
         let memory = &self.options.load().memory;
-        if !open.counted.as_ref().is_some_and(|it| (&it.of, it.part) == (memory, part)) {
-            open.counted = Some(Counted::new(memory, part));
+        if !counted.as_ref().is_some_and(|it| (&it.of, it.part) == (memory, part)) {
+            *counted = Some(Counted::new(memory, part));
         }
     }
 

@@ -416,6 +416,10 @@ impl Log {
             open.producers.expire(now, expired_before);
             self.count_memory(open);
             self.producer_count.store(open.producers.len(), Ordering::Relaxed);
+        } else if let Some(resting) = writer.resting() {
+            resting.producers.expire(now, expired_before);
+            self.count(&mut resting.counted, &resting.producers, 0);
+            self.producer_count.store(resting.producers.len(), Ordering::Relaxed);
         }
     }
 

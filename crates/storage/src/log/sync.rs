@@ -220,10 +220,12 @@ impl Log {
             open.queue.is_none() && !open.producers.is_verifying() && self.recovery_point() >= self.log_end_offset()
         };
         let Some(open) = writer.opened().filter(is_idle) else { return Ok(false) };
-        self.finish_writing(open)?;
-        writer.let_go();
+        // However far it gets, nothing may be appended before the index is opened again.
+        let finished = self.finish_writing(open);
+        self.count_memory(open);
+        writer.rest();
         self.release_files();
-        Ok(true)
+        finished.map(|()| true)
     }
 
     /// Leaves the files as the next writer wants to find them, in this process or another.

@@ -26,8 +26,17 @@ const FEW_SEGMENTS: usize = 4;
 #[derive(Debug, Default)]
 pub(crate) struct Writer {
     open: Option<Box<OpenLog>>,
+    /// Never beside `open`.
+    resting: Option<Box<Resting>>,
     closed: bool,
     deleted: bool,
+}
+
+/// What a log keeps while its files are closed. On disk alone its producers would take no part of the node's memory until the next use, and not expire.
+#[derive(Debug)]
+pub(crate) struct Resting {
+    pub producers: Producers,
+    pub counted: Option<Counted>,
 }
 
 /// A log that is open for writing.
@@ -58,14 +67,26 @@ impl Writer {
         self.open.as_deref_mut()
     }
 
-    /// The log is opened anew at its next use.
+    /// What the log has kept, where it rests.
+    pub(crate) fn resting(&mut self) -> Option<&mut Resting> {
+        self.resting.as_deref_mut()
+    }
+
+    /// The log's files are opened anew at its next use.
+    pub(crate) fn rest(&mut self) {
+        if let Some(open) = self.open.take() {
+            self.resting = Some(Box::new(Resting { producers: open.producers, counted: open.counted }));
+        }
+    }
+
+    /// The log is opened anew at its next use, from what is on disk.
     pub(crate) fn let_go(&mut self) {
-        self.open = None;
+        (self.open, self.resting) = (None, None);
     }
 
     /// Closes the log: nothing is written any more, or what was said about it at the close would not be true.
     pub(crate) fn close(&mut self) {
-        self.open = None;
+        self.let_go();
         self.closed = true;
     }
 
@@ -75,7 +96,7 @@ impl Writer {
 
     /// Closes the log for good; false where it was before.
     pub(crate) fn delete(&mut self) -> bool {
-        self.open = None;
+        self.let_go();
         !std::mem::replace(&mut self.deleted, true)
     }
 }
@@ -124,7 +145,8 @@ impl Log {
                 Origin::Client => Descriptors::Few,
                 _ => Descriptors::Scarce,
             })?;
-            self.count_memory(writer.open.insert(Box::new(self.open_now()?)));
+            let open = self.open_now(&mut writer.resting)?;
+            self.count_memory(writer.open.insert(Box::new(open)));
         }
         match writer.open.as_deref_mut() {
             Some(open) => Ok(open),
@@ -137,18 +159,23 @@ impl Log {
         if &*self.home.partition.topic == CLUSTER_METADATA { Ok(()) } else { self.home.check_descriptors(refused_at) }
     }
 
-    fn open_now(&self) -> Result<OpenLog, StorageError> {
+    fn open_now(&self, resting: &mut Option<Box<Resting>>) -> Result<OpenLog, StorageError> {
         let state = self.state.load();
         let options = self.options.load();
         self.with_epochs(|_| ())?;
         if let Some(segment) = state.active() {
             segment.load_index()?;
             let active = self.open_active(segment.clone(), state.size_of(state.segments.len() - 1))?;
-            let producers = load_producers(&self.home, &state, options.max_producers)?;
+            let Resting { producers, counted } = match resting.take() {
+                Some(kept) => *kept,
+                None => {
+                    Resting { producers: load_producers(&self.home, &state, options.max_producers)?, counted: None }
+                }
+            };
             self.publish(|_, transactions| {
                 transactions.reset(producers.open_transactions().map(|(offset, _)| offset));
             });
-            return Ok(OpenLog { active, producers, queue: None, counted: None });
+            return Ok(OpenLog { active, producers, queue: None, counted });
         }
         self.home.make()?;
         self.home.write_identity(self.topic_id)?;

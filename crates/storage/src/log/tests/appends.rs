@@ -403,3 +403,47 @@ fn a_log_that_has_rested_still_knows_that_it_has_just_refused_a_batch() {
     bench.clock.advance(Duration::from_secs(10));
     assert!(send(2, 1).is_ok(), "nothing is on its way for so long");
 }
+
+#[test]
+fn the_producers_of_a_log_that_rests_take_memory_until_they_expire() {
+    let memory = LogMemory::default();
+    let bench = Bench::new(LogOptions { memory: memory.clone(), ..LogOptions::default() });
+    bench.log().append(Append::from_client(from_producer(1, 0, 0, 1, false), 0)).unwrap();
+    bench.checkpoint();
+    let taken = memory.producer_bytes();
+    assert!(bench.log().rest().unwrap());
+    assert_eq!((memory.producer_bytes(), memory.segments(), memory.index_bytes()), (taken, 1, 0));
+    bench.log().expire_producers_after(0);
+    assert_eq!(memory.producer_bytes(), 0);
+    assert!(bench.log().active_producers().unwrap().is_empty());
+}
+
+#[test]
+fn a_log_that_could_not_come_to_rest_still_keeps_its_index() {
+    // Whichever step finds the disk full.
+    for operation in 0.. {
+        let simulated = SimulatedDisk::new(1);
+        let bench = Bench::on(simulated.disk(), LogOptions::default());
+        let send = |epoch, timestamp| bench.log().append(Append::from_client(plain(1, 10, timestamp), epoch)).unwrap();
+        for epoch in 0..3 {
+            send(epoch, 1_000);
+        }
+        bench.log().advance_high_watermark(3);
+        bench.checkpoint();
+        bench.log().delete_records_before(2).unwrap();
+        simulated.fail_after(operation, Fault::Full);
+        let _ = bench.log().rest();
+        if !simulated.faulted() {
+            break;
+        }
+        simulated.clear_faults();
+        simulated.set_full(false);
+        if bench.directory.as_ref().unwrap().failure().is_some() {
+            continue;
+        }
+        send(2, 5_000);
+        bench.log().advance_high_watermark(4);
+        let found = bench.log().offset_for_timestamp(5_000, u64::MAX).unwrap();
+        assert_eq!(found.map(|it| it.offset), Some(3), "operation {operation}");
+    }
+}
