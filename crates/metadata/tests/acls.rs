@@ -3,7 +3,7 @@
 mod support;
 
 use metadata::controller::*;
-use security::{Acl, AclFilter, Granted, PatternType, Permission, ResourceType};
+use security::{Acl, AclFilter, Granted, PatternType, Permission, RawFilter, ResourceType};
 use support::*;
 use types::{ErrorCode, Str};
 
@@ -22,7 +22,10 @@ fn entry(topic: String) -> Acl {
 }
 
 fn delete(cluster: &mut Cluster, filters: usize) -> Vec<Result<usize, ErrorCode>> {
-    let filters = vec![AclFilter::default(); filters];
+    delete_by(cluster, vec![AclFilter::default(); filters])
+}
+
+fn delete_by(cluster: &mut Cluster, filters: Vec<AclFilter>) -> Vec<Result<usize, ErrorCode>> {
     let Answer::DeleteAcls(results) = cluster.ask(Command::DeleteAcls(DeleteAcls { filters })) else {
         panic!("another answer")
     };
@@ -39,6 +42,17 @@ fn the_answer_to_a_deletion_has_bounds() {
 
     let refused = delete(&mut cluster, 101);
     assert!(refused.len() == 101 && refused.iter().all(|result| *result == Err(ErrorCode::InvalidRequest)));
+    let of_groups = RawFilter {
+        resource_type: 3,
+        pattern_type: 1,
+        operation: 1,
+        permission_type: 1,
+        resource_name: None,
+        principal: None,
+        host: None,
+    };
+    let in_vain = delete_by(&mut cluster, vec![AclFilter::read(of_groups).unwrap(); 20_001]);
+    assert_eq!(in_vain[0], Err(ErrorCode::InvalidRequest), "each would be held against each entry");
     assert_eq!(cluster.image().acls().len(), ENTRIES, "nothing is gone");
     assert_eq!(delete(&mut cluster, 2), [Ok(ENTRIES), Ok(ENTRIES)], "each filter is told what it means");
     assert!(cluster.image().acls().is_empty());

@@ -57,8 +57,12 @@ fn limit_user(cluster: &mut Cluster, user: &Str, value: Option<f64>) -> Result<(
 }
 
 fn add_user(cluster: &mut Cluster, user: &Str) -> Result<(), ErrorCode> {
+    add_salted_user(cluster, user, b"salt")
+}
+
+fn add_salted_user(cluster: &mut Cluster, user: &Str, salt: &[u8]) -> Result<(), ErrorCode> {
     let credential = ScramCredential {
-        salt: b"salt".to_vec(),
+        salt: salt.to_vec(),
         stored_key: b"stored".to_vec(),
         server_key: b"server".to_vec(),
         iterations: 4096,
@@ -76,11 +80,15 @@ fn alter_users(cluster: &mut Cluster, command: AlterScramCredentials) -> Result<
 }
 
 fn add_token(cluster: &mut Cluster, owner: &Str) -> Result<TokenTimes, ErrorCode> {
+    add_token_of(cluster, "token", owner, 1)
+}
+
+fn add_token_of(cluster: &mut Cluster, id: &str, owner: &Str, renewers: usize) -> Result<TokenTimes, ErrorCode> {
     let command = CreateDelegationToken {
-        token_id: Str::from("token"),
+        token_id: Str::from(id),
         owner: owner.clone(),
         requester: owner.clone(),
-        renewers: vec![owner.clone()],
+        renewers: vec![owner.clone(); renewers],
         max_lifetime_ms: -1,
     };
     match cluster.ask(Command::CreateDelegationToken(command)) {
@@ -109,7 +117,7 @@ fn entries_have_a_limit_in_bytes_whatever_they_are() {
     let long = Str::from("n".repeat(15_000));
     assert_eq!(limit_user(&mut cluster, &long, Some(1.0)), Err(ErrorCode::PolicyViolation));
     assert_eq!(add_user(&mut cluster, &long), Err(ErrorCode::PolicyViolation));
-    assert_eq!(add_token(&mut cluster, &Str::from("n".repeat(5_000))), Err(ErrorCode::PolicyViolation));
+    assert_eq!(add_token(&mut cluster, &Str::from("n".repeat(3_500))), Err(ErrorCode::PolicyViolation));
     let configured = cluster.set_config(ConfigResource::topic("t"), "any", Some(&long));
     assert_eq!(code(configured), ErrorCode::PolicyViolation);
 
@@ -142,4 +150,51 @@ fn what_goes_takes_nothing() {
     let topics = vec![TopicSelector { name: Some(Str::from("t")), topic_id: Uuid::ZERO }];
     cluster.ask(Command::DeleteTopics(DeleteTopics { topics }));
     assert_eq!(cluster.image().entry_bytes(), empty);
+}
+
+#[test]
+fn a_name_counts_as_often_as_a_snapshot_has_it() {
+    let mut cluster = limited();
+    let group = ConfigResource::group("n".repeat(30_000));
+    for key in ["a", "b", "c"] {
+        cluster.set_config(group.clone(), key, Some("1")).expect("there is room");
+    }
+    assert_eq!(code(cluster.set_config(group, "d", Some("1"))), ErrorCode::PolicyViolation);
+}
+
+#[test]
+fn a_broker_has_one_name_and_only_so_many_settings() {
+    let mut cluster = Cluster::of(version("4.3"), 1);
+    for name in ["01", "+1"] {
+        let other = ConfigResource { name: Str::from(name), ..ConfigResource::broker(1) };
+        assert_eq!(code(cluster.set_config(other, "any", Some("1"))), ErrorCode::InvalidRequest, "{name}");
+    }
+    let long = "v".repeat(32_000);
+    for (resource, value, most) in [(ConfigResource::broker(1), "1", 1_000), (ConfigResource::cluster(), &long[..], 32)]
+    {
+        let mut set = |number, value| cluster.set_config(resource.clone(), &format!("key-{number}"), value);
+        assert!((0..most).all(|number| set(number, Some(value)).is_ok()));
+        assert_eq!(code(set(most, Some(value))), ErrorCode::PolicyViolation);
+        set(0, None).expect("less is always possible");
+    }
+}
+
+#[test]
+fn tokens_leave_room_for_everything_else_and_one_owner_for_the_others() {
+    let mut cluster = limited();
+    let mut fill = |owner: &str| {
+        let made =
+            |number: &usize| add_token_of(&mut cluster, &format!("{owner}{number}"), &Str::from(owner), 10).is_ok();
+        (0..).take_while(made).count()
+    };
+    assert_eq!([fill("a"), fill("b"), fill("c"), fill("d")], [6, 6, 1, 0]);
+    assert!(add_acls(&mut cluster, 0..40).iter().all(Result::is_ok));
+    assert_eq!(add_token_of(&mut limited(), "t", &Str::from("a"), 101), Err(ErrorCode::InvalidRequest));
+}
+
+#[test]
+fn a_salt_is_short_because_every_stranger_is_told_one_like_it() {
+    let (mut cluster, user) = (limited(), Str::from("alice"));
+    assert_eq!(add_salted_user(&mut cluster, &user, &[7; 1_024]), Ok(()));
+    assert_eq!(add_salted_user(&mut cluster, &user, &[7; 1_025]), Err(ErrorCode::UnacceptableCredential));
 }

@@ -18,6 +18,8 @@ use crate::image::acl::{entry, record};
 pub const MAX_ACLS_PER_REQUEST: usize = 10_000;
 /// The answer to a deletion names an entry for each filter that means it. Those that it names again may take so many bytes.
 const MAX_REPEATED_BYTES: usize = 4 * 1024 * 1024;
+/// Each filter of a deletion is held against each entry, while everything else waits for the controller: so often at the most, a fifth of a second.
+const MAX_COMPARISONS: usize = 20_000_000;
 /// About what an entry takes in an answer beside its texts.
 const TOLD_BYTES: usize = 256;
 
@@ -96,6 +98,11 @@ fn check(acl: &Acl) -> Result<(), Refusal> {
 pub(super) fn delete(draft: &mut Draft<'_>, command: &DeleteAcls) -> Vec<Result<Vec<Acl>, Refusal>> {
     let entries: Vec<(Uuid, Acl)> =
         draft.image().acls().iter().filter_map(|(id, record)| Some((*id, entry(record)?))).collect();
+    let most = (MAX_COMPARISONS / entries.len().max(1)).max(1);
+    if command.filters.len() > most {
+        let message = format!("With so many acls, send at most {most} filters at once.");
+        return vec![Err(Refusal::new(ErrorCode::InvalidRequest, message)); command.filters.len()];
+    }
     let mut gone = BTreeSet::new();
     let mut repeated = 0;
     let mut results = Vec::new();

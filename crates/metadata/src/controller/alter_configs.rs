@@ -11,10 +11,14 @@ use types::{ErrorCode, NodeId, Str};
 
 use super::draft::{Draft, MIN_IN_SYNC_REPLICAS};
 use crate::Refusal;
-use crate::image::{ConfigResource, Configs, NO_LEADER_CHANGE, ResourceType};
+use crate::image::{ConfigResource, Configs, NO_LEADER_CHANGE, ResourceType, size};
 
 /// The longest value, in bytes.
 pub const MAX_CONFIG_VALUE_LENGTH: usize = i16::MAX as usize;
+
+/// The most keys that are set for a broker, or for all, and their bytes. Any key is kept there, and all are read for each topic that is made.
+const MAX_BROKER_KEYS: usize = 1_000;
+const MAX_BROKER_BYTES: usize = 1024 * 1024;
 
 const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 
@@ -104,6 +108,7 @@ fn change(draft: &mut Draft<'_>, resource: &ConfigResource, changes: Vec<Change>
             None => configs.remove(name),
         };
     }
+    check_amount(resource, &present, &configs)?;
     draft.options().configs.check(resource, &configs)?;
     check_existence(draft, resource)?;
     let mut clears_eligible = false;
@@ -158,6 +163,17 @@ fn check_kind(resource: &ConfigResource) -> Result<(), Refusal> {
     Err(Refusal::new(ErrorCode::InvalidRequest, message))
 }
 
+/// What is too much already may become less.
+fn check_amount(resource: &ConfigResource, before: &Configs, after: &Configs) -> Result<(), Refusal> {
+    let bytes = |configs| size::of_configs(resource, configs);
+    let fits = after.len() <= MAX_BROKER_KEYS.max(before.len()) && bytes(after) <= MAX_BROKER_BYTES.max(bytes(before));
+    if fits || resource.kind != ResourceType::BROKER {
+        return Ok(());
+    }
+    let message = format!("At most {MAX_BROKER_KEYS} keys, and {MAX_BROKER_BYTES} bytes, can be set for a broker.");
+    Err(Refusal::new(ErrorCode::PolicyViolation, message))
+}
+
 fn check_change(draft: &Draft<'_>, resource: &ConfigResource, name: &Str, value: Option<&Str>) -> Result<(), Refusal> {
     let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidConfig, message));
     let of_brokers = resource.kind == ResourceType::BROKER;
@@ -196,7 +212,8 @@ fn check_existence(draft: &Draft<'_>, resource: &ConfigResource) -> Result<(), R
             Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message))
         }
         ResourceType::BROKER if !resource.name.is_empty() => {
-            let Ok(id) = resource.name.parse::<NodeId>() else {
+            // No node would look for its settings under `01`.
+            let Some(id) = resource.name.parse().ok().filter(|id: &NodeId| id.to_string() == *resource.name) else {
                 let message = format!("'{}' is no broker id.", resource.name);
                 return Err(Refusal::new(ErrorCode::InvalidRequest, message));
             };

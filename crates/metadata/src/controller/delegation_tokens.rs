@@ -10,11 +10,14 @@ use types::{ErrorCode, Str, TimestampMs};
 use super::draft::Draft;
 use super::soft::Soft;
 use crate::Refusal;
+use crate::image::size;
 
 /// The most tokens at once.
 pub const MAX_DELEGATION_TOKENS: usize = 100_000;
 /// The most of one owner: nobody takes the places of all others.
 const MAX_OF_ONE_OWNER: usize = 1_000;
+/// The most renewers of a token: each renewal writes them again.
+const MAX_RENEWERS: usize = 100;
 /// Bytes of all names in a token. A text of a record has 32,767 at the most: a longer one could not be written.
 const MAX_NAMES_BYTES: usize = 16 * 1024;
 /// So many expired tokens are removed at a time; the others follow at once.
@@ -66,20 +69,18 @@ pub(super) fn create(draft: &mut Draft<'_>, now: Now, command: CreateDelegationT
     if names.map(|name| name.len()).sum::<usize>() > MAX_NAMES_BYTES {
         return Err(Refusal::new(ErrorCode::InvalidRequest, "The names of owner and renewers are too long."));
     }
-    let tokens = draft.image().delegation_tokens();
-    if tokens.values().filter(|token| token.0.owner == command.owner).count() >= MAX_OF_ONE_OWNER {
-        return Err(Refusal::new(ErrorCode::PolicyViolation, "The owner has too many delegation tokens already."));
-    }
-    if tokens.len() >= MAX_DELEGATION_TOKENS {
-        let message = format!("There are {MAX_DELEGATION_TOKENS} delegation tokens already.");
-        return Err(Refusal::new(ErrorCode::PolicyViolation, message));
+    if command.renewers.len() > MAX_RENEWERS {
+        return Err(Refusal::new(
+            ErrorCode::InvalidRequest,
+            format!("A token has {MAX_RENEWERS} renewers at the most."),
+        ));
     }
     let options = draft.options();
     let longest = options.token_max_lifetime_ms;
     let lifetime = if command.max_lifetime_ms > 0 { longest.min(command.max_lifetime_ms) } else { longest };
     let last_ms = now.wall_ms.saturating_add(lifetime);
     let expires_ms = last_ms.min(now.wall_ms.saturating_add(options.token_expiry_ms));
-    draft.push(MetadataRecord::DelegationToken(DelegationTokenRecord {
+    let record = DelegationTokenRecord {
         owner: command.owner.detached(),
         requester: command.requester.detached(),
         renewers: command.renewers.iter().map(Str::detached).collect(),
@@ -88,8 +89,27 @@ pub(super) fn create(draft: &mut Draft<'_>, now: Now, command: CreateDelegationT
         expiration_timestamp: expires_ms,
         token_id: command.token_id.detached(),
         ..Default::default()
-    }));
+    };
+    check_room(draft, &record)?;
+    draft.push(MetadataRecord::DelegationToken(record));
     Ok(TokenTimes { issued_ms: now.wall_ms, expires_ms, last_ms })
+}
+
+/// Whoever can log in may make tokens. So they get a quarter of the memory of all entries, which leaves the rest to administrators, and one owner half of that.
+fn check_room(draft: &Draft<'_>, new: &DelegationTokenRecord) -> Result<(), Refusal> {
+    let all = || draft.image().delegation_tokens().values().map(|token| &token.0).chain([new]);
+    let own = || all().filter(|token| token.owner == new.owner);
+    let share = draft.options().max_entry_bytes / 4;
+    let message = if own().count() > MAX_OF_ONE_OWNER || own().map(size::of_token).sum::<usize>() > share / 2 {
+        "The owner has too many delegation tokens already.".to_owned()
+    } else if all().count() > MAX_DELEGATION_TOKENS {
+        format!("There are {MAX_DELEGATION_TOKENS} delegation tokens already.")
+    } else if all().map(size::of_token).sum::<usize>() > share {
+        format!("Delegation tokens may take {share} bytes, a quarter of vltava.metadata.memory.bytes.")
+    } else {
+        return Ok(());
+    };
+    Err(Refusal::new(ErrorCode::PolicyViolation, message))
 }
 
 /// A token is valid for longer; the answer is until when.

@@ -15,6 +15,9 @@ use super::draft::Draft;
 use crate::Refusal;
 use crate::image::ScramKey;
 
+/// The longest salt, in bytes. Whoever tries to log in is sent one that is as long as some user's.
+const MAX_SALT_BYTES: usize = 1_024;
+
 /// SCRAM credentials come, change and go.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlterScramCredentials {
@@ -103,6 +106,9 @@ fn check(draft: &Draft<'_>, change: &Change) -> Result<(), Refusal> {
         }
         Change::Upsert(new) if new.iterations > MAX_ITERATIONS as i32 => {
             refuse(ErrorCode::UnacceptableCredential, "Too many iterations")
+        }
+        Change::Upsert(new) if new.credential.as_ref().is_some_and(|it| it.salt.len() > MAX_SALT_BYTES) => {
+            refuse(ErrorCode::UnacceptableCredential, "The salt is too long")
         }
         Change::Delete(_) | Change::Upsert(_) => Ok(()),
     }

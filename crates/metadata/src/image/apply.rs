@@ -242,16 +242,16 @@ impl ClusterImage {
         let resource =
             ConfigResource { kind: ResourceType(record.resource_type), name: record.resource_name.detached() };
         let present = self.configs.remove(&resource);
-        self.count_entry(None, present.as_ref().map(|_| size::of_resource(&resource)));
+        self.count_entry(None, present.as_ref().map(|_| size::ENTRY));
         let mut configs = present.unwrap_or_default();
         let replaced = match &record.value {
             Some(value) => Arc::make_mut(&mut configs).insert(record.name.detached(), value.detached()),
             None => Arc::make_mut(&mut configs).remove(&record.name),
         };
-        let came = record.value.as_ref().map(|value| size::of_config(&record.name, value));
-        self.count_entry(came, replaced.map(|value| size::of_config(&record.name, &value)));
+        let came = record.value.as_ref().map(|value| size::of_config(&resource, &record.name, value));
+        self.count_entry(came, replaced.map(|value| size::of_config(&resource, &record.name, &value)));
         if !configs.is_empty() {
-            self.count_entry(Some(size::of_resource(&resource)), None);
+            self.count_entry(Some(size::ENTRY), None);
             self.configs.insert(resource, configs);
         }
     }
@@ -262,17 +262,17 @@ impl ClusterImage {
             parts.map(|part| (part.entity_type.detached(), part.entity_name.as_ref().map(Str::detached))).collect(),
         );
         let present = self.client_quotas.remove(&entity);
-        self.count_entry(None, present.as_ref().map(|_| size::of_entity(&entity)));
+        self.count_entry(None, present.as_ref().map(|_| size::ENTRY));
         let mut quotas = present.unwrap_or_default();
         let replaced = if record.remove {
             Arc::make_mut(&mut quotas).remove(&record.key)
         } else {
             Arc::make_mut(&mut quotas).insert(record.key.detached(), record.value)
         };
-        let bytes = size::of_quota(&record.key);
+        let bytes = size::of_quota(&entity, &record.key);
         self.count_entry((!record.remove).then_some(bytes), replaced.map(|_| bytes));
         if !quotas.is_empty() {
-            self.count_entry(Some(size::of_entity(&entity)), None);
+            self.count_entry(Some(size::ENTRY), None);
             self.client_quotas.insert(entity, quotas);
         }
     }

@@ -13,7 +13,7 @@ mod changes;
 mod config;
 mod nodes;
 pub mod quota;
-mod size;
+pub(crate) mod size;
 mod snapshot;
 mod topic;
 

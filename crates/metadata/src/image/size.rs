@@ -5,7 +5,7 @@ use records::{AccessControlEntryRecord, DelegationTokenRecord, UserScramCredenti
 use super::{ConfigResource, Configs, QuotaEntity};
 
 /// What an entry takes beside its texts: its place in the image and its places with those who follow the image.
-const ENTRY: usize = 512;
+pub(super) const ENTRY: usize = 512;
 /// What a value in an entry takes beside its texts.
 const VALUE: usize = 128;
 
@@ -17,31 +17,23 @@ pub(super) fn of_scram(record: &UserScramCredentialRecord) -> usize {
     ENTRY + 2 * record.name.len() + record.salt.len() + record.stored_key.len() + record.server_key.len()
 }
 
-pub(super) fn of_token(record: &DelegationTokenRecord) -> usize {
+pub(crate) fn of_token(record: &DelegationTokenRecord) -> usize {
     let renewers: usize = record.renewers.iter().map(|name| VALUE + name.len()).sum();
     ENTRY + record.owner.len() + record.requester.len() + 2 * record.token_id.len() + renewers
 }
 
-/// A resource without what is configured for it.
-pub(super) fn of_resource(resource: &ConfigResource) -> usize {
-    ENTRY + resource.name.len()
-}
-
-pub(super) fn of_config(name: &str, value: &str) -> usize {
-    VALUE + name.len() + value.len()
+/// With the name of its resource, which its record in a snapshot repeats.
+pub(super) fn of_config(resource: &ConfigResource, name: &str, value: &str) -> usize {
+    VALUE + resource.name.len() + name.len() + value.len()
 }
 
 /// A resource with everything that is configured for it.
-pub(super) fn of_configs(resource: &ConfigResource, configs: &Configs) -> usize {
-    of_resource(resource) + configs.iter().map(|(name, value)| of_config(name, value)).sum::<usize>()
+pub(crate) fn of_configs(resource: &ConfigResource, configs: &Configs) -> usize {
+    ENTRY + configs.iter().map(|(name, value)| of_config(resource, name, value)).sum::<usize>()
 }
 
-/// Whom quotas limit, without the quotas.
-pub(super) fn of_entity(entity: &QuotaEntity) -> usize {
+/// With whom it limits, as its record has that.
+pub(super) fn of_quota(entity: &QuotaEntity, key: &str) -> usize {
     let parts = entity.0.iter().map(|(kind, name)| VALUE + kind.len() + name.as_ref().map_or(0, |name| name.len()));
-    ENTRY + parts.sum::<usize>()
-}
-
-pub(super) fn of_quota(key: &str) -> usize {
-    VALUE + key.len()
+    VALUE + key.len() + parts.sum::<usize>()
 }
