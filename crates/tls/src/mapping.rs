@@ -10,7 +10,9 @@ const PATTERN_BYTES: usize = 1024 * 1024;
 
 /// A rule cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the rule `{0}` cannot be read: write DEFAULT or RULE:pattern/replacement/ with L or U behind it where wanted")]
+#[error(
+    "the rule `{0}` cannot be read: write DEFAULT or RULE:pattern/replacement/ with L or U behind it where wanted; patterns know no look-around, no back-references and no \\Q"
+)]
 pub struct MappingRulesError(pub String);
 
 /// Rules, in their order.

@@ -3,8 +3,11 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use rustls::ServerConfig;
+use rustls::crypto::CryptoProvider;
 use rustls::server::{NoServerSessionStorage, ServerSessionMemoryCache, WebPkiClientVerifier};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{Error, InconsistentKeys, ServerConfig};
+use x509_parser::x509::X509Version;
 
 use crate::trust::client_verifier;
 use crate::{Choice, Identity, Roots, TlsError};
@@ -55,20 +58,33 @@ pub fn server_config(tls: ServerTls) -> Result<Arc<ServerConfig>, TlsError> {
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&tls.choice.versions)
         .map_err(TlsError::Versions)?;
+    let own = certified(tls.identity, &provider).map_err(TlsError::Identity)?;
     let verifier = match tls.client_auth {
         ClientAuth::None => WebPkiClientVerifier::no_client_auth(),
         asked => client_verifier(&tls.roots, asked == ClientAuth::Required, provider)?,
     };
-    let mut config = builder
-        .with_client_cert_verifier(verifier)
-        .with_single_cert(tls.identity.chain, tls.identity.key)
-        .map_err(TlsError::Identity)?;
+    let mut config =
+        builder.with_client_cert_verifier(verifier).with_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
     config.session_storage = match tls.client_auth {
         ClientAuth::None => ServerSessionMemoryCache::new(SESSIONS),
         // Whoever resumes a session shows no certificate again: one that has expired meanwhile would open the door for ever.
         ClientAuth::Requested | ClientAuth::Required => Arc::new(NoServerSessionStorage {}),
     };
     Ok(Arc::new(config))
+}
+
+/// The key with its chain, if they belong together. rustls would refuse a certificate of version 1 here, which is what OpenSSL makes where no
+/// extensions are asked for. Whether that will do is for the client to say.
+fn certified(Identity { chain, key }: Identity, provider: &CryptoProvider) -> Result<CertifiedKey, Error> {
+    let own = chain.first().and_then(|own| x509_parser::parse_x509_certificate(own).ok());
+    let Some((_, own)) = own.filter(|(_, own)| own.version() == X509Version::V1) else {
+        return CertifiedKey::from_der(chain, key, provider);
+    };
+    let key = provider.key_provider.load_private_key(key)?;
+    if key.public_key().is_none_or(|public| public.as_ref() != own.public_key().raw) {
+        return Err(InconsistentKeys::KeyMismatch.into());
+    }
+    Ok(CertifiedKey::new(chain, key))
 }
 
 /// The settings in force: connections take those of the moment in which they begin, and keep them. Clones share them.

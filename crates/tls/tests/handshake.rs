@@ -189,6 +189,15 @@ fn key_and_certificate_must_belong_together() {
 }
 
 #[test]
+fn a_server_may_show_a_certificate_of_version_1() {
+    let (key, chain) = (include_bytes!("data/protected-key.pem"), include_bytes!("data/version-1.pem"));
+    let own = || tls::store::identity_of_pem(key, chain, Some("secret")).unwrap();
+    server_config(server(own(), Vec::new(), ClientAuth::None)).unwrap();
+    let mixed = Identity { key: self_signed("other").key, ..own() };
+    assert!(server_config(server(mixed, Vec::new(), ClientAuth::None)).is_err());
+}
+
+#[test]
 fn who_is_trusted_without_being_an_authority_vouches_for_nobody() {
     let params = CertificateParams::new(vec!["alice".to_owned()]).expect("it fits");
     let key = KeyPair::generate().expect("it fits");

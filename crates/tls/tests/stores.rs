@@ -24,12 +24,24 @@ fn keys_open_with_their_passwords_only() {
 }
 
 #[test]
-fn trusted_certificates_come_out_and_own_chains_do_not() {
+fn trusted_certificates_come_out() {
     let from_p12 = roots(TRUST_P12, Java, Some("store-secret")).unwrap();
     assert_eq!(from_p12, roots(TRUST_JKS, Java, Some("store-secret")).unwrap());
     assert_eq!(from_p12, roots(TRUST_JKS, Java, None).unwrap(), "certificates are not secret");
     assert_eq!(from_p12.len(), 1);
-    assert_eq!(roots(KEYS_P12, Java, Some("store-secret")), Err(StoreError::NoCertificate));
+}
+
+#[test]
+fn a_key_store_is_a_trust_store_of_its_own_certificate() {
+    for store in [KEYS_P12, KEYS_JKS] {
+        let own = identity(store, Java, Some("store-secret"), Some("key-secret")).unwrap().chain;
+        assert_eq!(roots(store, Java, Some("store-secret")), Ok(own));
+    }
+}
+
+#[test]
+fn a_store_need_not_be_protected() {
+    assert_eq!(identity(include_bytes!("data/open.p12"), Java, None, None).unwrap().chain.len(), 1);
 }
 
 /// Every store with every prefix of it, and with each byte changed: an error or the same, never a panic.

@@ -4,6 +4,23 @@
 pub(super) const SEQUENCE: u8 = 0x30;
 /// OCTET STRING.
 pub(super) const OCTET_STRING: u8 = 0x04;
+/// INTEGER.
+pub(super) const INTEGER: u8 = 0x02;
+/// OBJECT IDENTIFIER.
+pub(super) const OBJECT_IDENTIFIER: u8 = 0x06;
+/// `[0] EXPLICIT`.
+pub(super) const EXPLICIT: u8 = 0xa0;
+
+/// An element of these parts.
+pub(super) fn tlv(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
+    let content = parts.concat();
+    let digits = content.len().to_be_bytes();
+    let digits = &digits[content.len().leading_zeros() as usize / 8..];
+    match u8::try_from(content.len()) {
+        Ok(length @ ..=0x7f) => [&[tag, length][..], &content].concat(),
+        _ => [&[tag, 0x80 | digits.len() as u8][..], digits, &content].concat(),
+    }
+}
 
 /// The first element: its tag, its content, and what stands behind it.
 pub(super) fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
@@ -36,6 +53,14 @@ mod tests {
         assert_eq!(element(&[0x30, 0x82, 0, 1, 7]), Some((0x30, &[7][..], &[][..])));
         assert_eq!(content(&[0x04, 0], OCTET_STRING), Some((&[][..], &[][..])));
         assert_eq!(content(&[0x04, 0], SEQUENCE), None);
+    }
+
+    #[test]
+    fn what_is_written_reads_as_the_same() {
+        for (length, head) in [(0, 2), (0x7f, 2), (0x80, 3), (0xff, 3), (0x100, 4), (0x1_0000, 5)] {
+            let written = tlv(SEQUENCE, &[&vec![7; length]]);
+            assert_eq!(element(&written), Some((SEQUENCE, &written[head..], &[][..])), "{length}");
+        }
     }
 
     #[test]

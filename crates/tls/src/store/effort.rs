@@ -3,7 +3,7 @@
 use pkcs8::pkcs5::EncryptionScheme;
 use pkcs8::pkcs5::pbes2::{Kdf, SCRYPT_OID};
 
-use super::der::{OCTET_STRING, SEQUENCE, element};
+use super::der::{INTEGER, OBJECT_IDENTIFIER, OCTET_STRING, SEQUENCE, element};
 
 /// The most rounds of hashing in one store: a second or two. Enough for 600,000 rounds for its sum, its certificates and its key each.
 const MOST_ROUNDS: u64 = 2_000_000;
@@ -12,8 +12,6 @@ const MOST_SCRYPT_BYTES: u64 = 128 * 1024 * 1024;
 /// How deep the elements of a store are looked into; salts lie less deep.
 const DEPTH: u32 = 32;
 
-const INTEGER: u8 = 0x02;
-const OBJECT_IDENTIFIER: u8 = 0x06;
 /// This bit of a tag says that the content is made of elements.
 const CONSTRUCTED: u8 = 0x20;
 
@@ -72,6 +70,7 @@ mod tests {
     use pkcs8::der::Encode;
     use pkcs8::pkcs5::pbes2::{EncryptionScheme as Cipher, Parameters, ScryptParams};
 
+    use super::super::der::tlv;
     use super::super::pem::unprotected;
     use super::super::{StoreError, StoreKind, identity, roots};
     use super::*;
@@ -80,16 +79,6 @@ mod tests {
     const ENCRYPTED_DATA: &str = "1.2.840.113549.1.7.6";
     const PBES2: &str = "1.2.840.113549.1.5.13";
     const PROTECTED_KEY: &str = "1.2.840.113549.1.12.10.1.2";
-
-    fn tlv(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
-        let content = parts.concat();
-        let length = match content.len() {
-            length @ ..=0x7f => vec![length as u8],
-            length @ ..=0xff => vec![0x81, length as u8],
-            length => vec![0x82, (length >> 8) as u8, length as u8],
-        };
-        [vec![tag], length, content].concat()
-    }
 
     fn oid(text: &str) -> Vec<u8> {
         tlv(OBJECT_IDENTIFIER, &[ObjectIdentifier::new_unwrap(text).as_bytes()])

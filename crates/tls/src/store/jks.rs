@@ -23,7 +23,7 @@ pub(super) fn is_jks(bytes: &[u8]) -> bool {
     bytes.starts_with(&MAGIC)
 }
 
-/// Without a password the sum at the end is not checked, as in Java; certificates need none.
+/// Without a password the sum at the end is not checked, as in Java; certificates need none. Without one for keys, those stay closed.
 pub(super) fn read(bytes: &[u8], password: Option<&str>, key_password: Option<&str>) -> Result<Entries, StoreError> {
     let end = bytes.len().checked_sub(SHA1_OUTPUT_LEN).ok_or(MALFORMED)?;
     let (content, sum) = bytes.split_at(end);
@@ -53,8 +53,8 @@ pub(super) fn read(bytes: &[u8], password: Option<&str>, key_password: Option<&s
                         return Err(StoreError::TooLarge);
                     }
                 }
-                // Where only certificates are wanted, keys stay closed.
-                if let Some(password) = key_password.or(password)
+                entries.trusted.extend(chain.first().cloned());
+                if let Some(password) = key_password
                     && !chain.is_empty()
                 {
                     let key = PrivatePkcs8KeyDer::from(unprotect(protected, password)?).into();

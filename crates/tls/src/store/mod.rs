@@ -69,6 +69,11 @@ pub enum StoreError {
     /// Its password is hashed so often, or with so much memory, that opening it would stop everything else.
     #[error("opening it takes too much time or memory: protect it with fewer rounds")]
     Effort,
+    /// It is protected in a way that is not known here.
+    #[error(
+        "it is protected in a way that is not supported, or damaged: protect a key anew with `openssl pkcs8 -topk8 -v2 aes-256-cbc`"
+    )]
+    Protection,
     /// It is protected, and there is no password.
     #[error("it needs a password")]
     NoPassword,
@@ -97,11 +102,13 @@ pub fn identity(
     check_size(bytes)?;
     match kind {
         StoreKind::Pem => identity_of_pem(bytes, bytes, key_password),
-        StoreKind::Java => java(bytes, password, key_password)?.keys.into_iter().next().ok_or(StoreError::NoKey),
+        StoreKind::Java => {
+            java(bytes, password, key_password.or(password))?.keys.into_iter().next().ok_or(StoreError::NoKey)
+        }
     }
 }
 
-/// The trusted certificates of a store. A store of Java's may hold keys as well: their chains are not trusted, as in Java.
+/// The trusted certificates of a store. A store of Java's may hold keys as well: their own certificates are trusted, as in Java, and the rest of their chains is not.
 pub fn roots(bytes: &[u8], kind: StoreKind, password: Option<&str>) -> Result<Roots, StoreError> {
     check_size(bytes)?;
     let roots = match kind {

@@ -4,7 +4,7 @@ use pkcs8::EncryptedPrivateKeyInfoRef;
 use rustls::pki_types::pem::{PemObject, SectionKind, from_buf};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
-use super::{Identity, MAX_CERTIFICATES, Roots, StoreError, effort};
+use super::{Identity, MAX_CERTIFICATES, Roots, StoreError, effort, pkcs12};
 
 const MALFORMED: StoreError = StoreError::Malformed("PEM");
 /// The label of a private key that a password protects.
@@ -44,7 +44,13 @@ fn private_key(text: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<'sta
 
 /// The key in its protection (PKCS#8).
 pub(super) fn unprotected(protected: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, StoreError> {
-    let key = EncryptedPrivateKeyInfoRef::try_from(protected).map_err(|_| MALFORMED)?;
+    if pkcs12::protects(protected) {
+        return pkcs12::unprotected(protected, password);
+    }
+    let key = EncryptedPrivateKeyInfoRef::try_from(protected).map_err(|_| StoreError::Protection)?;
+    if key.encryption_algorithm.pbes2().is_none() {
+        return Err(StoreError::Protection);
+    }
     if !effort::is_small(&key.encryption_algorithm) {
         return Err(StoreError::Effort);
     }
@@ -97,12 +103,17 @@ mod tests {
     /// Written by `openssl pkcs8 -topk8 -v2 aes-256-cbc -passout pass:secret` for a P-256 key.
     const PROTECTED: &str = include_str!("../../tests/data/protected-key.pem");
 
+    /// The same key, with `-v1 PBE-SHA1-3DES`: the form that every Java reads.
+    const PROTECTED_FOR_JAVA: &str = include_str!("../../tests/data/protected-key-3des.pem");
+
     #[test]
     fn a_protected_key_opens_with_its_password_only() {
         let (_, chain) = pair();
-        let open = |password| identity_of_pem(PROTECTED.as_bytes(), chain.as_bytes(), password).map(|_| ());
-        assert_eq!(open(Some("secret")), Ok(()));
-        assert_eq!(open(Some("other")), Err(StoreError::Password));
-        assert_eq!(open(None), Err(StoreError::NoPassword));
+        let open = |key: &str, password| identity_of_pem(key.as_bytes(), chain.as_bytes(), password).map(|it| it.key);
+        assert_eq!(open(PROTECTED, Some("secret")).unwrap(), open(PROTECTED_FOR_JAVA, Some("secret")).unwrap());
+        for key in [PROTECTED, PROTECTED_FOR_JAVA] {
+            assert_eq!(open(key, Some("other")), Err(StoreError::Password));
+            assert_eq!(open(key, None), Err(StoreError::NoPassword));
+        }
     }
 }
