@@ -3,5 +3,7 @@
 pub mod directory;
 mod input;
 pub mod login;
+pub mod pem;
+pub mod tokens;
 
 pub use input::{Input, put_piece};

@@ -17,7 +17,7 @@ pub const PASSWORD: &str = "alice-secret";
 pub const HASHES: [ScramHash; 2] = [ScramHash::Sha256, ScramHash::Sha512];
 
 /// An hour before the token of RFC 7515, A.3 ends, which is signed with this key.
-const NOW_MS: i64 = 1_300_815_780_000;
+pub const NOW_MS: i64 = 1_300_815_780_000;
 const KEY: &[u8] = br#"{"keys":[{"kty":"EC","crv":"P-256",
     "x":"f83OJ3D2xF1Bg8vub9tLe1gHMzV76e8Tus9uPHvRVEU","y":"x_FEzRu9m36HLN_tue659LNpXW6pCyStikYjKIWI5a0"}]}"#;
 
@@ -49,12 +49,16 @@ pub fn credential(hash: ScramHash, name: ScramName<'_>) -> Option<ScramCredentia
 
 /// Whom a token stands for.
 pub fn judge(token: &str) -> Result<Accepted, TokenError> {
-    let rules = SignedRules {
+    rules().judge(token, &KEYS, NOW_MS)
+}
+
+/// What a signed token must say.
+pub fn rules() -> SignedRules {
+    SignedRules {
         issuer: "joe".to_owned(),
         audiences: vec!["kafka".to_owned()],
         clock_skew: Duration::ZERO,
         subject_claim: "sub".to_owned(),
         scope_claim: "scope".to_owned(),
-    };
-    rules.judge(token, &KEYS, NOW_MS)
+    }
 }

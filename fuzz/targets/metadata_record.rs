@@ -7,6 +7,7 @@ use bytes::Bytes;
 use fuzz::Input;
 use libfuzzer_sys::fuzz_target;
 use metadata::{Changes, ClusterImage};
+use quorum::{CheckpointName, QuorumState};
 use records::control::ControlRecord;
 use records::{metadata as framed, remote_log};
 
@@ -39,7 +40,7 @@ fuzz_target!(|data: &[u8]| {
     let _ = Changes::between(&copy, &image);
 });
 
-/// The same bytes as other kinds of records.
+/// The same bytes as other kinds of records, and as the quorum's files.
 fn others(bytes: &Bytes) {
     if let Ok(record) = remote_log::decode(bytes.clone()) {
         let written = remote_log::encode(&record).expect("what was read can be written");
@@ -47,8 +48,17 @@ fn others(bytes: &Bytes) {
     }
     for code in 0..8 {
         let key = Bytes::copy_from_slice(&[0, 0, 0, code]);
+        if let Ok(Some(record)) = quorum::ControlRecord::read(&key, bytes.clone()) {
+            let written = record.value().expect("what was read can be written");
+            assert_eq!(quorum::ControlRecord::read(&key, written).ok().flatten(), Some(record));
+        }
         if let Ok(record) = ControlRecord::decode(key, bytes.clone()) {
             let _ = record.encode();
         }
+    }
+    let text = String::from_utf8_lossy(bytes);
+    let _ = CheckpointName::parse(&text);
+    if let Ok(state) = QuorumState::parse(&text) {
+        assert_eq!(QuorumState::parse(&state.to_json()).ok(), Some(state));
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use config::{
     BrokerLayers, GroupOptions, Properties, Scope, Settings, TopicOptions, resolve_broker, resolve_group,
-    resolve_topic, validate, validate_broker_change, validate_topic,
+    resolve_topic, resolve_variables, validate, validate_broker_change, validate_topic,
 };
 use libfuzzer_sys::fuzz_target;
 
@@ -20,6 +20,7 @@ fuzz_target!(|data: &[u8]| {
     let written = Properties::write(&pairs);
     let again = Properties::parse("server.properties", written.as_bytes()).expect("what was written can be read");
     assert_eq!(again.effective().0, pairs);
+    drop(properties.configuration());
     if pairs.len() > MAX_PAIRS {
         return;
     }
@@ -28,6 +29,10 @@ fuzz_target!(|data: &[u8]| {
     with_defaults.extend(pairs.iter().cloned());
     use_settings(&with_defaults);
     changes(&pairs);
+    // Every file, and every variable of the environment, has what this file has.
+    if let Err(errors) = resolve_variables(&mut pairs.clone(), &|_| Ok(data.to_vec())) {
+        errors.iter().for_each(|error| drop(error.to_string()));
+    }
 });
 
 /// Everything that a node asks its settings.

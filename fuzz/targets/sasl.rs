@@ -1,10 +1,12 @@
 //! What is said at a login, to a node and to a client. Nobody gets in who does not know the password, and no token that somebody made up is accepted.
 #![no_main]
 
-use fuzz::Input;
-use fuzz::login::{HASHES, PASSWORD, USER, credential, judge, server};
+use std::collections::BTreeMap;
+
+use fuzz::login::{HASHES, NOW_MS, PASSWORD, USER, credential, judge, rules, server};
+use fuzz::{Input, tokens};
 use libfuzzer_sys::fuzz_target;
-use security::jwt::{KeySet, expires_at_ms};
+use security::jwt::{KeySet, UnsecuredRules, expires_at_ms};
 use security::sasl::{ScramClient, Step, token_of};
 
 const PLAIN: u8 = 2;
@@ -14,6 +16,9 @@ fuzz_target!(|data: &[u8]| {
     let mechanism = input.byte();
     if mechanism > 0x7f {
         return client(&mut input);
+    }
+    if mechanism == tokens::CLAIMS {
+        return token(input.piece(), input.0);
     }
     let mut server = server(mechanism);
     while !input.is_empty() {
@@ -30,6 +35,21 @@ fuzz_target!(|data: &[u8]| {
         }
     }
 });
+
+/// What an identity provider has signed, and what nobody has.
+fn token(header: &[u8], claims: &[u8]) {
+    let (unsigned, signed) = tokens::unsigned_and_signed(header, claims);
+    assert!(rules().judge(&unsigned, &tokens::KEYS, NOW_MS).is_err() && judge(&signed).is_err());
+    let scope = BTreeMap::from([("unsecuredValidatorRequiredScope".to_owned(), "read".to_owned())]);
+    let unsecured = UnsecuredRules::of(&scope).expect("rules");
+    for verdict in [rules().judge(&signed, &tokens::KEYS, NOW_MS), unsecured.judge(&unsigned, NOW_MS)] {
+        match verdict {
+            Ok(accepted) => assert!(!accepted.subject.trim().is_empty(), "a token stands for somebody"),
+            Err(error) => drop(error.to_string()),
+        }
+    }
+    let _ = expires_at_ms(&signed);
+}
 
 /// The same from the other side: a server, and an identity provider that tells its keys.
 fn client(input: &mut Input) {

@@ -1,7 +1,9 @@
 //! What is said at logins, and what configurations say of them: mechanisms, login modules, stores, patterns of names.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use fuzz::login::{HASHES, PASSWORD, USER, credential, judge, server};
-use fuzz::put_piece;
+use fuzz::{pem, put_piece, tokens};
 use security::sasl::{ScramClient, Step};
 
 use crate::messages::Seed;
@@ -30,6 +32,14 @@ pub fn sasl() -> Vec<Seed> {
         ("bearer".to_owned(), pieces(BEARER, &[bearer.as_bytes(), b"\x01"])),
         ("scram-by-token".to_owned(), pieces(0, &[b"n,a=x=2Cy,n=x=2Cy,r=abc,tokenauth=true", b"c=biws,r=abc,p=AAAA"])),
     ];
+    let claims = br#"{"iss":"joe","aud":["a","kafka"],"sub":"alice","scope":"read write","iat":1300815000,"nbf":1300815000.5,"exp":1300819380}"#;
+    for algorithm in ["ES256", "none"] {
+        let header = format!(r#"{{"alg":"{algorithm}","typ":"JWT"}}"#);
+        seeds.push((
+            format!("claims-{algorithm}"),
+            [&pieces(tokens::CLAIMS, &[header.as_bytes()])[..], claims].concat(),
+        ));
+    }
     for (mechanism, hash) in (0..).zip(HASHES) {
         let mut client = ScramClient::new(hash, USER, PASSWORD, "of-the-client");
         let (mut server, first) = (server(mechanism), client.first());
@@ -62,21 +72,40 @@ pub fn jaas() -> Vec<Seed> {
 
 /// What Java's keytool and OpenSSL have written. The first byte says how it is opened.
 pub fn stores() -> Vec<Seed> {
-    macro_rules! store {
-        ($choice:literal, $file:literal) => {
-            (
-                $file.to_owned(),
-                [&[$choice][..], include_bytes!(concat!("../../../crates/tls/tests/data/", $file))].concat(),
-            )
+    macro_rules! data {
+        ($file:literal) => {
+            &include_bytes!(concat!("../../../crates/tls/tests/data/", $file))[..]
         };
     }
-    vec![
-        store!(3, "keys.p12"),
-        store!(1, "keys.jks"),
-        store!(7, "trust.p12"),
-        store!(5, "trust.jks"),
-        store!(0, "protected-key.pem"),
-    ]
+    let (certificate, key, old_key) =
+        (data!("version-1.pem"), data!("protected-key.pem"), data!("protected-key-3des.pem"));
+    let open = tls::store::identity_of_pem(key, certificate, Some("secret")).expect("a key").key;
+    let modern =
+        tls::store::identity(data!("keys.p12"), tls::StoreKind::Java, Some("store-secret"), None).expect("a key");
+    let sections = |certificate: &[u8], label: u8, key: &[u8]| {
+        [vec![pem::IN_SECTIONS], pieces(0, &[certificate]), pieces(label, &[key])].concat()
+    };
+    let whole = sections(&modern.chain[0], 1, modern.key.secret_der());
+    let seeds = [
+        ("keys.p12", [&[3], data!("keys.p12")].concat()),
+        ("open.p12", [&[1], data!("open.p12")].concat()),
+        ("keys.jks", [&[1], data!("keys.jks")].concat()),
+        ("trust.p12", [&[7], data!("trust.p12")].concat()),
+        ("trust.jks", [&[5], data!("trust.jks")].concat()),
+        ("protected-key.pem", [&[0], certificate, key].concat()),
+        ("open-key.pem", [&[0], pem::text(fuzz::Input(&whole[1..])).as_bytes()].concat()),
+        ("sections", whole),
+        ("sections-version-1", sections(&der(certificate), 1, open.secret_der())),
+        ("sections-aes", sections(&der(certificate), 2, &der(key))),
+        ("sections-3des", sections(&der(certificate), 2, &der(old_key))),
+    ];
+    seeds.into_iter().map(|(name, seed)| (name.to_owned(), seed)).collect()
+}
+
+/// What a text of one section holds.
+fn der(text: &[u8]) -> Vec<u8> {
+    let body: String = String::from_utf8_lossy(text).lines().filter(|line| !line.starts_with('-')).collect();
+    STANDARD.decode(body).expect("base64")
 }
 
 /// Patterns of topics and of subjects, with a subject behind them.

@@ -64,6 +64,14 @@ pub fn metadata_records() -> Vec<Seed> {
         seeds.push((format!("record-{place:02}"), seed));
     }
     seeds.push(("cluster".to_owned(), cluster()));
+    let voted =
+        r#"{"leaderId":1,"leaderEpoch":2,"votedId":1,"votedDirectoryId":"CAgICAgICAgICAgICAgICA","data_version":1}"#;
+    let voters = r#"{"leaderId":1,"leaderEpoch":2,"votedId":-1,"currentVoters":[{"voterId":1}],"data_version":0}"#;
+    let mut files = Vec::new();
+    for text in [voted, voters, "00000000000000000022-0000000001.checkpoint.part"] {
+        put_piece(&mut files, text.as_bytes());
+    }
+    seeds.push(("quorum".to_owned(), files));
     seeds
 }
 
@@ -254,7 +262,14 @@ pub fn properties() -> Vec<Seed> {
         log.dirs=/a, /b\nnot.a.key=1\nlog.retention.hours=-1\n";
     let syntax = "# comment\n! another\n\n a\\ b\\=c : \\t\\n\\\\x\\q\\u00e9\\ud83d\\ude00\nlong=1,\\\n   2,\\\r\n\t3\n\
         twice=1\ntwice=2\nempty\nnode.id\t1\n";
+    let providers = "config.providers=f,d,e\n\
+        config.providers.f.class=org.apache.kafka.common.config.provider.FileConfigProvider\n\
+        config.providers.d.class=org.apache.kafka.common.config.provider.DirectoryConfigProvider\n\
+        config.providers.d.param.allowed.paths=/a,/b\n\
+        config.providers.e.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider\n\
+        config.providers.e.param.allowlist.pattern=K.*\na=${f:/a/b:a} ${d:/a:b}\nb=${e:KEY}${x:y}\n";
     let mut seeds: Vec<Seed> = vec![
+        ("providers".into(), providers.into()),
         ("usual".into(), usual.into_bytes()),
         ("cluster".into(), cluster.into()),
         ("syntax".into(), syntax.into()),
