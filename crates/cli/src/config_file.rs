@@ -17,7 +17,7 @@ pub(crate) fn load(file: Option<&Path>, set: &[String]) -> Result<(Settings, Vec
             let bytes = Disk::os().read(path).map_err(|error| {
                 Failure::new(format!("cannot read {}: {error}; check the path and its permissions", path.display()))
             })?;
-            Properties::parse(&path.display().to_string(), &bytes)?.effective()
+            Properties::parse(&path.display().to_string(), &bytes)?.configuration()
         }
     };
     for each in set {

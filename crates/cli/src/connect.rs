@@ -107,7 +107,7 @@ pub(crate) fn client_properties(file: &Path) -> Result<Vec<(String, String)>, Fa
 /// The settings in a properties file, as they are written there.
 pub(crate) fn properties(file: &Path) -> Result<Vec<(String, String)>, Failure> {
     let bytes = read(file)?;
-    let (pairs, warnings) = Properties::parse(&file.display().to_string(), &bytes)?.effective();
+    let (pairs, warnings) = Properties::parse(&file.display().to_string(), &bytes)?.configuration();
     warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
     Ok(pairs)
 }

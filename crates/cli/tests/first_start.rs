@@ -119,6 +119,7 @@ fn a_node_without_a_file_says_where_it_is_and_keeps_what_it_was_given() {
     ] {
         assert!(node.page.contains(part), "'{part}' is not in:\n{}", node.page);
     }
+    assert!(!log_of(directory.path()).contains("whoever reaches it"), "nobody else reaches localhost");
     ask(port, &["produce", "first"], "hello\n");
     // As by kill -9.
     drop(node);
@@ -156,6 +157,11 @@ fn kafkas_own_file_starts_a_node_which_names_what_it_does_not_serve_yet() {
     assert_eq!(named("share.version=1, which this version does not serve yet"), 1, "{warnings:?}");
     assert_eq!(named("num.network.threads is set but has no effect here"), 1, "{warnings:?}");
     assert_eq!(named("group.version"), 0, "{warnings:?}");
+    assert_eq!(
+        told.matches("whoever reaches it can read and send without a password").count(),
+        2,
+        "one a listener: {told}"
+    );
     ask(port, &["produce", "first"], "hello\n");
     assert_eq!(ask(port, &["consume", "first"], ""), "hello\n");
     node.stop("-TERM");

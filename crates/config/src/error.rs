@@ -148,6 +148,13 @@ pub enum Warning {
         /// The line of the one that counts.
         line: usize,
     },
+    /// A line has nothing but a word that is no key. It is not shown: it may be the rest of a password.
+    Stray {
+        /// The file.
+        file: String,
+        /// The line.
+        line: usize,
+    },
     /// The value holds what looks like a variable, and nobody provides it.
     NoProvider {
         /// The key.
@@ -165,7 +172,7 @@ pub enum Warning {
 }
 
 impl Warning {
-    /// The key that it is about.
+    /// The key that it is about; empty where there is none.
     pub fn key(&self) -> &str {
         match self {
             Warning::Unknown { key, .. }
@@ -174,6 +181,7 @@ impl Warning {
             | Warning::Duplicate { key, .. }
             | Warning::NoProvider { key, .. } => key,
             Warning::HeldToShare { key, .. } => key,
+            Warning::Stray { .. } => "",
         }
     }
 }
@@ -188,6 +196,9 @@ impl fmt::Display for Warning {
             Warning::Inert { key, reason } => write!(f, "{key} is set but has no effect here: {reason}"),
             Warning::Duplicate { key, file, line } => {
                 write!(f, "{file}:{line}: {key} is set more than once; this last one counts")
+            }
+            Warning::Stray { file, line } => {
+                write!(f, "{file}:{line}: this line sets nothing and is passed over; should the one before end in \\?")
             }
             Warning::HeldToShare { key, most } => {
                 write!(f, "{key} is held to {most}, its share of the node's memory; raise vltava.memory.bytes for more")

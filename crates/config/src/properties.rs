@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use crate::error::Warning;
+use crate::settings::base_key;
 
 /// The largest file read, in bytes.
 pub const MAX_FILE_BYTES: usize = 1024 * 1024;
@@ -92,6 +93,16 @@ impl Properties {
         let warning =
             |(key, line): (&str, usize)| Warning::Duplicate { key: key.to_owned(), file: self.file.clone(), line };
         let warnings = repeated.into_iter().map(warning).collect();
+        (pairs, warnings)
+    }
+
+    /// The same for the file of a node or a client, without lines that have fallen off a value: those of a key in PEM, say.
+    pub fn configuration(mut self) -> (Vec<(String, String)>, Vec<Warning>) {
+        let is_key = |word: &str| word.contains('.') || base_key(word).is_some();
+        let stray = self.properties.extract_if(.., |it| !is_key(&it.key) && it.value.trim_matches('=').is_empty());
+        let mut warnings: Vec<_> = stray.map(|it| Warning::Stray { file: self.file.clone(), line: it.line }).collect();
+        let (pairs, repeated) = self.effective();
+        warnings.extend(repeated);
         (pairs, warnings)
     }
 
@@ -231,6 +242,15 @@ mod tests {
 
     fn pair(key: &str, value: &str) -> (String, String) {
         (key.to_owned(), value.to_owned())
+    }
+
+    #[test]
+    fn what_has_fallen_off_a_value_is_not_repeated() {
+        let text = b"ssl.keystore.key=-----BEGIN\nMIGHAgEA/secret\nc2VjcmV0==\nlisteners=\nnot.a.key\nacks=1\n";
+        let (pairs, warnings) = Properties::parse("f", text).unwrap().configuration();
+        let keys: Vec<&str> = pairs.iter().map(|(key, _)| key.as_str()).collect();
+        assert_eq!(keys, ["ssl.keystore.key", "listeners", "not.a.key", "acks"]);
+        assert_eq!(warnings, [2, 3].map(|line| Warning::Stray { file: "f".to_owned(), line }));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! In order: the topic's or group's own setting, what was set at run time for this broker, what was set at run time
 //! for all brokers, the broker's file, the default. Within each of these a key goes before those it falls back to.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::key::{Key, Kind, Scope, Synonym, Update};
 use crate::layered::bounded;
@@ -94,6 +94,12 @@ impl BrokerLayers<'_> {
     /// The value a broker key has, its default included; without the keys it falls back to.
     pub fn value(&self, name: &str) -> Option<String> {
         Some(self.values(&[name]).into_iter().next()?.1)
+    }
+
+    /// The keys that are set with a listener in front.
+    pub fn of_listeners(&self) -> BTreeSet<&str> {
+        let set = self.settings.explicit_keys().chain(self.dynamic_broker.keys());
+        set.map(String::as_str).filter(|name| name.starts_with("listener.name.")).collect()
     }
 
     /// Every value these keys have, with its key and source, the winner first.

@@ -138,7 +138,12 @@ impl Settings {
         self.explicit.get(name).map(String::as_str)
     }
 
-    /// The same, where `node.id` and its older name `broker.id` stand for each other, as in Kafka.
+    /// The keys that the file has.
+    pub(crate) fn explicit_keys(&self) -> impl Iterator<Item = &String> {
+        self.explicit.keys()
+    }
+
+    /// What the file says about a key, where `node.id` and its older name `broker.id` stand for each other, as in Kafka.
     pub(crate) fn stated(&self, name: &str) -> Option<&str> {
         let other = match name {
             "node.id" => Some("broker.id"),

@@ -1,7 +1,7 @@
 //! Without a rule nothing is allowed: every API says so with its own code, and nothing shows what exists.
 
 use security::{Operation, ResourceType};
-use testkit::{Client, TestBroker, produce_request};
+use testkit::{Client, TestBroker, eventually, produce_request};
 use types::ErrorCode;
 
 fn code(number: i16) -> ErrorCode {
@@ -84,6 +84,42 @@ async fn a_rule_opens_one_door() {
     assert_eq!(code(answer.responses[0].partition_responses[0].error_code), ErrorCode::TopicAuthorizationFailed);
     let all = client.ask(9, &wire::MetadataRequest { topics: None, ..Default::default() }).await;
     assert_eq!(all.topics.len(), 1, "writing implies describing, and nothing else is shown");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_has_no_rule_can_be_open_to_everybody() {
+    let broker = TestBroker::secured_with(&[("allow.everyone.if.no.acl.found", "true")]).await;
+    broker.allow("alice", Operation::Write, ResourceType::Topic, "hers").await;
+    let mut client = Client::connect(broker.address()).await;
+    for (topic, told) in [("hers", ErrorCode::TopicAuthorizationFailed), ("other", ErrorCode::UnknownTopicOrPartition)]
+    {
+        let answer = client.ask(9, &produce_request(topic, 0, &["x"])).await;
+        assert_eq!(code(answer.responses[0].partition_responses[0].error_code), told);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_is_not_described_to_who_may_not_see_what_it_reads() {
+    let broker = TestBroker::secured_with(&[]).await;
+    let mut admin = Client::login(broker.sasl_address(), "admin").await;
+    let find = wire::FindCoordinatorRequest { key: "g".into(), ..Default::default() };
+    eventually("there is a coordinator", async || admin.ask(3, &find).await.error_code == 0).await;
+    let joins = wire::ConsumerGroupHeartbeatRequest {
+        group_id: "g".into(),
+        member_id: "m".into(),
+        rebalance_timeout_ms: 60_000,
+        subscribed_topic_names: Some(vec!["hidden".into()]),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    eventually("it has joined", async || admin.ask(1, &joins).await.error_code == 0).await;
+    broker.allow("ANONYMOUS", Operation::Describe, ResourceType::Group, "g").await;
+    let mut client = Client::connect(broker.address()).await;
+    let asked = wire::ConsumerGroupDescribeRequest { group_ids: vec!["g".into()], ..Default::default() };
+    let refused = client.ask(1, &asked).await.groups.remove(0);
+    assert_eq!((code(refused.error_code), refused.members.len()), (ErrorCode::TopicAuthorizationFailed, 0));
+    broker.allow("ANONYMOUS", Operation::Describe, ResourceType::Topic, "hidden").await;
+    assert_eq!(client.ask(1, &asked).await.groups[0].members.len(), 1);
 }
 
 /// CVE-2018-1288: whoever said that he was a replica got records, and could make a broker lose some.

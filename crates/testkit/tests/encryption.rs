@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use testkit::{Authority, Client, TestBroker, produce_request, values_of};
+use testkit::{Authority, Client, TestBroker, eventually, produce_request, values_of};
 use tls::rustls::ClientConfig;
+use tls::{Choice, ClientTls, client_config, store};
 use tokio::io::AsyncReadExt;
 use types::ErrorCode;
 use wire::create_acls_request::Creation;
@@ -157,6 +158,51 @@ async fn new_certificates_are_for_new_connections() {
     assert!(ssl(&broker, new.client(None)).await.is_some());
     assert!(ssl(&broker, old.client(None)).await.is_none());
     assert_eq!(write(&mut before, "t", "x").await, ErrorCode::None, "what was open stays open");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_that_changes_is_noticed_without_anybody_saying_so() {
+    let (old, new, files) = (Authority::default(), Authority::default(), tempfile::tempdir().expect("a directory"));
+    let path = files.path().join("node.pem").display().to_string();
+    let issue = |authority: &Authority| {
+        let (key, chain) = authority.issue("localhost");
+        runtime::Disk::os().write_replacing(path.as_ref(), (key + &chain).as_bytes()).expect("a file can be written");
+    };
+    issue(&old);
+    let listeners = ("listeners", "PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0,CONTROLLER://127.0.0.1:0");
+    let broker =
+        TestBroker::on_disk_with(&[listeners, ("ssl.keystore.type", "PEM"), ("ssl.keystore.location", &path)]).await;
+    assert!(ssl(&broker, old.client(None)).await.is_some());
+    issue(&new);
+    eventually("the new certificate is shown", async || ssl(&broker, new.client(None)).await.is_some()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_the_cipher_suites_that_are_named_are_spoken() {
+    let authority = Authority::default();
+    let broker = broker(&authority, &[("ssl.cipher.suites", "TLS_AES_256_GCM_SHA384")]).await;
+    for (suite, is_spoken) in [("TLS_AES_256_GCM_SHA384", true), ("TLS_AES_128_GCM_SHA256", false)] {
+        let roots = store::roots_of_pem(authority.certificate().as_bytes()).expect("a certificate");
+        let choice = Choice::read(&["TLSv1.3".to_owned()], &[suite.to_owned()]).expect("it is served");
+        let client = client_config(ClientTls { identity: None, roots, checks_name: true, choice }).expect("they fit");
+        assert_eq!(ssl(&broker, client).await.is_some(), is_spoken, "{suite}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_stays_silent_is_sent_away() {
+    // The other limit is far beyond the patience of this test each time.
+    for (key, listeners) in [
+        ("vltava.unauthenticated.timeout.ms", &["SSL", "SASL_SSL", "SASL_PLAINTEXT"][..]),
+        ("connections.max.idle.ms", &["PLAINTEXT"]),
+    ] {
+        let broker = broker(&Authority::default(), &[(key, "1000")]).await;
+        for listener in listeners {
+            let mut silent = Client::connect(broker.address_of(listener)).await;
+            let ended = tokio::time::timeout(Duration::from_secs(20), silent.receive_raw()).await;
+            assert_eq!(ended, Ok(None), "{key}, {listener}");
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -46,6 +46,7 @@ impl Door {
     /// The door of a listener; the error says which key does not fit.
     pub(crate) fn of(settings: &Arc<Settings>, listener: &Listener, disk: &Disk) -> Result<Door, String> {
         let protocol = listener.security_protocol;
+        check_principal_builder(settings, &listener.name)?;
         let encryption = if protocol.has_tls() {
             Some(Encryption::load(settings, &listener.name, protocol.has_sasl(), disk)?)
         } else {
@@ -233,6 +234,18 @@ fn callback_handler<'a>(settings: &'a Settings, listener: &str, mechanism: Mecha
     }
 }
 
+/// Somebody's own class would give users other names than they get here, and entries that deny would miss them.
+fn check_principal_builder(settings: &Settings, listener: &str) -> Result<(), String> {
+    const KEY: &str = "principal.builder.class";
+    let own = config::find(config::Scope::Broker, KEY).and_then(config::Key::default_text);
+    match settings.listener_value(listener, None, KEY).text() {
+        Some(class) if !class.is_empty() && Some(class) != own => Err(format!(
+            "{KEY} is {class} for listener {listener}, and no Java class can be run: remove it, and see whether ssl.principal.mapping.rules give the names that your ACLs have"
+        )),
+        _ => Ok(()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -279,6 +292,8 @@ mod tests {
     #[test]
     fn what_cannot_be_served_is_said_with_a_way_out() {
         assert!(door(&[]).unwrap_err().contains("SCRAM-SHA-512"), "GSSAPI is Kafka's default");
+        let builder = [("sasl.enabled.mechanisms", "SCRAM-SHA-256"), ("principal.builder.class", "com.example.Mine")];
+        assert!(door(&builder).unwrap_err().contains("principal.builder.class is com.example.Mine"));
         assert!(door(&[("sasl.enabled.mechanisms", "X")]).unwrap_err().contains("names X"));
         assert!(door(&[("sasl.enabled.mechanisms", "PLAIN")]).unwrap_err().contains("plain.sasl.jaas.config"));
         let broken =

@@ -27,6 +27,17 @@ impl KeyTable {
         KeyTable { settings }
     }
 
+    /// Whoever is told that a mechanism is gone must not find that it still lets people in.
+    fn check_mechanisms(&self, changed: &Settings) -> Result<(), Refusal> {
+        const KEY: &str = "sasl.enabled.mechanisms";
+        let mut with_sasl = self.settings.listeners().all.iter().filter(|it| it.security_protocol.has_sasl());
+        let differs =
+            |name: &str| changed.listener_value(name, None, KEY) != self.settings.listener_value(name, None, KEY);
+        let Some(listener) = with_sasl.find(|listener| differs(&listener.name)) else { return Ok(()) };
+        let message = format!("{KEY} of listener {} takes a change of the file and a restart", listener.name);
+        Err(Refusal::new(ErrorCode::InvalidConfig, message))
+    }
+
     fn default_of(&self, name: &str) -> Option<String> {
         let nothing = BTreeMap::new();
         BrokerLayers { dynamic_broker: &nothing, dynamic_default: &nothing, settings: &self.settings }.value(name)
@@ -91,9 +102,9 @@ impl ConfigRules for KeyTable {
         }
         if scope == Scope::Broker {
             // Each value fits its key; all of them must fit together, or the node would pass some over.
-            let together = self.settings.overlaid(&plain(configs), &BTreeMap::new());
-            if let Some(error) = together.err().and_then(|errors| errors.into_iter().next()) {
-                return Err(refused(error));
+            match self.settings.overlaid(&plain(configs), &BTreeMap::new()) {
+                Ok(together) => self.check_mechanisms(&together)?,
+                Err(errors) => errors.into_iter().next().map_or(Ok(()), |error| Err(refused(error)))?,
             }
         }
         if scope == Scope::Group {
@@ -160,6 +171,25 @@ mod tests {
         let nobody = ("max.connections.per.ip", "0");
         assert_eq!(check(&[nobody]), Err(ErrorCode::InvalidConfig), "it would turn everybody away");
         assert_eq!(check(&[nobody, ("max.connections.per.ip.overrides", "127.0.0.1:5")]), Ok(()));
+    }
+
+    #[test]
+    fn the_mechanisms_of_a_listener_stay_what_they_are() {
+        let mut pairs = Settings::zero_configuration_properties();
+        let own = [
+            ("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT"),
+            ("inter.broker.listener.name", "PLAINTEXT"),
+            ("sasl.enabled.mechanisms", "PLAIN"),
+        ];
+        pairs.extend(own.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        let rules = KeyTable::new(Arc::new(Settings::from_properties(&pairs).unwrap().0));
+        for key in ["sasl.enabled.mechanisms", "listener.name.plaintext.sasl.enabled.mechanisms"] {
+            let check = |value: &str| {
+                rules.check(&ConfigResource::broker(1), &Configs::from([(Str::from(key), Str::from(value))]))
+            };
+            assert_eq!(check("PLAIN"), Ok(()));
+            assert!(check("SCRAM-SHA-256").is_err_and(|refusal| refusal.message.contains("restart")), "{key}");
+        }
     }
 
     #[test]

@@ -7,6 +7,8 @@ pub(super) fn of(settings: &Settings, listener: &Listener) -> Option<&'static st
     let has_authorizer = !settings.get_str("authorizer.class.name").is_empty();
     let value = |key: &str| settings.listener_value(&listener.name, None, key);
     let takes = |mechanism: &str| value("sasl.enabled.mechanisms").items().iter().any(|it| it == mechanism);
+    let is_super_user = settings.get_str("super.users").split(';').any(|user| user.trim() == "User:ANONYMOUS");
+    let lets_anybody = !has_authorizer || is_super_user || settings.get_bool("allow.everyone.if.no.acl.found");
     match listener.security_protocol {
         SecurityProtocol::Plaintext if has_authorizer => {
             Some("everything passes in the clear, and nobody can show who he is: use SASL_SSL")
@@ -14,7 +16,7 @@ pub(super) fn of(settings: &Settings, listener: &Listener) -> Option<&'static st
         SecurityProtocol::Plaintext => Some(
             "whoever reaches it can read and send without a password, and everything passes in the clear: use SASL_SSL",
         ),
-        SecurityProtocol::Ssl if !has_authorizer && value("ssl.client.auth").text() != Some("required") => Some(
+        SecurityProtocol::Ssl if lets_anybody && value("ssl.client.auth").text() != Some("required") => Some(
             "whoever reaches it can read and send without showing who he is: set ssl.client.auth=required, or use SASL_SSL",
         ),
         SecurityProtocol::SaslPlaintext if takes("PLAIN") => {
@@ -53,6 +55,9 @@ mod tests {
         assert!(told("PLAINTEXT", &[authorizer]).starts_with("everything passes in the clear"));
         assert!(told("SSL", &[]).contains("ssl.client.auth=required"));
         assert!(told("SSL", &[authorizer]).is_empty() && told("SSL", &[certificates]).is_empty());
+        for open in [("allow.everyone.if.no.acl.found", "true"), ("super.users", "User:a; User:ANONYMOUS")] {
+            assert!(told("SSL", &[authorizer, open]).contains("ssl.client.auth=required"), "{open:?}");
+        }
         assert!(told("SASL_PLAINTEXT", &[("sasl.enabled.mechanisms", "PLAIN")]).starts_with("passwords"));
         assert!(told("SASL_PLAINTEXT", &[("sasl.enabled.mechanisms", "OAUTHBEARER")]).starts_with("tokens"));
         assert!(told("SASL_PLAINTEXT", &[("sasl.enabled.mechanisms", "SCRAM-SHA-512")]).starts_with("records"));

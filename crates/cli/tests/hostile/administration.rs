@@ -104,7 +104,11 @@ pub const ROWS: &[Row] = &[
         let request =
             DescribeConfigsRequest { resources: vec![resource], include_synonyms: true, ..Default::default() };
         let answer = it.connect().await.ask(4, &request).await;
-        if format!("{answer:?}").contains("alice-secret") { "shown" } else { "not shown" }
+        match format!("{answer:?}") {
+            told if told.contains("alice-secret") => "shown",
+            told if told.contains("sasl_plaintext.plain.sasl.jaas.config") => "not shown",
+            _ => "their key is not listed",
+        }
     }),
     row!("the settings of 100,000 topics that are not there", "others are served", async |it: &Stage| {
         let resource = asked::Resource {

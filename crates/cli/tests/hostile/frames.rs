@@ -1,6 +1,7 @@
 //! Frames and headers: lengths that lie, other protocols, versions and APIs that are not there, connections that never read.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use testkit::Client;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -143,13 +144,11 @@ pub const ROWS: &[Row] = &[
         one_of(seen)
     }),
     row!("a hundred thousand requests of somebody who never reads", "others are served", async |it: &Stage| {
-        let deaf = TcpStream::connect(it.address()).await.expect("the node listens");
-        let many = frame(METADATA, 1, &[0xff; 6]).repeat(1_000);
-        for _ in 0..100 {
-            // The node stops reading at some point, and then nothing more can be sent.
-            if deaf.try_write(&many).is_err() && deaf.writable().await.is_err() {
-                break;
-            }
+        let mut deaf = TcpStream::connect(it.address()).await.expect("the node listens");
+        let many = frame(METADATA, 1, &[0xff; 6]).repeat(100_000);
+        // The node stops reading at some point, and then nothing more can be sent.
+        if let Ok(sent) = tokio::time::timeout(Duration::from_secs(2), deaf.write_all(&many)).await {
+            sent.expect("it is not sent away");
         }
         it.others().await
     }),

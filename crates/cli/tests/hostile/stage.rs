@@ -233,6 +233,7 @@ impl Stage {
         let log = process.log();
         assert!(!log.contains("panicked"), "{log}");
         assert!(!log.contains('\x1b') && !log.contains("forged"), "clients write into the log: {log}");
+        assert!(!log.contains("alice-secret"), "the log shows a password: {log}");
         assert!(!log.contains(SECRET), "the log shows what stands in a file: {log}");
     }
 

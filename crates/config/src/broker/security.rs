@@ -10,8 +10,8 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "allow.everyone.if.no.acl.found" Bool = Is("false"), Any, Medium, ReadOnly, Yes;
         "Whether what has no access control entry is open to everybody. The authorizer's own key."
     "principal.builder.class" Class = Is("org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder"),
-        Any, Medium, PerBroker, JVM;
-        "The class that makes a principal of a connection's identity."
+        Any, Medium, PerBroker, Yes;
+        "The class that makes a principal of a connection's identity. With another than Kafka's own the node does not start."
     "security.providers" Str = Null, Any, Low, ReadOnly, JVM;
         "Further security providers of the JVM."
     "delegation.token.secret.key" Password = Null, Any, Medium, ReadOnly, Yes;

@@ -102,7 +102,9 @@ fn describe(
                 let message = format!("this is broker {}; ask broker {} itself", node.id, asked.resource_name);
                 return Err((ErrorCode::InvalidRequest, message.into()));
             }
+            let of_listeners = layers.of_listeners().into_iter().filter(|name| wanted(name));
             let resolved = names(Scope::Broker).filter_map(|name| config::resolve_broker(name, &layers));
+            let resolved = resolved.chain(of_listeners.filter_map(|name| config::resolve_broker(name, &layers)));
             resolved.map(|resolved| as_in_force(resolved, &node.settings)).collect()
         }
         ResourceType::GROUP => {
