@@ -54,13 +54,17 @@ impl Log {
     /// does not keep the others out, a write that fails fails for all that it held.
     pub fn append_all(&self, appends: &[Append]) -> Vec<Result<AppendInfo, StorageError>> {
         let mut writer = self.writer.lock();
-        let open = match self.opened(&mut writer).inspect_err(|error| self.note_refusal(error)) {
+        let refused = |append: &Append, error: StorageError| {
+            self.note_refused_batch(append.batch.header(), &error);
+            error
+        };
+        let open = match self.opened(&mut writer) {
             Ok(open) => open,
-            Err(error) => return appends.iter().map(|_| Err(error.clone())).collect(),
+            Err(error) => return appends.iter().map(|append| Err(refused(append, error.clone()))).collect(),
         };
         let queue = |append: &Append| {
             let queued = self.check_room_for(append.origin).and_then(|()| self.queue_in(open, append));
-            queued.inspect_err(|error| self.note_refusal(error))
+            queued.map_err(|error| refused(append, error))
         };
         let queued: Vec<_> = appends.iter().map(queue).collect();
         self.write_queue(open);
@@ -72,7 +76,7 @@ impl Log {
     pub fn queue(&self, append: &Append) -> Result<Queued, StorageError> {
         let mut writer = self.writer.lock();
         let queued = self.opened_for(&mut writer, append.origin).and_then(|open| self.queue_in(open, append));
-        queued.inspect_err(|error| self.note_refusal(error))
+        queued.inspect_err(|error| self.note_refused_batch(append.batch.header(), error))
     }
 
     /// Writes what is queued; [`Queued::written`] has the results.

@@ -161,15 +161,20 @@ impl Log {
         if group.is_empty() {
             return Ok(());
         }
-        let written = self.write_and_take_in(open, &mut group).inspect_err(|error| self.note_refusal(error));
+        let written = self.write_and_take_in(open, &mut group);
+        if let Err(error) = &written {
+            group.planned.iter().for_each(|planned| self.note_refused_batch(&planned.header, error));
+            group.undo(open);
+        }
         // Nobody else sets it.
         let _ = group.outcome.set(written.clone());
         written
     }
 
+    /// What is still planned afterwards is not in the log.
     fn write_and_take_in(&self, open: &mut OpenLog, group: &mut Group) -> Result<(), StorageError> {
         let (start, began) = (open.active.size, self.clock.monotonic());
-        let zeros = self.make_headroom(&mut open.active, group.position, began).inspect_err(|_| group.undo(open))?;
+        let zeros = self.make_headroom(&mut open.active, group.position, began)?;
         let mut pieces = Vec::with_capacity(group.planned.len() * 2);
         for planned in &group.planned {
             pieces.push(IoSlice::new(planned.header.as_bytes()));
@@ -184,7 +189,6 @@ impl Log {
                 self.home.health().fail(&error);
             }
             open.active.headroom.forget();
-            group.undo(open);
             return Err(open.active.segment.failed("append to", error));
         }
         self.note_pace(began);

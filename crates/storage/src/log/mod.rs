@@ -159,8 +159,7 @@ pub struct Log {
     bookmarks: bookmarks::Bookmarks,
     /// On the clock's monotonic scale, in nanoseconds: writes may keep their thread waiting until then.
     slow_until: AtomicU64,
-    /// On the same scale: until then, batches may arrive that were sent behind one that was refused.
-    refused_until: AtomicU64,
+    refusals: admission::Refusals,
     /// Producers that are remembered, as of the last write.
     producer_count: AtomicUsize,
     /// Held by the one who syncs; the others wait for the result.
@@ -243,7 +242,7 @@ impl Log {
             is_followed: AtomicBool::new(false),
             bookmarks: bookmarks::Bookmarks::default(),
             slow_until: AtomicU64::new(0),
-            refused_until: AtomicU64::new(0),
+            refusals: admission::Refusals::default(),
             producer_count: AtomicUsize::new(0),
             sync_turn: Mutex::new(()),
             maintenance: Mutex::new(()),
@@ -394,8 +393,9 @@ impl Log {
         let now = self.clock.now_ms();
         // What is queued counts: it has its place, and nothing here needs the file.
         let mut writer = self.writer.lock();
-        let open = self.opened_with_queue(&mut writer).inspect_err(|error| self.note_refusal(error))?;
-        self.admit_producer(open, producer_id, sequence).inspect_err(|error| self.note_refusal(error))?;
+        let refused = |error: &StorageError| self.note_refusal(producer_id, sequence, error);
+        let open = self.opened_with_queue(&mut writer).inspect_err(refused)?;
+        self.admit_producer(open, producer_id, sequence).inspect_err(refused)?;
         let guard = open.producers.begin_verification(producer_id, epoch, sequence, supports_epoch_bump, now);
         self.count_memory(open);
         Ok(guard)

@@ -220,11 +220,13 @@ impl Log {
             open.queue.is_none() && !open.producers.is_verifying() && self.recovery_point() >= self.log_end_offset()
         };
         let Some(open) = writer.opened().filter(is_idle) else { return Ok(false) };
-        // However far it gets, nothing may be appended before the index is opened again.
         let finished = self.finish_writing(open);
-        self.count_memory(open);
-        writer.rest();
-        self.release_files();
+        // What is left undone is done at the next try, or at the close. Until then appends need the index, which may be closed already.
+        if finished.is_ok() || open.active.segment.load_index().is_err() {
+            self.count_memory(open);
+            writer.rest();
+            self.release_files();
+        }
         finished.map(|()| true)
     }
 

@@ -133,7 +133,10 @@ async fn open(
     let partition = found.ok_or(ErrorCode::NotCoordinator)?;
     let begin = || {
         let begun = partition.begin_verification((producer.id, producer.epoch), NO_SEQUENCE, inclusion.adds());
-        begun.map_err(|code| if code == ErrorCode::NotLeaderOrFollower { ErrorCode::NotCoordinator } else { code })
+        begun.map_err(|code| match code {
+            ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError => ErrorCode::NotCoordinator,
+            code => code,
+        })
     };
     let guard = begin()?;
     if guard.is_none() {

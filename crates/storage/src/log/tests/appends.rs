@@ -405,6 +405,22 @@ fn a_log_that_has_rested_still_knows_that_it_has_just_refused_a_batch() {
 }
 
 #[test]
+fn a_refusal_holds_up_its_own_producer_and_all_only_where_there_were_many() {
+    for (refused, is_held_up) in [(16, false), (17, true)] {
+        let bench = Bench::new(LogOptions { memory: LogMemory::new(1, usize::MAX), ..LogOptions::default() });
+        let send = |id, sequence| bench.log().append(Append::from_client(from_producer(id, 0, sequence, 1, false), 0));
+        assert!(send(0, 0).is_ok() && (1..=refused).all(|id| send(id, 50).is_err()));
+        bench.log().expire_producers_after(0);
+        assert!(send(refused, 51).is_err());
+        assert!(bench.log().begin_verification(98, 0, batch::NO_SEQUENCE, false).is_ok(), "offsets have no order");
+        bench.log().expire_producers_after(0);
+        assert_eq!(send(99, 7).is_err(), is_held_up, "{refused}");
+        bench.log().expire_producers_after(0);
+        assert!(send(1, 50).is_ok() && send(1, 51).is_ok());
+    }
+}
+
+#[test]
 fn the_producers_of_a_log_that_rests_take_memory_until_they_expire() {
     let memory = LogMemory::default();
     let bench = Bench::new(LogOptions { memory: memory.clone(), ..LogOptions::default() });
