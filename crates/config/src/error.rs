@@ -148,7 +148,7 @@ pub enum Warning {
         /// The line of the one that counts.
         line: usize,
     },
-    /// A line has nothing but a word that is no key. It is not shown: it may be the rest of a password.
+    /// A line begins with what does not look like a key. It is not shown: it may be the rest of a password.
     Stray {
         /// The file.
         file: String,

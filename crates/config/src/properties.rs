@@ -98,8 +98,13 @@ impl Properties {
 
     /// The same for the file of a node or a client, without lines that have fallen off a value: those of a key in PEM, say.
     pub fn configuration(mut self) -> (Vec<(String, String)>, Vec<Warning>) {
-        let is_key = |word: &str| word.contains('.') || base_key(word).is_some();
-        let stray = self.properties.extract_if(.., |it| !is_key(&it.key) && it.value.trim_matches('=').is_empty());
+        // Keys without a dot are few: `listeners`, `acks`, `retries`.
+        let is_key = |it: &Property| {
+            let is_word_with_value =
+                it.key.bytes().all(|byte| byte.is_ascii_lowercase()) && !it.value.trim_matches('=').is_empty();
+            it.key.contains('.') || base_key(&it.key).is_some() || is_word_with_value
+        };
+        let stray = self.properties.extract_if(.., |it| !is_key(it));
         let mut warnings: Vec<_> = stray.map(|it| Warning::Stray { file: self.file.clone(), line: it.line }).collect();
         let (pairs, repeated) = self.effective();
         warnings.extend(repeated);
@@ -246,11 +251,11 @@ mod tests {
 
     #[test]
     fn what_has_fallen_off_a_value_is_not_repeated() {
-        let text = b"ssl.keystore.key=-----BEGIN\nMIGHAgEA/secret\nc2VjcmV0==\nlisteners=\nnot.a.key\nacks=1\n";
+        let text = b"ssl.keystore.key=-----BEGIN\nMIGHAgEA/secret\nc2VjcmV0==\nlisteners=\nnot.a.key\nacks=1\nMIGH \\\n c2Vj\n";
         let (pairs, warnings) = Properties::parse("f", text).unwrap().configuration();
         let keys: Vec<&str> = pairs.iter().map(|(key, _)| key.as_str()).collect();
         assert_eq!(keys, ["ssl.keystore.key", "listeners", "not.a.key", "acks"]);
-        assert_eq!(warnings, [2, 3].map(|line| Warning::Stray { file: "f".to_owned(), line }));
+        assert_eq!(warnings, [2, 3, 7].map(|line| Warning::Stray { file: "f".to_owned(), line }));
     }
 
     #[test]

@@ -160,6 +160,9 @@ pub fn resolve_broker(name: &str, broker: &BrokerLayers<'_>) -> Option<Resolved>
     let own_first = values.iter().position(|(set, ..)| set == name).unwrap_or(values.len());
     if key.name == name {
         values.drain(..own_first);
+    } else {
+        // What is set for the listener wins, wherever it is set.
+        values.sort_by_key(|(set, ..)| set != name);
     }
     let winner = values.first().filter(|(set, ..)| set == name || key.name != name).map(|(_, value, _)| value.clone());
     Some(resolved(key, name, winner, values))
@@ -322,6 +325,12 @@ mod tests {
         assert_eq!((resolved.name.as_str(), resolved.value.as_deref()), (name, Some("5")));
         let node = Node::new(&[("max.connections", "5")], &[], &[(name, "6")]);
         assert_eq!(resolve_broker(name, &node.layers()).unwrap().value.as_deref(), Some("6"));
+        let node = Node::new(&[(name, "6")], &[], &[("max.connections", "5")]);
+        assert_eq!(
+            resolve_broker(name, &node.layers()).unwrap().value.as_deref(),
+            Some("6"),
+            "as the listener takes it"
+        );
     }
 
     #[test]

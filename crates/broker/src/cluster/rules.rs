@@ -34,7 +34,10 @@ impl KeyTable {
         let differs =
             |name: &str| changed.listener_value(name, None, KEY) != self.settings.listener_value(name, None, KEY);
         let Some(listener) = with_sasl.find(|listener| differs(&listener.name)) else { return Ok(()) };
-        let message = format!("{KEY} of listener {} takes a change of the file and a restart", listener.name);
+        let message = format!(
+            "{KEY} of listener {} takes a change of the file and a restart; where it was set at run time, delete it there",
+            listener.name
+        );
         Err(Refusal::new(ErrorCode::InvalidConfig, message))
     }
 

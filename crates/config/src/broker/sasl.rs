@@ -4,7 +4,7 @@ use crate::key::row::*;
 
 pub(crate) const KEYS: &[Key] = rows! { Broker;
     "sasl.enabled.mechanisms" List = Is("GSSAPI"), Any, Medium, PerBroker, Yes;
-        "The mechanisms clients may use."
+        "The mechanisms clients may use. A change at run time is refused where a listener with SASL would have others."
     "sasl.mechanism.inter.broker.protocol" Str = Is("GSSAPI"), Any, Medium, PerBroker, CLUSTERS;
         "The mechanism brokers use among themselves."
     "sasl.mechanism.controller.protocol" Str = Is("GSSAPI"), Any, High, ReadOnly, CLUSTERS;
