@@ -21,7 +21,7 @@ from pathlib import Path
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 
-from member import PROTOCOLS, Member, group_of, topic_of
+from member import PROTOCOLS, Member, Stranded, group_of, topic_of
 from node import JAVA, LIBS, TRANSACTION_PARTITIONS, WAIT, Node
 from prepared import STATES, key_of, prepare
 
@@ -70,6 +70,8 @@ class Journey:
         self.node = node
         self.java = java
         self.turn = 0
+        # The program of the turn before, and the signal that ended it.
+        self.before = None
         # Topic -> values in the order in which they were acknowledged, as a reader of committed records sees them.
         self.records = {}
         # The compacted topic: the last value of each key.
@@ -234,7 +236,11 @@ class Journey:
         read = len(self.records.get(topic_of(protocol), []))
         values = [str(number) for number in range(read, read + 100)]
         self.produce(Producer(self.node.settings), topic_of(protocol), values)
-        step(name, values, self.members[protocol].read_on(len(values)))
+        found = self.members[protocol].read_on(len(values))
+        if found != values and self.before == ("kafka", signal.SIGTERM) and not self.members[protocol].reaches_a_broker():
+            self.leave_groups()
+            raise Stranded(name)
+        step(name, values, found)
 
     def hashes(self, admin):
         """What the coordinators have written down of the topic that the consumer group reads. A coordinator that comes to another number
@@ -384,8 +390,8 @@ def journey(kinds, signals, java):
                 if number == 0:
                     travel.begin()
                 else:
-                    before = (kinds[number - 1], signals[number - 1])
-                    travel.check(f"{name}, as found", forgetful=before == ("kafka", signal.SIGKILL))
+                    travel.before = (kinds[number - 1], signals[number - 1])
+                    travel.check(f"{name}, as found", forgetful=travel.before == ("kafka", signal.SIGKILL))
                 travel.go_on(name)
                 travel.check(f"{name}, as left")
                 if number + 1 < len(kinds):
@@ -413,6 +419,10 @@ TURNS = {
 if __name__ == "__main__":
     java = Java(LIBS, HERE)
     for first in sys.argv[1:] or TURNS:
-        journey(*TURNS[first], java)
+        try:
+            journey(*TURNS[first], java)
+        except Stranded as where:
+            print(f"{where}: the client has forgotten every address, so the journey begins once more", flush=True)
+            journey(*TURNS[first], java)
     java.end()
     sys.exit(1 if failures else 0)

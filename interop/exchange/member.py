@@ -17,6 +17,11 @@ def topic_of(protocol):
     return f"read-by-{protocol}"
 
 
+class Stranded(Exception):
+    """The last thing that Apache Kafka says when it is stopped can be that there is no broker. Where librdkafka 2.16 reads that just after it has lost
+    the connection, it forgets the address, and never connects to anything again."""
+
+
 class Member:
     def __init__(self, node, protocol):
         self.values = []
@@ -28,6 +33,8 @@ class Member:
             "group.instance.id": "one",
             "auto.offset.reset": "earliest",
             "enable.auto.commit": False,
+            # Where a handover outlasts the session, librdkafka sends a heartbeat without its id, and both programs fence it for good.
+            **({"session.timeout.ms": 240_000} if protocol == "classic" else {}),
         })
         self.consumer.subscribe([topic_of(protocol)], on_assign=self.begin)
 
@@ -48,6 +55,12 @@ class Member:
             if len(self.values) >= count and self.commits():
                 return self.values
         return [*self.values, f"and nothing more within {WAIT} s"]
+
+    def reaches_a_broker(self):
+        try:
+            return bool(self.consumer.list_topics(timeout=10).brokers)
+        except KafkaException:
+            return False
 
     def commits(self):
         try:

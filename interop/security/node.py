@@ -104,5 +104,6 @@ def serving(kind, folder, listeners, settings, credentials=()):
         if process.poll() is not None:
             sys.exit(f"{kind} ended:\n{Path(folder, f'{kind}.log').read_text()[-3000:]}")
     finally:
-        process.terminate()
+        # Its files are of no more use, and a JVM without memory does not listen to anything milder.
+        process.kill()
         process.wait()

@@ -91,7 +91,7 @@ pub const ROWS: &[Row] = &[
     row!(
         "a pattern that is multiplied a million times",
         "INVALID_REGULAR_EXPRESSION",
-        kafka("UNKNOWN_SERVER_ERROR"),
+        kafka("out of memory"),
         async |it: &Stage| subscribe(it, "((a{1000}){1000}){1000}").await
     ),
     row!("a pattern of 32,767 letters", "INVALID_REGULAR_EXPRESSION", kafka("NONE"), async |it: &Stage| subscribe(

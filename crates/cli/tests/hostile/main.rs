@@ -20,7 +20,7 @@ mod stage;
 mod tokens;
 mod values;
 
-use stage::{OTHERS_ARE_SERVED, Row, Stage};
+use stage::{OTHERS_ARE_SERVED, OUT_OF_MEMORY, Row, Stage};
 
 const TABLE: &[&[Row]] = &[
     frames::ROWS,
@@ -41,7 +41,8 @@ async fn whatever_comes_is_answered_as_it_deserves_and_nobody_else_notices() {
     let stage = Stage::open().await;
     let mut wrong = Vec::new();
     // What is a matter of quantity is not for Kafka: it would have to be started again after each.
-    let is_played = |row: &&Row| !stage.is_kafka() || row.seen != OTHERS_ARE_SERVED;
+    let is_played =
+        |row: &&Row| !stage.is_kafka() || (row.seen != OTHERS_ARE_SERVED && row.by_kafka != Some(OUT_OF_MEMORY));
     let own: &[&[Row]] = if stage.is_kafka() { &[] } else { OWN };
     for row in TABLE.iter().chain(own).copied().flatten().filter(is_played) {
         let expected = if stage.is_kafka() { row.by_kafka.unwrap_or(row.seen) } else { row.seen };

@@ -45,6 +45,8 @@ const PROVIDERS: &str = "org.apache.kafka.common.config.provider";
 
 /// What rows see that are a matter of quantity.
 pub const OTHERS_ARE_SERVED: &str = "others are served";
+/// What some rows do to Apache Kafka. It does not always get over that.
+pub const OUT_OF_MEMORY: &str = "out of memory";
 
 /// What is sent, and what must be seen.
 pub struct Row {
