@@ -9,8 +9,8 @@ use std::time::Duration;
 use batch::Header;
 use parking_lot::Mutex;
 
-use super::Log;
 use super::writer::OpenLog;
+use super::{Log, LogMemory};
 use crate::error::StorageError;
 
 /// So long after a refusal, batches may arrive that were sent before their producer heard of it.
@@ -43,13 +43,19 @@ struct Refused {
 
 impl Log {
     /// An error where the producer is not known, and there is no memory for it, or its batch with this sequence number could overtake another.
-    pub(super) fn admit_producer(&self, open: &OpenLog, producer_id: i64, sequence: i32) -> Result<(), StorageError> {
-        let memory = self.options.load().memory.check_producers();
+    pub(super) fn admit_producer(
+        &self,
+        open: &OpenLog,
+        memory: &LogMemory,
+        producer_id: i64,
+        sequence: i32,
+    ) -> Result<(), StorageError> {
+        let room = memory.check_producers();
         let may_overtake = sequence > 0 && self.may_overtake(producer_id, sequence);
-        if (memory.is_ok() && !may_overtake) || open.producers.knows(producer_id) {
+        if (room.is_ok() && !may_overtake) || open.producers.knows(producer_id) {
             return Ok(());
         }
-        memory.and(Err(StorageError::MayOvertake { producer_id, sequence }))
+        room.and(Err(StorageError::MayOvertake { producer_id, sequence }))
     }
 
     fn may_overtake(&self, producer_id: i64, sequence: i32) -> bool {

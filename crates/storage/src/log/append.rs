@@ -132,7 +132,7 @@ impl Log {
         let header = self.begin_group_for(open, append, &options)?;
         // Only now: a new segment has the queue written, and where that failed, its producers are not known any more.
         if append.origin == Origin::Client && header.has_producer_id() {
-            self.admit_producer(open, header.producer_id(), header.base_sequence())?;
+            self.admit_producer(open, &options.memory, header.producer_id(), header.base_sequence())?;
         }
         if options.transaction_verification
             && header.has_producer_id()

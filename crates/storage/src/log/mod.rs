@@ -395,7 +395,7 @@ impl Log {
         let mut writer = self.writer.lock();
         let refused = |error: &StorageError| self.note_refusal(producer_id, sequence, error);
         let open = self.opened_with_queue(&mut writer).inspect_err(refused)?;
-        self.admit_producer(open, producer_id, sequence).inspect_err(refused)?;
+        self.admit_producer(open, &self.options.load().memory, producer_id, sequence).inspect_err(refused)?;
         let guard = open.producers.begin_verification(producer_id, epoch, sequence, supports_epoch_bump, now);
         self.count_memory(open);
         Ok(guard)

@@ -26,7 +26,7 @@ pub(super) fn is_small(scheme: &EncryptionScheme) -> bool {
             (1..=MOST_SCRYPT_BYTES).contains(&bytes)
         }
         Some(_) => false,
-        // Older protections are refused by the library.
+        // Older protections do not get here.
         None => true,
     }
 }
