@@ -77,6 +77,7 @@ CASES = [
     *(Case(f"{listener} {mechanism} as {user} with {password}", listener, mechanism, user, password, expected)
       for listener in ["SASL_PLAINTEXT", "SASL_SSL"] for mechanism, user, password, expected in PASSWORDS),
     Case("SSL with a certificate", "SSL", *NOBODY, "ok", certificate="alice"),
+    Case("SSL with a certificate without extensions", "SSL", *NOBODY, "ok", certificate="bare"),
     Case("SSL with another authority's certificate", "SSL", *NOBODY, "tls", certificate="stranger"),
     Case("SSL with a certificate that has expired", "SSL", *NOBODY, "tls", certificate="late"),
     Case("SSL where the node's certificate has expired", "EXPIRED", *NOBODY, "tls", certificate="alice"),
@@ -92,6 +93,7 @@ def certificates(folder):
     first.sign("expired", "node", days=0)
     second.sign("renewed", "node")
     first.sign("alice", "alice")
+    first.sign("bare", "alice", extended=False)
     first.sign("late", "alice", days=0)
     second.sign("stranger", "alice")
 

@@ -5,7 +5,7 @@
 //! | what stands in a key store or trust store | `store/mod.rs`, one file a format |
 //! | what a listener offers | `server.rs` |
 //! | what a client expects | `client.rs`, by Kafka's keys `client_keys.rs` |
-//! | whose certificate is believed | `trust.rs` |
+//! | whose certificate is believed | `trust.rs`; without extensions `version_1.rs` |
 //! | which protocols and ciphers | `names.rs` |
 //! | how a certificate becomes a name | `distinguished_name.rs`, `mapping.rs` |
 //! | until when a certificate is valid, and how that is said | `validity.rs` |
@@ -14,6 +14,7 @@
 
 mod client;
 mod client_keys;
+mod der;
 mod distinguished_name;
 mod mapping;
 mod names;
@@ -21,6 +22,7 @@ mod server;
 pub mod store;
 mod trust;
 mod validity;
+mod version_1;
 
 pub use client::{ClientTls, client_config};
 pub use client_keys::ClientKeys;

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use rustls::crypto::CryptoProvider;
+use rustls::ServerConfig;
 use rustls::server::{NoServerSessionStorage, ServerSessionMemoryCache, WebPkiClientVerifier};
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{Error, InconsistentKeys, ServerConfig};
-use x509_parser::x509::X509Version;
+use rustls::sign::SingleCertAndKey;
 
 use crate::trust::client_verifier;
+use crate::version_1::certified;
 use crate::{Choice, Identity, Roots, TlsError};
 
 /// Sessions that can be resumed without the whole handshake, where clients show no certificates.
@@ -71,20 +70,6 @@ pub fn server_config(tls: ServerTls) -> Result<Arc<ServerConfig>, TlsError> {
         ClientAuth::Requested | ClientAuth::Required => Arc::new(NoServerSessionStorage {}),
     };
     Ok(Arc::new(config))
-}
-
-/// The key with its chain, if they belong together. rustls would refuse a certificate of version 1 here, which is what OpenSSL makes where no
-/// extensions are asked for. Whether that will do is for the client to say.
-fn certified(Identity { chain, key }: Identity, provider: &CryptoProvider) -> Result<CertifiedKey, Error> {
-    let own = chain.first().and_then(|own| x509_parser::parse_x509_certificate(own).ok());
-    let Some((_, own)) = own.filter(|(_, own)| own.version() == X509Version::V1) else {
-        return CertifiedKey::from_der(chain, key, provider);
-    };
-    let key = provider.key_provider.load_private_key(key)?;
-    if key.public_key().is_none_or(|public| public.as_ref() != own.public_key().raw) {
-        return Err(InconsistentKeys::KeyMismatch.into());
-    }
-    Ok(CertifiedKey::new(chain, key))
 }
 
 /// The settings in force: connections take those of the moment in which they begin, and keep them. Clones share them.

@@ -8,12 +8,16 @@ use std::sync::Arc;
 
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::CryptoProvider;
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
+use x509_parser::certificate::X509Certificate;
+use x509_parser::parse_x509_certificate;
 
+use crate::validity::check_dates;
+use crate::version_1::Version1;
 use crate::{Roots, TlsError};
 
 /// The trusted certificates as the usual verifier wants them. One that it cannot use as an authority is left to the comparison.
@@ -23,7 +27,7 @@ fn root_store(roots: &Roots) -> Result<Arc<RootCertStore>, TlsError> {
     for root in roots {
         if let Err(error) = store.add(root.clone()) {
             last = Some(error);
-        } else if !is_authority(root)
+        } else if !parse_x509_certificate(root).is_ok_and(|(_, root)| is_authority(&root))
             && let Some(anchor) = store.roots.last_mut()
         {
             // Its name stays, for clients choose their certificates by it. Without a key it vouches for nobody.
@@ -43,10 +47,11 @@ pub(crate) fn client_verifier(
     required: bool,
     provider: Arc<CryptoProvider>,
 ) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+    let served = provider.signature_verification_algorithms;
     let builder = WebPkiClientVerifier::builder_with_provider(root_store(roots)?, provider);
     let builder = if required { builder } else { builder.allow_unauthenticated() };
     let usual = builder.build().map_err(|error| TlsError::Identity(Error::General(error.to_string())))?;
-    Ok(Arc::new(Clients { usual, trusted: roots.clone() }))
+    Ok(Arc::new(Clients { usual, trusted: roots.clone(), served }))
 }
 
 /// Believes servers; with `names` only under the name that was connected to.
@@ -55,14 +60,16 @@ pub(crate) fn server_verifier(
     names: bool,
     provider: Arc<CryptoProvider>,
 ) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
+    let served = provider.signature_verification_algorithms;
     let builder = WebPkiServerVerifier::builder_with_provider(root_store(roots)?, provider);
     let usual = builder.build().map_err(|error| TlsError::Identity(Error::General(error.to_string())))?;
-    Ok(Arc::new(Servers { usual, trusted: roots.clone(), names }))
+    Ok(Arc::new(Servers { usual, trusted: roots.clone(), served, names }))
 }
 
 struct Clients {
     usual: Arc<dyn ClientCertVerifier>,
     trusted: Roots,
+    served: WebPkiSupportedAlgorithms,
 }
 
 impl fmt::Debug for Clients {
@@ -90,7 +97,11 @@ impl ClientCertVerifier for Clients {
         others: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        match self.usual.verify_client_cert(own, others, now) {
+        let verdict = match Version1::of(own) {
+            Some(own) => own.verify(&self.trusted, &self.served, now).map(|()| ClientCertVerified::assertion()),
+            None => self.usual.verify_client_cert(own, others, now),
+        };
+        match verdict {
             Err(_) if is_trusted_itself(own, &self.trusted, now) => Ok(ClientCertVerified::assertion()),
             verdict => verdict,
         }
@@ -102,7 +113,10 @@ impl ClientCertVerifier for Clients {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.usual.verify_tls12_signature(message, certificate, signed)
+        match Version1::of(certificate) {
+            Some(certificate) => certificate.verify_tls12_signature(message, signed, &self.served),
+            None => self.usual.verify_tls12_signature(message, certificate, signed),
+        }
     }
 
     fn verify_tls13_signature(
@@ -111,7 +125,10 @@ impl ClientCertVerifier for Clients {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.usual.verify_tls13_signature(message, certificate, signed)
+        match Version1::of(certificate) {
+            Some(certificate) => certificate.verify_tls13_signature(message, signed, &self.served),
+            None => self.usual.verify_tls13_signature(message, certificate, signed),
+        }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -123,6 +140,7 @@ impl ClientCertVerifier for Clients {
 struct Servers {
     usual: Arc<WebPkiServerVerifier>,
     trusted: Roots,
+    served: WebPkiSupportedAlgorithms,
     names: bool,
 }
 
@@ -135,7 +153,13 @@ impl ServerCertVerifier for Servers {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let verdict = self.usual.verify_server_cert(own, others, name, ocsp, now);
+        let verdict = match Version1::of(own) {
+            // The names of a host stand in an extension.
+            Some(own) => {
+                own.verify(&self.trusted, &self.served, now).and(Err(CertificateError::NotValidForName.into()))
+            }
+            None => self.usual.verify_server_cert(own, others, name, ocsp, now),
+        };
         let Err(error) = verdict else { return verdict };
         let forgiven = match &error {
             // The chain was good, and nobody asks for the name (an empty ssl.endpoint.identification.algorithm).
@@ -151,7 +175,10 @@ impl ServerCertVerifier for Servers {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.usual.verify_tls12_signature(message, certificate, signed)
+        match Version1::of(certificate) {
+            Some(certificate) => certificate.verify_tls12_signature(message, signed, &self.served),
+            None => self.usual.verify_tls12_signature(message, certificate, signed),
+        }
     }
 
     fn verify_tls13_signature(
@@ -160,7 +187,10 @@ impl ServerCertVerifier for Servers {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.usual.verify_tls13_signature(message, certificate, signed)
+        match Version1::of(certificate) {
+            Some(certificate) => certificate.verify_tls13_signature(message, signed, &self.served),
+            None => self.usual.verify_tls13_signature(message, certificate, signed),
+        }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -169,25 +199,20 @@ impl ServerCertVerifier for Servers {
 }
 
 fn is_about_name(error: &Error) -> bool {
-    use rustls::CertificateError::{NotValidForName, NotValidForNameContext};
+    use CertificateError::{NotValidForName, NotValidForNameContext};
     matches!(error, Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. }))
 }
 
 /// One of version 1 cannot say so and counts as one, as in Java.
-fn is_authority(root: &CertificateDer<'_>) -> bool {
-    let Ok((_, root)) = x509_parser::parse_x509_certificate(root) else { return false };
+pub(crate) fn is_authority(root: &X509Certificate<'_>) -> bool {
     let signs = root.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()));
     root.version() == x509_parser::x509::X509Version::V1 || (root.is_ca() && signs)
 }
 
 /// Does this very certificate stand in the trust store, and has it not expired?
 fn is_trusted_itself(own: &CertificateDer<'_>, trusted: &Roots, now: UnixTime) -> bool {
-    if !trusted.iter().any(|root| root.as_ref() == own.as_ref()) {
-        return false;
-    }
-    let Ok((_, certificate)) = x509_parser::parse_x509_certificate(own) else { return false };
-    let (from, to) = (certificate.validity().not_before.timestamp(), certificate.validity().not_after.timestamp());
-    i64::try_from(now.as_secs()).is_ok_and(|now| (from..=to).contains(&now))
+    trusted.iter().any(|root| root.as_ref() == own.as_ref())
+        && parse_x509_certificate(own).is_ok_and(|(_, own)| check_dates(&own, now).is_ok())
 }
 
 fn is_named(own: &CertificateDer<'_>, name: &ServerName<'_>) -> bool {

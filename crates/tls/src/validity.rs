@@ -1,12 +1,29 @@
 //! Until when a certificate is valid, in words for those who must replace it.
 
+use std::time::Duration;
+
+use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription, CertificateError, Error};
+use x509_parser::certificate::X509Certificate;
 use x509_parser::time::ASN1Time;
 
 /// The end of a certificate (DER), in seconds since 1970; nothing if it cannot be read.
 pub fn valid_until(certificate: &[u8]) -> Option<i64> {
     let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
     Some(certificate.validity().not_after.timestamp())
+}
+
+/// Is a certificate valid at this time?
+pub(crate) fn check_dates(certificate: &X509Certificate<'_>, time: UnixTime) -> Result<(), Error> {
+    let moment = |it: ASN1Time| UnixTime::since_unix_epoch(Duration::from_secs(it.timestamp().max(0).unsigned_abs()));
+    let (not_before, not_after) = (moment(certificate.validity().not_before), moment(certificate.validity().not_after));
+    if time < not_before {
+        Err(CertificateError::NotValidYetContext { time, not_before }.into())
+    } else if time > not_after {
+        Err(CertificateError::ExpiredContext { time, not_after }.into())
+    } else {
+        Ok(())
+    }
 }
 
 /// The day of a moment in seconds since 1970, as `2026-01-31` (UTC).

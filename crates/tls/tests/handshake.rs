@@ -197,6 +197,95 @@ fn a_server_may_show_a_certificate_of_version_1() {
     assert!(server_config(server(mixed, Vec::new(), ClientAuth::None)).is_err());
 }
 
+/// Certificates of `data/version-1/make`.
+mod version_1 {
+    use rustls::CertificateError::{BadSignature, ExpiredContext, NotValidForName, UnknownIssuer};
+    use rustls::Error::InvalidCertificate;
+    use rustls::sign::{CertifiedKey, SingleCertAndKey};
+
+    use super::*;
+
+    macro_rules! file {
+        ($name:literal) => {
+            include_bytes!(concat!("data/version-1/", $name, ".pem"))
+        };
+    }
+
+    fn identity(file: &[u8]) -> Identity {
+        tls::store::identity_of_pem(file, file, None).expect("it fits")
+    }
+
+    fn roots(file: &[u8]) -> Roots {
+        tls::store::roots_of_pem(file).expect("it fits")
+    }
+
+    /// What a server says in both protocols that trusts these, to a client that shows this chain and signs with this key.
+    fn verdict(trusted: Roots, Identity { chain, key }: Identity) -> Result<(), rustls::Error> {
+        let authority = Authority::new();
+        let mut asks = Arc::unwrap_or_clone(client_config(client(None, authority.roots(), true)).expect("it fits"));
+        let key = asks.crypto_provider().key_provider.load_private_key(key).expect("it fits");
+        asks.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, key)));
+        let asks = Arc::new(asks);
+        let [new, old] = ["TLSv1.3", "TLSv1.2"].map(|protocol| {
+            let choice = Choice::read(&[protocol.to_owned()], &[]).expect("it fits");
+            let offer =
+                ServerTls { choice, ..server(authority.issue("localhost"), trusted.clone(), ClientAuth::Required) };
+            connected(&server_config(offer).expect("it fits"), &asks, "localhost").map(drop)
+        });
+        assert_eq!(new.is_ok(), old.is_ok(), "{new:?}, {old:?}");
+        new.and(old)
+    }
+
+    #[test]
+    fn a_client_is_believed_by_its_authority_or_by_itself() {
+        assert_eq!(verdict(roots(file!("authority")), identity(file!("rsa"))), Ok(()));
+        assert_eq!(verdict(roots(file!("authority")), identity(file!("ec"))), Ok(()));
+        assert_eq!(verdict(roots(file!("ec")), identity(file!("ec"))), Ok(()));
+        // An authority that has got a new key stands there twice.
+        let both = [roots(file!("namesake")), roots(file!("authority"))].concat();
+        assert_eq!(verdict(both, identity(file!("ec"))), Ok(()));
+    }
+
+    #[test]
+    fn the_signer_must_be_an_authority_for_every_name() {
+        // All but the first have the authority's name and key.
+        for signer in [&file!("namesake")[..], file!("no-authority"), file!("no-signer"), file!("constrained")] {
+            assert_eq!(verdict(roots(signer), identity(file!("ec"))), Err(InvalidCertificate(UnknownIssuer)));
+        }
+    }
+
+    #[test]
+    fn no_bit_of_a_certificate_can_be_changed() {
+        let (trusted, whole) = (roots(file!("authority")), identity(file!("ec")).chain[0].to_vec());
+        for at in 0..whole.len() {
+            let mut changed = whole.clone();
+            changed[at] ^= 1 << (at % 8);
+            let shown = Identity { chain: vec![changed.into()], ..identity(file!("ec")) };
+            assert!(verdict(trusted.clone(), shown).is_err(), "byte {at}");
+        }
+    }
+
+    #[test]
+    fn it_is_of_no_use_without_its_key_or_after_its_end() {
+        let stolen = || Identity { key: self_signed("thief").key, ..identity(file!("ec")) };
+        assert_eq!(verdict(roots(file!("authority")), stolen()), Err(InvalidCertificate(BadSignature)));
+        assert!(verdict(roots(file!("expired")), identity(file!("expired"))).is_err());
+        let late = verdict(roots(file!("authority")), identity(file!("expired")));
+        assert!(matches!(late, Err(InvalidCertificate(ExpiredContext { .. }))), "{late:?}");
+    }
+
+    #[test]
+    fn a_server_is_believed_where_nobody_asks_for_its_name() {
+        let offer = || server(identity(file!("rsa")), roots(file!("authority")), ClientAuth::Required);
+        let asks = |trusted, checks_name| client(Some(identity(file!("ec"))), roots(trusted), checks_name);
+        assert!(shake_hands(offer(), asks(file!("authority"), false), "localhost").is_ok());
+        let named = shake_hands(offer(), asks(file!("authority"), true), "localhost");
+        assert_eq!(named, Err(InvalidCertificate(NotValidForName)));
+        let unknown = shake_hands(offer(), asks(file!("namesake"), false), "localhost");
+        assert_eq!(unknown, Err(InvalidCertificate(UnknownIssuer)));
+    }
+}
+
 #[test]
 fn who_is_trusted_without_being_an_authority_vouches_for_nobody() {
     let params = CertificateParams::new(vec!["alice".to_owned()]).expect("it fits");

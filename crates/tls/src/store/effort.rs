@@ -3,7 +3,7 @@
 use pkcs8::pkcs5::EncryptionScheme;
 use pkcs8::pkcs5::pbes2::{Kdf, SCRYPT_OID};
 
-use super::der::{INTEGER, OBJECT_IDENTIFIER, OCTET_STRING, SEQUENCE, element};
+use crate::der::{INTEGER, OBJECT_IDENTIFIER, OCTET_STRING, SEQUENCE, element};
 
 /// The most rounds of hashing in one store: a second or two. Enough for 600,000 rounds for its sum, its certificates and its key each.
 const MOST_ROUNDS: u64 = 2_000_000;
@@ -70,10 +70,10 @@ mod tests {
     use pkcs8::der::Encode;
     use pkcs8::pkcs5::pbes2::{EncryptionScheme as Cipher, Parameters, ScryptParams};
 
-    use super::super::der::tlv;
     use super::super::pem::unprotected;
     use super::super::{StoreError, StoreKind, identity, roots};
     use super::*;
+    use crate::der::tlv;
 
     const DATA: &str = "1.2.840.113549.1.7.1";
     const ENCRYPTED_DATA: &str = "1.2.840.113549.1.7.6";

@@ -11,8 +11,8 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA1_OUTPUT_LEN};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 
-use super::der::{OCTET_STRING, SEQUENCE, content};
 use super::{Entries, Identity, MAX_CERTIFICATES, StoreError};
+use crate::der::{OCTET_STRING, SEQUENCE, content};
 
 const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 const MALFORMED: StoreError = StoreError::Malformed("JKS");

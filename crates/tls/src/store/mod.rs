@@ -1,6 +1,5 @@
 //! Key stores and trust stores: what Java keeps certificates and private keys in, and PEM.
 
-mod der;
 mod effort;
 mod jks;
 mod pem;

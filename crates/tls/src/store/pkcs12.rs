@@ -6,8 +6,8 @@ use p12_keystore::{CertificateBag, Pkcs12Archive, PrivateKeyBag};
 use pkcs8::ObjectIdentifier;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
-use super::der::{EXPLICIT, INTEGER, OBJECT_IDENTIFIER, OCTET_STRING, SEQUENCE, content, tlv};
 use super::{Entries, Identity, MAX_CERTIFICATES, StoreError, effort};
+use crate::der::{EXPLICIT, INTEGER, OBJECT_IDENTIFIER, OCTET_STRING, SEQUENCE, content, tlv};
 
 const MALFORMED: StoreError = StoreError::Malformed("PKCS#12");
 /// Certificates of a chain are looked for so many times at the most.

@@ -1,18 +1,18 @@
-//! DER (X.690), as far as a store is looked into here: elements one after the other, each with a tag, a length and its content.
+//! DER (X.690), as far as stores and certificates are looked into here: elements one after the other, each with a tag, a length and its content.
 
 /// SEQUENCE.
-pub(super) const SEQUENCE: u8 = 0x30;
+pub(crate) const SEQUENCE: u8 = 0x30;
 /// OCTET STRING.
-pub(super) const OCTET_STRING: u8 = 0x04;
+pub(crate) const OCTET_STRING: u8 = 0x04;
 /// INTEGER.
-pub(super) const INTEGER: u8 = 0x02;
+pub(crate) const INTEGER: u8 = 0x02;
 /// OBJECT IDENTIFIER.
-pub(super) const OBJECT_IDENTIFIER: u8 = 0x06;
+pub(crate) const OBJECT_IDENTIFIER: u8 = 0x06;
 /// `[0] EXPLICIT`.
-pub(super) const EXPLICIT: u8 = 0xa0;
+pub(crate) const EXPLICIT: u8 = 0xa0;
 
 /// An element of these parts.
-pub(super) fn tlv(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
+pub(crate) fn tlv(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let content = parts.concat();
     let digits = content.len().to_be_bytes();
     let digits = &digits[content.len().leading_zeros() as usize / 8..];
@@ -23,7 +23,7 @@ pub(super) fn tlv(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
 }
 
 /// The first element: its tag, its content, and what stands behind it.
-pub(super) fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
+pub(crate) fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (&tag, rest) = der.split_first()?;
     let (&first, rest) = rest.split_first()?;
     let (length, rest) = match first {
@@ -39,7 +39,7 @@ pub(super) fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
 }
 
 /// The content of the first element, if it has this tag, and what stands behind it.
-pub(super) fn content(der: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
+pub(crate) fn content(der: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
     element(der).filter(|(found, ..)| *found == tag).map(|(_, content, rest)| (content, rest))
 }
 

@@ -1,0 +1,107 @@
+//! Certificates of X.509 version 1: a name, a key, dates and a signature, without extensions (RFC 5280, 4.1.2.1).
+//!
+//! OpenSSL before 3.2 makes them where no extension is asked for, as in most guides to Kafka's TLS, and Java believes them. rustls does not read
+//! them. One is believed here if an authority of the trust store has signed it: no chain is built, and an authority that may vouch for some
+//! names only vouches for none of these.
+
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
+use rustls::pki_types::{SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime};
+use rustls::sign::CertifiedKey;
+use rustls::{CertificateError, DigitallySignedStruct, Error, InconsistentKeys, PeerMisbehaved};
+use x509_parser::certificate::X509Certificate;
+use x509_parser::x509::X509Version;
+
+use crate::der::{SEQUENCE, content};
+use crate::trust::is_authority;
+use crate::validity::check_dates;
+use crate::{Identity, Roots};
+
+/// Such a certificate.
+pub(crate) struct Version1<'a> {
+    parsed: X509Certificate<'a>,
+    /// The content of the AlgorithmIdentifier of its signature.
+    signed_with: &'a [u8],
+}
+
+impl<'a> Version1<'a> {
+    /// Nothing for any other certificate, and for what is none.
+    pub(crate) fn of(der: &'a [u8]) -> Option<Version1<'a>> {
+        let (rest, parsed) = x509_parser::parse_x509_certificate(der).ok()?;
+        let (parts, _) = content(der, SEQUENCE)?;
+        let (_, behind_the_signed) = content(parts, SEQUENCE)?;
+        let (signed_with, _) = content(behind_the_signed, SEQUENCE)?;
+        let is_one = parsed.version() == X509Version::V1 && parsed.extensions().is_empty();
+        let is_whole = rest.is_empty() && parsed.signature == parsed.signature_algorithm;
+        (is_one && is_whole).then_some(Version1 { parsed, signed_with })
+    }
+
+    /// Has a trusted authority signed it, and is it valid now?
+    pub(crate) fn verify(
+        &self,
+        trusted: &Roots,
+        served: &WebPkiSupportedAlgorithms,
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let roots = trusted.iter().filter_map(|root| Some(x509_parser::parse_x509_certificate(root).ok()?.1));
+        let mut issuers = roots.filter(|root| {
+            root.subject().as_raw() == self.parsed.issuer().as_raw()
+                && is_authority(root)
+                && matches!(root.name_constraints(), Ok(None))
+        });
+        let (signed, signature) = (self.parsed.tbs_certificate.as_ref(), self.parsed.signature_value.data.as_ref());
+        let algorithms = || served.all.iter().filter(|it| it.signature_alg_id().as_ref() == self.signed_with);
+        if !issuers.any(|issuer| has_signed(&issuer, algorithms(), signed, signature)) {
+            return Err(CertificateError::UnknownIssuer.into());
+        }
+        check_dates(&self.parsed, now)
+    }
+
+    /// Has the owner of its key signed this handshake of TLS 1.2?
+    pub(crate) fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        signed: &DigitallySignedStruct,
+        served: &WebPkiSupportedAlgorithms,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let of_scheme = served.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
+        let (_, algorithms) = of_scheme.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
+        match has_signed(&self.parsed, algorithms.iter(), message, signed.signature()) {
+            true => Ok(HandshakeSignatureValid::assertion()),
+            false => Err(CertificateError::BadSignature.into()),
+        }
+    }
+
+    /// The same for TLS 1.3.
+    pub(crate) fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        signed: &DigitallySignedStruct,
+        served: &WebPkiSupportedAlgorithms,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature_with_raw_key(message, &self.parsed.public_key().raw.into(), signed, served)
+    }
+}
+
+fn has_signed<'a>(
+    owner: &X509Certificate<'_>,
+    mut algorithms: impl Iterator<Item = &'a &'static dyn SignatureVerificationAlgorithm>,
+    message: &[u8],
+    signature: &[u8],
+) -> bool {
+    let key = SubjectPublicKeyInfoDer::from(owner.public_key().raw);
+    let Ok(key) = webpki::RawPublicKeyEntity::try_from(&key) else { return false };
+    algorithms.any(|algorithm| key.verify_signature(*algorithm, message, signature).is_ok())
+}
+
+/// One's own key with its chain of any version, if they belong together.
+pub(crate) fn certified(Identity { chain, key }: Identity, provider: &CryptoProvider) -> Result<CertifiedKey, Error> {
+    let Some(own) = chain.first().and_then(|own| Version1::of(own)) else {
+        return CertifiedKey::from_der(chain, key, provider);
+    };
+    let key = provider.key_provider.load_private_key(key)?;
+    if key.public_key().is_none_or(|public| public.as_ref() != own.parsed.public_key().raw) {
+        return Err(InconsistentKeys::KeyMismatch.into());
+    }
+    Ok(CertifiedKey::new(chain, key))
+}
