@@ -67,6 +67,11 @@ impl LiveConfig {
     }
 }
 
+/// The value of a key where nothing is set at run time.
+pub(crate) fn in_file(settings: &Settings, name: &str) -> Option<String> {
+    LiveConfig::default().layers(settings).value(name)
+}
+
 /// What was set for a resource, by name.
 pub(crate) fn set_for(image: &ClusterImage, resource: &ConfigResource) -> BTreeMap<String, String> {
     let set = image.configs_of(resource);

@@ -161,6 +161,31 @@ async fn new_certificates_are_for_new_connections() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn settings_with_which_the_node_would_not_start_again_are_refused() {
+    use wire::incremental_alter_configs_request::{Config, Resource};
+    const SET: i8 = 0;
+    const SUBTRACT: i8 = 3;
+    let authority = Authority::default();
+    let broker = broker(&authority, &[("listener.name.ssl.ssl.cipher.suites", "TLS_AES_256_GCM_SHA384,NONE")]).await;
+    let mut admin = Client::login(broker.address_of("SASL_PLAINTEXT"), "admin").await;
+    let (another_key, _) = authority.issue("localhost");
+    for (key, config_operation, value, reason) in [
+        ("ssl.keystore.key", SET, another_key.as_str(), "do not fit"),
+        ("ssl.keystore.certificate.chain", SET, "no certificate", "ssl.keystore.key"),
+        ("ssl.truststore.location", SET, "/nowhere", "/nowhere"),
+        ("ssl.cipher.suites", SUBTRACT, "TLS_AES_256_GCM_SHA384", "ssl.cipher.suites"),
+    ] {
+        let name = format!("listener.name.ssl.{key}").into();
+        let configs = vec![Config { name, config_operation, value: Some(value.into()), ..Default::default() }];
+        let resources = vec![Resource { resource_type: 4, resource_name: "1".into(), configs, ..Default::default() }];
+        let answer = admin.ask(1, &wire::IncrementalAlterConfigsRequest { resources, ..Default::default() }).await;
+        let (code, message) = (answer.responses[0].error_code, answer.responses[0].error_message.as_deref());
+        assert_eq!(ErrorCode::from_code(code), ErrorCode::InvalidRequest, "{key}");
+        assert!(message.is_some_and(|it| it.contains(reason) && !it.contains("PRIVATE")), "{key}: {message:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_file_that_changes_is_noticed_without_anybody_saying_so() {
     let (old, new, files) = (Authority::default(), Authority::default(), tempfile::tempdir().expect("a directory"));
     let path = files.path().join("node.pem").display().to_string();
@@ -197,8 +222,10 @@ async fn who_stays_silent_is_sent_away() {
         ("connections.max.idle.ms", &["PLAINTEXT"]),
     ] {
         let broker = broker(&Authority::default(), &[(key, "1000")]).await;
-        for listener in listeners {
+        // Also in the middle of a frame.
+        for (listener, begun) in listeners.iter().flat_map(|it| [(it, &[][..]), (it, &[0, 0, 1, 0, 0][..])]) {
             let mut silent = Client::connect(broker.address_of(listener)).await;
+            silent.send_raw(begun).await;
             let ended = tokio::time::timeout(Duration::from_secs(20), silent.receive_raw()).await;
             assert_eq!(ended, Ok(None), "{key}, {listener}");
         }

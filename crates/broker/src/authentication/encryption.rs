@@ -2,12 +2,13 @@
 //!
 //! Connections keep the settings they began with. What cannot be read later changes nothing: a broken file must not close a port.
 
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use config::{Settings, Value};
 use parking_lot::Mutex;
-use runtime::Disk;
+use runtime::{Disk, Open};
 use tls::{Choice, ClientAuth, ServerTls, StoreKind, server_config, store};
 use types::TimestampMs;
 
@@ -102,6 +103,18 @@ impl Encryption {
         self.renew(&mut self.loaded.lock());
     }
 
+    /// Would these settings do, as far as they differ from those that it has? Changes nothing; waits for the disk.
+    pub(crate) fn try_out(&self, settings: &Settings) -> Result<(), String> {
+        let present = self.loaded.lock().wanted.clone();
+        let tried = Source { settings, listener: &self.listener, with_sasl: self.with_sasl };
+        let present = Source { settings: &present, ..tried };
+        let has_moved = LOCATIONS.iter().any(|key| tried.value(key) != present.value(key));
+        if has_moved || tried.values() != present.values() || tried.client_auth() != present.client_auth() {
+            tried.config(&tried.files(&self.disk)?)?;
+        }
+        Ok(())
+    }
+
     /// Takes up settings that were changed at run time; waits for the disk.
     pub(crate) fn take_up(&self, settings: Arc<Settings>) {
         let mut loaded = self.loaded.lock();
@@ -135,6 +148,9 @@ impl Encryption {
         }
     }
 }
+
+/// The keys that name the key store and the trust store.
+const LOCATIONS: [&str; 2] = ["ssl.keystore.location", "ssl.truststore.location"];
 
 /// The keys that the TLS of a listener follows; the stores themselves are looked into.
 const FOLLOWED: &[&str] = &[
@@ -180,11 +196,12 @@ impl Source<'_> {
         let read = |key: &str| {
             let path = self.text(key).map(PathBuf::from);
             path.map(|path| {
-                disk.read(&path).map_err(|error| self.failed(key, format_args!("{}: {error}", path.display())))
+                read_store(disk, &path).map_err(|error| self.failed(key, format_args!("{}: {error}", path.display())))
             })
             .transpose()
         };
-        Ok(Files { key_store: read("ssl.keystore.location")?, trust_store: read("ssl.truststore.location")? })
+        let [key_store, trust_store] = LOCATIONS.map(read);
+        Ok(Files { key_store: key_store?, trust_store: trust_store? })
     }
 
     fn kind(&self, key: &str) -> Result<StoreKind, String> {
@@ -264,10 +281,17 @@ impl Source<'_> {
     }
 }
 
+/// Reads no more than the file says that it has, and than a store may have: a request can name any file, and `/dev/zero` has no end.
+fn read_store(disk: &Disk, path: &Path) -> io::Result<Vec<u8>> {
+    let file = disk.open(path, Open::Read)?;
+    let length = usize::try_from(file.len()?).ok().filter(|&length| length <= store::MAX_STORE_BYTES);
+    let mut bytes = vec![0; length.ok_or_else(|| io::Error::other(tls::StoreError::TooLarge))?];
+    file.read_exact_at(&mut bytes, 0)?;
+    Ok(bytes)
+}
+
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use super::*;
 
     const FIRST: &[u8] = include_bytes!("../../../tls/tests/data/keys.p12");
@@ -282,6 +306,17 @@ mod tests {
         ];
         pairs.extend(own.map(|(key, value)| (key.to_owned(), value.to_owned())));
         Arc::new(Settings::from_properties(&pairs).unwrap().0)
+    }
+
+    #[test]
+    fn a_broken_file_keeps_no_other_setting_from_being_changed() {
+        let disk = Disk::memory();
+        disk.create_dir_all(Path::new("/")).unwrap();
+        disk.write_replacing(Path::new("/first"), FIRST).unwrap();
+        let encryption = Encryption::load(&settings("/first"), "SSL", false, &disk).unwrap();
+        disk.write_replacing(Path::new("/first"), b"broken").unwrap();
+        assert_eq!(encryption.try_out(&settings("/first")), Ok(()));
+        assert!(encryption.try_out(&settings("/second")).is_err_and(|told| told.contains("/second")));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use security::jaas::LoginModule;
 use security::sasl::Mechanism;
 use types::{ErrorCode, Str};
 
-use crate::live_config::LiveConfig;
+use crate::live_config::{LiveConfig, in_file};
 
 /// A longer default is not told to who makes a topic: only padding makes one so long, and the answer would repeat it for every topic.
 const LONGEST_DEFAULT: usize = 512;
@@ -42,8 +42,7 @@ impl KeyTable {
     }
 
     fn default_of(&self, name: &str) -> Option<String> {
-        let nothing = BTreeMap::new();
-        BrokerLayers { dynamic_broker: &nothing, dynamic_default: &nothing, settings: &self.settings }.value(name)
+        in_file(&self.settings, name)
     }
 }
 

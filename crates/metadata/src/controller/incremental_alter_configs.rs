@@ -64,6 +64,24 @@ impl ConfigOperation {
             _ => None,
         }
     }
+
+    /// What it makes of the present value of a key, with the value that comes along; nothing where the key is removed.
+    pub fn applied(self, present: &str, value: &str) -> Option<String> {
+        let mut elements: Vec<&str> = present.split(',').filter(|element| !element.is_empty()).collect();
+        match self {
+            ConfigOperation::Set => return Some(value.to_owned()),
+            ConfigOperation::Delete => return None,
+            ConfigOperation::Append => {
+                let mut there: BTreeSet<&str> = elements.iter().copied().collect();
+                elements.extend(value.split(',').filter(|element| there.insert(element)));
+            }
+            ConfigOperation::Subtract => {
+                let gone: BTreeSet<&str> = value.split(',').collect();
+                elements.retain(|element| !gone.contains(element));
+            }
+        }
+        Some(elements.join(","))
+    }
 }
 
 pub(super) fn alter(draft: &mut Draft<'_>, command: IncrementalAlterConfigs) -> Vec<AlterConfigsResult> {
@@ -97,13 +115,5 @@ fn new_value(draft: &Draft<'_>, resource: &ConfigResource, change: &ConfigChange
     }
     let present = draft.image().config(resource, &change.name).cloned();
     let present = present.or_else(|| rules.default_value(resource.kind, &change.name)).unwrap_or_default();
-    let mut elements: Vec<&str> = present.split(',').filter(|element| !element.is_empty()).collect();
-    if change.operation == ConfigOperation::Append {
-        let mut there: BTreeSet<&str> = elements.iter().copied().collect();
-        elements.extend(value.split(',').filter(|element| there.insert(element)));
-    } else {
-        let gone: BTreeSet<&str> = value.split(',').collect();
-        elements.retain(|element| !gone.contains(element));
-    }
-    Ok(Some(Str::from(elements.join(","))))
+    Ok(change.operation.applied(&present, value).map(Str::from))
 }

@@ -10,22 +10,31 @@ use wire::alter_configs_response::Response;
 use wire::{AlterConfigsRequest, AlterConfigsResponse};
 
 use super::refusal::{Refused, as_told, authorize, check_alterable, check_node};
+use super::trial;
 use crate::router::Context;
 
 pub(crate) async fn handle(context: Context, request: AlterConfigsRequest) -> AlterConfigsResponse {
     let mut asked = Vec::new();
     let mut responses: Vec<(Response, bool)> = Vec::with_capacity(request.resources.len());
+    // Once, however often the node is named.
+    let mut tried = None;
     for resource in request.resources {
-        let kind = ResourceType(resource.resource_type);
-        let name = resource.resource_name;
-        let allowed = authorize(&context, Operation::AlterConfigs, kind, &name).and_then(|()| check_alterable(kind));
-        let allowed = allowed.and_then(|()| check_node(&context, kind, &name));
+        let (kind, name) = (ResourceType(resource.resource_type), resource.resource_name);
+        let configs = resource.configs.into_iter().map(|config| (config.name, config.value)).collect();
+        let whole = ResourceConfigs { resource: ConfigResource { kind, name: name.clone() }, configs };
+        let mut allowed = authorize(&context, Operation::AlterConfigs, kind, &name)
+            .and_then(|()| check_alterable(kind))
+            .and_then(|()| check_node(&context, kind, &name));
+        if allowed.is_ok() && trial::is_due(&context, &whole.resource) {
+            allowed = match tried {
+                Some(before) => before,
+                None => trial::of_whole(&context, &whole).await,
+            };
+            tried = Some(allowed.clone());
+        }
         let waits = allowed.is_ok();
         responses.push((told(kind, &name, allowed.err()), waits));
-        if waits {
-            let configs = resource.configs.into_iter().map(|config| (config.name, config.value)).collect();
-            asked.push(ResourceConfigs { resource: ConfigResource { kind, name }, configs });
-        }
+        asked.extend(waits.then_some(whole));
     }
     let mut results = Vec::new();
     let mut failure = ErrorCode::UnknownServerError;

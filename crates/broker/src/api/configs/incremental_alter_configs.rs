@@ -1,7 +1,7 @@
 //! IncrementalAlterConfigs (44), versions 0–1: sets, removes, appends to and subtracts from single keys (KIP-339).
 //!
 //! Behaviour: every resource is answered for itself; one that is named twice is INVALID_REQUEST in each place. Log levels are
-//! this node's own and never reach the controller (`loggers.rs`).
+//! this node's own and never reach the controller (`loggers.rs`). Its TLS is tried first (`trial.rs`).
 //! Authorization: AlterConfigs on the topic, the group or the cluster.
 
 use std::collections::HashMap;
@@ -15,8 +15,8 @@ use wire::incremental_alter_configs_request::Resource as Asked;
 use wire::incremental_alter_configs_response::Response;
 use wire::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
-use super::loggers;
 use super::refusal::{Refused, as_told, authorize, check_alterable, check_node};
+use super::{loggers, trial};
 use crate::router::Context;
 
 pub(crate) async fn handle(
@@ -37,7 +37,7 @@ pub(crate) async fn handle(
         } else if kind == ResourceType::BROKER_LOGGER.0 {
             loggers::alter(&context, &resource, request.validate_only).map(|()| None)
         } else {
-            changes(&context, resource).map(Some)
+            changes(&context, resource).await.map(Some)
         };
         match result {
             Ok(changes) => {
@@ -72,7 +72,7 @@ pub(crate) async fn handle(
     IncrementalAlterConfigsResponse { responses: responses.collect(), ..IncrementalAlterConfigsResponse::default() }
 }
 
-fn changes(context: &Context, asked: Asked) -> Result<ResourceChanges, Refused> {
+async fn changes(context: &Context, asked: Asked) -> Result<ResourceChanges, Refused> {
     let kind = ResourceType(asked.resource_type);
     authorize(context, Operation::AlterConfigs, kind, &asked.resource_name)?;
     check_alterable(kind)?;
@@ -83,7 +83,11 @@ fn changes(context: &Context, asked: Asked) -> Result<ResourceChanges, Refused> 
         Ok(ConfigChange { name: config.name, operation, value: config.value })
     });
     let changes: Result<Vec<_>, Refused> = changes.collect();
-    Ok(ResourceChanges { resource: ConfigResource { kind, name: asked.resource_name }, changes: changes? })
+    let changes = ResourceChanges { resource: ConfigResource { kind, name: asked.resource_name }, changes: changes? };
+    if trial::is_due(context, &changes.resource) {
+        trial::of_changes(context, &changes).await?;
+    }
+    Ok(changes)
 }
 
 fn told(kind: i8, name: &Str, refused: Option<Refused>) -> Response {

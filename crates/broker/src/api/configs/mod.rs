@@ -6,3 +6,4 @@ pub(crate) mod incremental_alter_configs;
 pub(crate) mod list_config_resources;
 mod loggers;
 mod refusal;
+mod trial;
