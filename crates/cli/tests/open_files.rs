@@ -7,7 +7,7 @@ use testkit::{BrokerProcess, Client, eventually, produce_request};
 use tokio::net::TcpStream;
 use types::ErrorCode;
 use wire::create_topics_request::Topic;
-use wire::{CreateTopicsRequest, FetchRequest, ProduceRequest, fetch_request};
+use wire::{ApiVersionsRequest, CreateTopicsRequest, FetchRequest, ProduceRequest, fetch_request};
 
 const LIMIT: usize = 256;
 const TOPIC: &str = "t";
@@ -55,6 +55,41 @@ async fn connections_leave_room_for_logs() {
         assert_eq!(write(&mut client, partition, 0).await, ErrorCode::None);
     }
     stop(process);
+}
+
+#[tokio::test]
+async fn strangers_who_have_taken_every_place_keep_nobody_from_logging_in() {
+    let users = "org.apache.kafka.common.security.plain.PlainLoginModule required user_alice=\"alice-secret\";";
+    // First the descriptors run out, then the key's number.
+    for most in ["100000", "64"] {
+        let set = [
+            ("sasl.enabled.mechanisms", "PLAIN"),
+            ("listener.name.sasl_plaintext.plain.sasl.jaas.config", users),
+            ("vltava.unauthenticated.timeout.ms", "3600000"),
+            ("max.connections", most),
+        ];
+        let (program, listeners) =
+            (Path::new(env!("CARGO_BIN_EXE_vltava")), ["PLAINTEXT", "SASL_PLAINTEXT", "CONTROLLER"]);
+        let mut process = BrokerProcess::prepare_with(program, &listeners, &set).with_open_files(LIMIT).keeping_log();
+        process.format();
+        process.start().await;
+        let (door, versions) = (process.address_of("SASL_PLAINTEXT"), ApiVersionsRequest::default());
+        let mut oldest = Client::login(door, "alice").await;
+        let mut strangers = Vec::new();
+        for _ in 0..LIMIT {
+            let mut stranger = Client::connect(door).await;
+            strangers.push((stranger.try_ask(0, &versions).await.is_ok(), stranger));
+        }
+        assert!(strangers.iter().any(|(is_in, _)| !is_in), "the limit holds");
+        eventually("there is a place", async || {
+            let mut client = Client::connect(door).await;
+            let is_in = client.try_ask(0, &versions).await.is_ok();
+            is_in && client.authenticated("alice").await.try_ask(0, &versions).await.is_ok()
+        })
+        .await;
+        assert!(oldest.try_ask(0, &versions).await.is_ok(), "who has logged in stays");
+        stop(process);
+    }
 }
 
 #[tokio::test]

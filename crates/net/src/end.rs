@@ -19,6 +19,8 @@ pub(crate) enum End {
     Deaf,
     #[error("connections held too much memory (vltava.connection.memory.bytes), and it was among those that held most")]
     Evicted,
+    #[error("the node has all the connections that it may have, and it was among those that had longest not logged in")]
+    Displaced,
     #[error("not authenticated in time")]
     Unknown,
     #[error("the TLS handshake failed: {0}")]

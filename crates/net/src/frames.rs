@@ -262,6 +262,45 @@ mod tests {
     }
 
     #[test]
+    fn frames_of_any_length_come_out_whole_while_others_take_and_give_memory() {
+        const EDGES: [usize; 5] = [5, UNCOUNTED, FIRST_BUFFER, 2 * FIRST_BUFFER, MODEST_FRAME];
+        for seed in 0..100 {
+            let random = runtime::Random::seeded(seed);
+            let below = |end: usize| random.next_u64() as usize % end;
+            let budget = Budget::new(MODEST_FRAME + 16);
+            let mut frames = Frames::new(MODEST_FRAME + 8, budget.clone());
+            let sent: Vec<Vec<u8>> = (0..8).map(|number| vec![number; EDGES[below(5)] - 4 + below(9)]).collect();
+            let framed: Vec<_> = sent.iter().map(|it| [&(it.len() as i32).to_be_bytes()[..], it].concat()).collect();
+            let stream = framed.concat();
+            let (mut rest, mut seen, mut others) = (&stream[..], 0, None);
+            while seen < sent.len() {
+                match frames.cut().expect("valid") {
+                    Cut::Frame(frame) => {
+                        assert!(frame == sent[seen], "seed {seed}");
+                        seen += 1;
+                        frames.rest();
+                    }
+                    Cut::WantsBudget(bytes) => {
+                        drop(others.take());
+                        frames.grant(budget.try_acquire(bytes).expect("who waits holds nothing himself"));
+                    }
+                    Cut::Incomplete => {
+                        let buffer = frames.read_buffer();
+                        let read = (1 + below(1 << below(20))).min(buffer.capacity() - buffer.len()).min(rest.len());
+                        assert!(read > 0, "seed {seed}");
+                        buffer.extend_from_slice(rest.split_off(..read).expect("there is so much"));
+                        frames.note_read(read);
+                        others = budget.try_acquire(below(budget.limit()));
+                    }
+                }
+            }
+            frames.rest();
+            drop(others);
+            assert_eq!((budget.used(), frames.memory()), (0, 0), "seed {seed}");
+        }
+    }
+
+    #[test]
     fn lengths_outside_the_limit_are_refused() {
         for announced in [0i32, -1, 101, i32::MAX, i32::MIN] {
             let mut frames = Frames::new(100, Budget::new(1_000));

@@ -5,11 +5,12 @@
 //! most are closed, and nobody begins anything until they are gone: the limit is exceeded by one piece of work a thread.
 //!
 //! Those who have not shown who they are go first while they hold more than a quarter, so that no number of them drives out a client that has.
+//! Nor do they keep one out: when the node has all the connections that it may have, those of them leave who came first.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -28,6 +29,8 @@ struct Shared {
     /// How many were told to leave and are still there.
     leaving: AtomicUsize,
     evictions: AtomicU64,
+    /// How many have not shown who they are.
+    strangers: AtomicUsize,
     /// By the ids of their connections, which grow; without those that were told to leave.
     holders: Mutex<HashMap<u64, Arc<Holder>>>,
 }
@@ -36,8 +39,15 @@ struct Shared {
 struct Holder {
     bytes: AtomicUsize,
     is_known: AtomicBool,
-    is_evicted: AtomicBool,
+    leaves_for: OnceLock<Scarce>,
     cut: CancellationToken,
+}
+
+/// For lack of what a connection is told to leave.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scarce {
+    Memory,
+    Places,
 }
 
 /// One connection's part. Must outlive the memory that it stands for.
@@ -51,8 +61,8 @@ pub(crate) struct Holding {
 impl Holdings {
     /// Connections may hold so many bytes together.
     pub fn new(limit: usize) -> Holdings {
-        let (held, leaving, evictions) = Default::default();
-        Holdings(Arc::new(Shared { limit, held, leaving, evictions, holders: Mutex::default() }))
+        let (held, leaving, evictions, strangers) = Default::default();
+        Holdings(Arc::new(Shared { limit, held, leaving, evictions, strangers, holders: Mutex::default() }))
     }
 
     /// Bytes held now.
@@ -77,8 +87,9 @@ impl Holdings {
 
     /// A connection begins. `cut` is cancelled when it has to leave.
     pub(crate) fn enter(&self, id: u64, cut: CancellationToken) -> Holding {
-        let (bytes, is_known, is_evicted) = Default::default();
-        let own = Arc::new(Holder { bytes, is_known, is_evicted, cut });
+        let (bytes, is_known, leaves_for) = Default::default();
+        let own = Arc::new(Holder { bytes, is_known, leaves_for, cut });
+        self.0.strangers.fetch_add(1, Ordering::SeqCst);
         self.0.holders.lock().insert(id, own.clone());
         Holding { all: self.clone(), id, own }
     }
@@ -100,11 +111,31 @@ impl Holdings {
             is_known: holder.is_known.load(Ordering::Relaxed),
         });
         for holder in choose(candidates.collect(), self.0.limit).iter().filter_map(|id| holders.remove(id)) {
-            self.0.leaving.fetch_add(1, Ordering::SeqCst);
             self.0.evictions.fetch_add(1, Ordering::Relaxed);
-            holder.is_evicted.store(true, Ordering::SeqCst);
-            holder.cut.cancel();
+            self.send_away(&holder, Scarce::Memory);
         }
+    }
+
+    /// Somebody has found no place: the quarter of the strangers leaves that has had most time to log in. Where they are few, they are not
+    /// what is wrong, and not worth looking at everybody for.
+    pub(crate) fn make_places(&self) {
+        let mut holders = self.0.holders.lock();
+        if self.0.leaving.load(Ordering::SeqCst) > 0 || self.0.strangers.load(Ordering::SeqCst) < holders.len() / 16 {
+            return;
+        }
+        let unknown = holders.iter().filter(|(_, holder)| !holder.is_known.load(Ordering::Relaxed));
+        let mut strangers: Vec<u64> = unknown.map(|(&id, _)| id).collect();
+        strangers.sort_unstable();
+        for holder in strangers[..strangers.len() / 4].iter().filter_map(|id| holders.remove(id)) {
+            self.send_away(&holder, Scarce::Places);
+        }
+    }
+
+    /// For one that was taken out of `holders`, under their lock.
+    fn send_away(&self, holder: &Holder, scarce: Scarce) {
+        self.0.leaving.fetch_add(1, Ordering::SeqCst);
+        holder.leaves_for.get_or_init(|| scarce);
+        holder.cut.cancel();
     }
 }
 
@@ -157,12 +188,14 @@ impl Holding {
 
     /// The program knows now who is there.
     pub(crate) fn admit(&self) {
-        self.own.is_known.store(true, Ordering::Relaxed);
+        if !self.own.is_known.swap(true, Ordering::Relaxed) {
+            self.all.0.strangers.fetch_sub(1, Ordering::SeqCst);
+        }
     }
 
-    /// Was it told to leave?
-    pub(crate) fn is_evicted(&self) -> bool {
-        self.own.is_evicted.load(Ordering::SeqCst)
+    /// Why it was told to leave, if it was.
+    pub(crate) fn leaves_for(&self) -> Option<Scarce> {
+        self.own.leaves_for.get().copied()
     }
 
     /// As [`Holdings::is_crowded`].
@@ -174,6 +207,7 @@ impl Holding {
 impl Drop for Holding {
     fn drop(&mut self) {
         let shared = &self.all.0;
+        shared.strangers.fetch_sub(usize::from(!self.own.is_known.load(Ordering::Relaxed)), Ordering::SeqCst);
         let mut holders = shared.holders.lock();
         shared.held.fetch_sub(self.own.bytes.load(Ordering::Relaxed), Ordering::SeqCst);
         if holders.remove(&self.id).is_none() {
@@ -187,6 +221,12 @@ impl Drop for Holding {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl Holding {
+        fn is_evicted(&self) -> bool {
+            self.leaves_for() == Some(Scarce::Memory)
+        }
+    }
 
     fn holder(all: &Holdings, id: u64, steps: usize, is_known: bool) -> Holding {
         let holding = all.enter(id, CancellationToken::new());
@@ -230,6 +270,23 @@ mod tests {
             strangers.retain(|stranger| !stranger.is_evicted());
             assert!(all.used() <= 80 * STEP);
         }
+    }
+
+    #[test]
+    fn places_are_made_by_the_oldest_strangers_where_there_are_many() {
+        let all = Holdings::new(usize::MAX);
+        let mut there: Vec<_> = (0..200).map(|id| holder(&all, id, 1, id >= 8)).collect();
+        let leaving = |there: &[Holding]| -> Vec<u64> {
+            all.make_places();
+            there.iter().filter(|it| it.leaves_for() == Some(Scarce::Places)).map(|it| it.id).collect()
+        };
+        assert!(leaving(&there).is_empty());
+        there.extend((200..228).map(|id| holder(&all, id, 1, false)));
+        let first = [0, 1, 2, 3, 4, 5, 6, 7, 200];
+        assert_eq!(leaving(&there), first);
+        assert_eq!(leaving(&there), first, "one round at a time");
+        drop(there);
+        assert_eq!((all.0.strangers.load(Ordering::SeqCst), all.0.leaving.load(Ordering::SeqCst)), (0, 0));
     }
 
     #[test]

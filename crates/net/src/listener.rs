@@ -18,7 +18,7 @@ use tracing::{debug, info, warn};
 
 use crate::connection::{Bounds, Connection};
 use crate::end::End;
-use crate::holdings::{Holding, Holdings};
+use crate::holdings::{Holding, Holdings, Scarce};
 use crate::transport::{IDLE_BYTES, TLS_BUFFER_BYTES, Transport};
 use crate::{ConnectionInfo, Entrance, Service};
 
@@ -161,6 +161,7 @@ impl Listener {
         tasks: &TaskTracker,
     ) {
         if !has_descriptor_for(&stream, &self.limits.holdings) {
+            self.limits.holdings.make_places();
             return TOO_MANY.say(since_start(), |left_out| {
                 let limit = runtime::open_file_limit();
                 warn!(listener = %self.name, %peer, left_out, limit, "too many connections for the limit of open files: raise it (ulimit -n)");
@@ -177,11 +178,11 @@ impl Listener {
                 });
                 return;
             }
-            Entrance::Closed(of) => {
-                return TOO_MANY.say(since_start(), |left_out| {
-                    warn!(listener = %self.name, %peer, left_out, "too many connections {of}");
-                });
+            Entrance::Full => {
+                self.limits.holdings.make_places();
+                return self.too_many(peer, "of the node");
             }
+            Entrance::Closed(of) => return self.too_many(peer, of),
         };
         if !pause.is_zero() {
             until(pause, &stops.stop).await;
@@ -207,11 +208,20 @@ impl Listener {
                 }
                 Err(end) => end,
             };
-            let end = if holding.is_evicted() { End::Evicted } else { end };
+            let end = match holding.leaves_for() {
+                Some(Scarce::Memory) => End::Evicted,
+                Some(Scarce::Places) => End::Displaced,
+                None => end,
+            };
             drop(holding);
             drop(place);
             report(id, peer, end);
         });
+    }
+
+    fn too_many(&self, peer: SocketAddr, of: &str) {
+        TOO_MANY
+            .say(since_start(), |left_out| warn!(listener = %self.name, %peer, left_out, "too many connections {of}"));
     }
 }
 
@@ -287,7 +297,7 @@ fn report(id: u64, peer: SocketAddr, end: End) {
             warn!(id, %peer, reason = %End::Evicted, left_out, "closed a connection");
         }),
         // What it could not answer the program has said.
-        End::Torn | End::Stalled | End::Deaf | End::Unknown => CLOSED.say(since_start(), |left_out| {
+        End::Torn | End::Stalled | End::Deaf | End::Displaced | End::Unknown => CLOSED.say(since_start(), |left_out| {
             info!(id, %peer, reason = %end, left_out, "closed a connection");
         }),
         end => debug!(id, %peer, reason = %end, "connection ended"),

@@ -93,7 +93,9 @@ pub enum Entrance<P> {
     Open(P, Duration),
     /// He is sent away after so long, and keeps a place until then.
     Later(P, Duration),
-    /// He is sent away, for there are too many already: this says of what.
+    /// He is sent away, for the node has as many as it may have; some who have not logged in make room for his next try.
+    Full,
+    /// He is sent away, for there are too many of another kind: this says of what.
     Closed(&'static str),
 }
 

@@ -189,6 +189,32 @@ mod tests {
     }
 
     #[test]
+    fn damage_behind_right_checksums_is_refused_or_reads_as_what_can_be_written() {
+        let mut small = sample();
+        small.records.truncate(3);
+        let whole = small.encode(3, 30, 1).unwrap();
+        let sizes: Vec<usize> = Batches::new(&whole).map(|batch| batch.unwrap().bytes().len()).collect();
+        let (random, mut read) = (runtime::Random::seeded(1), 0);
+        for _ in 0..20_000 {
+            let mut file = whole.to_vec();
+            for _ in 0..=random.next_u64() % 3 {
+                file[random.next_u64() as usize % whole.len()] = random.next_u64() as u8;
+            }
+            let mut rest = &mut file[..];
+            for &size in &sizes {
+                let (header, body) = rest.split_off_mut(..size).unwrap().split_first_chunk_mut().unwrap();
+                let mut sealed = batch::Header::from_bytes(*header);
+                sealed.seal(body);
+                *header = *sealed.as_bytes();
+            }
+            let Ok(checkpoint) = Checkpoint::decode(&file.into()) else { continue };
+            assert_eq!(Checkpoint::decode(&checkpoint.encode(3, 30, 1).unwrap()).unwrap().records, checkpoint.records);
+            read += 1;
+        }
+        assert!((1_000..19_000).contains(&read), "{read}");
+    }
+
+    #[test]
     fn a_cut_file_is_refused() {
         let bytes = sample().encode(3, 30, 1).unwrap();
         for cut in [0, 1, 60, 61, bytes.len() / 2, bytes.len() - 1] {

@@ -107,11 +107,11 @@ impl Connections {
         let Open { node, listeners, addresses } = &mut *open;
         let on_listener = listeners.entry(listener.clone()).or_default();
         let from_address = addresses.get(&address).copied().unwrap_or(0);
-        let full = [
-            ("of the node", !for_controllers && node.open >= rules.node.at_once),
-            ("of the listener", on_listener.open >= bounds.at_once),
-            ("of the address", from_address >= per_address),
-        ];
+        if !for_controllers && node.open >= rules.node.at_once {
+            return Entrance::Full;
+        }
+        let full =
+            [("of the listener", on_listener.open >= bounds.at_once), ("of the address", from_address >= per_address)];
         if let Some((whose, _)) = full.into_iter().find(|(_, is_full)| *is_full) {
             return Entrance::Closed(whose);
         }
@@ -237,6 +237,7 @@ mod tests {
         match connections.enter(&listener.into(), listener == "CONTROLLER", address, seconds(100)) {
             Entrance::Open(place, pause) => Ok((place, pause)),
             Entrance::Later(..) => Err("later"),
+            Entrance::Full => Err("of the node"),
             Entrance::Closed(why) => Err(why),
         }
     }
