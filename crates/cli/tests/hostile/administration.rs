@@ -23,12 +23,20 @@ const APPEND: i8 = 2;
 const PUSH_TELEMETRY: i16 = 72;
 
 pub const ROWS: &[Row] = &[
-    row!("ten thousand topics with ten thousand partitions each", "others are served", async |it: &Stage| {
-        let topics = (0..10_000).map(|number| topic(&format!("many-{number}"), 10_000, 1)).collect();
-        let request = CreateTopicsRequest { topics, timeout_ms: 10_000, ..Default::default() };
-        it.connect().await.ask(5, &request).await;
-        it.others().await
-    }),
+    row!(
+        "ten thousand topics with ten thousand partitions each",
+        "NONE, POLICY_VIOLATION",
+        kafka("POLICY_VIOLATION"),
+        writes("__cluster_metadata"),
+        async |it: &Stage| {
+            let topics = (0..10_000).map(|number| topic(&format!("many-{number}"), 10_000, 1)).collect();
+            let request = CreateTopicsRequest { topics, timeout_ms: 10_000, ..Default::default() };
+            let answer = it.connect().await.ask(5, &request).await;
+            let mut seen: Vec<_> = answer.topics.iter().map(|topic| code(topic.error_code)).collect();
+            seen.dedup();
+            seen.join(", ")
+        }
+    ),
     row!("a topic with 2^31-1 partitions", "POLICY_VIOLATION", async |it: &Stage| create(it, topic("a", i32::MAX, 1))
         .await),
     row!("a topic with 0 partitions", "INVALID_PARTITIONS", async |it: &Stage| create(it, topic("a", 0, 1)).await),
@@ -117,8 +125,7 @@ pub const ROWS: &[Row] = &[
             configuration_keys: None,
             ..Default::default()
         };
-        let mut client = it.connect().await;
-        client.send(4, &DescribeConfigsRequest { resources: vec![resource; 100_000], ..Default::default() }).await;
+        it.ask(4, &DescribeConfigsRequest { resources: vec![resource; 100_000], ..Default::default() }, |_| 0).await;
         it.others().await
     }),
     row!("a rule for any kind of resource", "INVALID_REQUEST", kafka("UNKNOWN_SERVER_ERROR"), async |it: &Stage| {
@@ -141,33 +148,38 @@ pub const ROWS: &[Row] = &[
             seen.join(", ")
         }
     ),
-    row!("the end of 12,000 rules at once", "INVALID_REQUEST, NONE, NONE", async |it: &Stage| {
-        let mut client = it.connect().await;
-        for topic in ["many-a", "many-b"] {
-            let rules = (0..6_000).map(|number| Creation {
-                resource_name: topic.into(),
-                principal: format!("User:{number}").into(),
-                ..rule()
-            });
-            client.ask(3, &CreateAclsRequest { creations: rules.collect(), ..Default::default() }).await;
+    row!(
+        "the end of 12,000 rules at once",
+        "INVALID_REQUEST, NONE, NONE",
+        writes("__cluster_metadata"),
+        async |it: &Stage| {
+            let mut client = it.connect().await;
+            for topic in ["many-a", "many-b"] {
+                let rules = (0..6_000).map(|number| Creation {
+                    resource_name: topic.into(),
+                    principal: format!("User:{number}").into(),
+                    ..rule()
+                });
+                client.ask(3, &CreateAclsRequest { creations: rules.collect(), ..Default::default() }).await;
+            }
+            let mut seen = Vec::new();
+            for topic in [None, Some("many-a"), Some("many-b")] {
+                let filter = Filter {
+                    resource_type_filter: TOPICS,
+                    resource_name_filter: topic.map(Into::into),
+                    pattern_type_filter: ANY,
+                    principal_filter: None,
+                    host_filter: None,
+                    operation: ANY,
+                    permission_type: ANY,
+                    ..Default::default()
+                };
+                let request = DeleteAclsRequest { filters: vec![filter], ..Default::default() };
+                seen.push(code(client.ask(3, &request).await.filter_results[0].error_code));
+            }
+            seen.join(", ")
         }
-        let mut seen = Vec::new();
-        for topic in [None, Some("many-a"), Some("many-b")] {
-            let filter = Filter {
-                resource_type_filter: TOPICS,
-                resource_name_filter: topic.map(Into::into),
-                pattern_type_filter: ANY,
-                principal_filter: None,
-                host_filter: None,
-                operation: ANY,
-                permission_type: ANY,
-                ..Default::default()
-            };
-            let request = DeleteAclsRequest { filters: vec![filter], ..Default::default() };
-            seen.push(code(client.ask(3, &request).await.filter_results[0].error_code));
-        }
-        seen.join(", ")
-    }),
+    ),
     row!("a password that is hashed once", "UNACCEPTABLE_CREDENTIAL", async |it: &Stage| {
         let weak = Upsertion {
             name: "hostile".into(),
@@ -180,7 +192,7 @@ pub const ROWS: &[Row] = &[
         let request = AlterUserScramCredentialsRequest { upsertions: vec![weak], ..Default::default() };
         it.ask(0, &request, |answer| answer.results[0].error_code).await
     }),
-    row!("a rule for a host that is no address", "NONE", async |it: &Stage| allow(
+    row!("a rule for a host that is no address", "NONE", writes("__cluster_metadata"), async |it: &Stage| allow(
         it,
         Creation { host: "not-an-address".into(), ..rule() }
     )

@@ -70,7 +70,7 @@ pub const ROWS: &[Row] = &[
     row!("a header without a key", "INVALID_RECORD", async |it: &Stage| it
         .produce(record(&[16, 0, 0, 0, 1, 1, 2, 1, 1]))
         .await),
-    row!("offsets that go back", "NONE", async |it: &Stage| {
+    row!("offsets that go back", "NONE", writes("t"), async |it: &Stage| {
         let records = [&[12, 0, 0, 2, 1, 1, 0][..], &[12, 0, 0, 0, 1, 1, 0]].concat();
         it.produce(batch_of(2, 1, Codec::None, &records)).await
     }),
@@ -83,7 +83,7 @@ pub const ROWS: &[Row] = &[
         let delta = [[0xfe].as_slice(), &[0xff; 8], &[1]].concat();
         it.produce(record(&[&[30, 0], &delta[..], &[0, 1, 1, 0]].concat())).await
     }),
-    row!("a record from before 1970, and a search by time", "NONE, NONE", async |it: &Stage| {
+    row!("a record from before 1970, and a search by time", "NONE, NONE", writes("t"), async |it: &Stage| {
         let mut builder = BatchBuilder::new(0);
         builder.append(-5, None, Some(b"x"), &[]);
         let written = it.produce(builder.build().expect("a batch")).await;
@@ -109,10 +109,10 @@ pub const ROWS: &[Row] = &[
             seen.join(", ")
         }
     ),
-    row!("attributes that mean nothing yet", "NONE", async |it: &Stage| it
+    row!("attributes that mean nothing yet", "NONE", writes("t"), async |it: &Stage| it
         .produce(changed(RESERVED, &[0x7f, 0x80]))
         .await),
-    row!("the mark of a compaction set by a client", "NONE", async |it: &Stage| it
+    row!("the mark of a compaction set by a client", "NONE", writes("t"), async |it: &Stage| it
         .produce(changed(ATTRIBUTES, &[0x40]))
         .await),
     row!(
@@ -124,11 +124,13 @@ pub const ROWS: &[Row] = &[
     row!("a control batch of a client", "INVALID_RECORD", async |it: &Stage| it
         .produce(changed(ATTRIBUTES, &[0x20]))
         .await),
-    row!("the log's time claimed by a client", "NONE", async |it: &Stage| it.produce(changed(ATTRIBUTES, &[8])).await),
+    row!("the log's time claimed by a client", "NONE", writes("t"), async |it: &Stage| it
+        .produce(changed(ATTRIBUTES, &[8]))
+        .await),
     row!("a transaction of nobody", "TRANSACTIONAL_ID_AUTHORIZATION_FAILED", async |it: &Stage| it
         .produce(changed(ATTRIBUTES, &[0x10]))
         .await),
-    row!("a leader's epoch set by a client", "NONE", async |it: &Stage| it
+    row!("a leader's epoch set by a client", "NONE", writes("t"), async |it: &Stage| it
         .produce(raw(LEADER_EPOCH, &99i32.to_be_bytes()))
         .await),
     row!("a record without a key for a compacted topic", "INVALID_RECORD", async |it: &Stage| it
@@ -138,16 +140,21 @@ pub const ROWS: &[Row] = &[
         .produce(by(7_000_001, -1, 0))
         .await),
     row!("a producer without a sequence", "INVALID_RECORD", async |it: &Stage| it.produce(by(7_000_001, 0, -1)).await),
-    row!("a sequence that jumps", "OUT_OF_ORDER_SEQUENCE_NUMBER", async |it: &Stage| {
+    row!("a sequence that jumps", "OUT_OF_ORDER_SEQUENCE_NUMBER", writes("t"), async |it: &Stage| {
         it.produce(by(7_000_002, 0, 0)).await;
         it.produce(by(7_000_002, 0, 50)).await
     }),
-    row!("a sequence that goes on behind 2^31-1", "NONE, OUT_OF_ORDER_SEQUENCE_NUMBER, NONE", async |it: &Stage| {
-        // The second of the three records has the highest number, and the third has 0.
-        let first = it.produce(by(7_000_005, 0, i32::MAX - 1)).await;
-        let wrong = it.produce(by(7_000_005, 0, 0)).await;
-        format!("{first}, {wrong}, {}", it.produce(by(7_000_005, 0, 1)).await)
-    }),
+    row!(
+        "a sequence that goes on behind 2^31-1",
+        "NONE, OUT_OF_ORDER_SEQUENCE_NUMBER, NONE",
+        writes("t"),
+        async |it: &Stage| {
+            // The second of the three records has the highest number, and the third has 0.
+            let first = it.produce(by(7_000_005, 0, i32::MAX - 1)).await;
+            let wrong = it.produce(by(7_000_005, 0, 0)).await;
+            format!("{first}, {wrong}, {}", it.produce(by(7_000_005, 0, 1)).await)
+        }
+    ),
     row!("two batches of a producer for one partition", "INVALID_RECORD", async |it: &Stage| it
         .produce([by(7_000_006, 0, 0), by(7_000_006, 0, 3)].concat())
         .await),
@@ -157,17 +164,22 @@ pub const ROWS: &[Row] = &[
     row!("a record that is not there, compressed", "INVALID_RECORD", async |it: &Stage| it
         .produce(packed(Codec::Gzip, EMPTY_GZIP))
         .await),
-    row!("the same sequence with other records", "NONE", async |it: &Stage| {
+    row!("the same sequence with other records", "NONE", writes("t"), async |it: &Stage| {
         it.produce(by(7_000_003, 0, 0)).await;
         let mut other = by(7_000_003, 0, 0).to_vec();
         let last = other.len() - 2;
         other[last] ^= 1;
         it.produce(seal(other)).await
     }),
-    row!("a producer that comes back with an older epoch", "INVALID_PRODUCER_EPOCH", async |it: &Stage| {
-        it.produce(by(7_000_004, 5, 0)).await;
-        it.produce(by(7_000_004, 4, 0)).await
-    }),
+    row!(
+        "a producer that comes back with an older epoch",
+        "INVALID_PRODUCER_EPOCH",
+        writes("t"),
+        async |it: &Stage| {
+            it.produce(by(7_000_004, 5, 0)).await;
+            it.produce(by(7_000_004, 4, 0)).await
+        }
+    ),
     row!(
         "a thousand times as much in a batch as it is long, by gzip",
         "MESSAGE_TOO_LARGE",

@@ -13,7 +13,7 @@ use wire::{
     OffsetCommitRequest, OffsetFetchRequest, ProduceRequest, Request, SyncGroupRequest, WriteTxnMarkersRequest, probes,
 };
 
-use crate::stage::{Row, Stage, frame, reaction, row};
+use crate::stage::{Row, Stage, crowd_size, frame, reaction, row};
 
 /// `socket.request.max.bytes`.
 const LARGEST: i32 = 100 * 1024 * 1024;
@@ -39,11 +39,11 @@ pub const ROWS: &[Row] = &[
         .send(&(LARGEST + 1).to_be_bytes())
         .await),
     row!(
-        "a thousand connections announce the longest frame and send its first byte",
+        "ten thousand connections announce the longest frame and send its first byte",
         "others are served",
         async |it: &Stage| {
             let mut crowd = Vec::new();
-            for _ in 0..1_000 {
+            for _ in 0..crowd_size() {
                 let mut client = it.connect().await;
                 client.send_raw(&[&LARGEST.to_be_bytes()[..], &[0]].concat()).await;
                 crowd.push(client);
@@ -51,6 +51,24 @@ pub const ROWS: &[Row] = &[
             it.others().await
         }
     ),
+    row!("the longest frame, byte by byte, of a hundred senders", "others are served", async |it: &Stage| {
+        let mut slow = Vec::new();
+        for _ in 0..100 {
+            slow.push(it.connect().await);
+        }
+        for byte in LARGEST.to_be_bytes().into_iter().chain([0; 20]) {
+            for client in &mut slow {
+                client.send_raw(&[byte]).await;
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        // They have announced eighty times the budget, and hold nothing that a long request needs.
+        let long = [&[0; 4][..], &vec![0; 10 << 20]].concat();
+        match it.request(METADATA, 1, &long).await.as_str() {
+            "answered" => it.others().await,
+            other => format!("a long request: {other}"),
+        }
+    }),
     row!("a TLS ClientHello", "closed", async |it: &Stage| it.send(&[0x16, 3, 1, 0, 0xa5, 1, 0, 0, 0xa1, 3, 3]).await),
     row!("HTTP", "closed", async |it: &Stage| it.send(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n").await),
     row!("SSH", "closed", async |it: &Stage| it.send(b"SSH-2.0-OpenSSH_9.2\r\n").await),
@@ -143,9 +161,9 @@ pub const ROWS: &[Row] = &[
         }
         one_of(seen)
     }),
-    row!("a hundred thousand requests of somebody who never reads", "others are served", async |it: &Stage| {
+    row!("a million requests of somebody who never reads", "others are served", async |it: &Stage| {
         let mut deaf = TcpStream::connect(it.address()).await.expect("the node listens");
-        let many = frame(METADATA, 1, &[0xff; 6]).repeat(100_000);
+        let many = frame(METADATA, 1, &[0xff; 6]).repeat(1_000_000);
         // The node stops reading at some point, and then nothing more can be sent.
         if let Ok(sent) = tokio::time::timeout(Duration::from_secs(2), deaf.write_all(&many)).await {
             sent.expect("it is not sent away");

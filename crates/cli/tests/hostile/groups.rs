@@ -34,36 +34,46 @@ pub const ROWS: &[Row] = &[
     row!("a member that may be silent for -1 ms", "INVALID_SESSION_TIMEOUT", async |it: &Stage| {
         join(it, JoinGroupRequest { session_timeout_ms: -1, ..member("d") }).await
     }),
-    row!("a member with a thousand protocols of 32 KiB", "others are served", async |it: &Stage| {
-        let metadata = Bytes::from(vec![7; 32 << 10]);
-        let protocols = (0..1_000).map(|number| Protocol {
-            name: format!("{number}").into(),
-            metadata: metadata.clone(),
-            ..Default::default()
-        });
-        join(it, JoinGroupRequest { protocols: protocols.collect(), ..member("e") }).await;
-        it.others().await
-    }),
-    row!("a leader that assigns garbage to itself and to strangers", "NONE, as it was sent", async |it: &Stage| {
-        let mut client = it.connect().await;
-        let joined = client.ask(3, &JoinGroupRequest { ..member("f") }).await;
-        let garbage = Bytes::from_static(&[0x7f, 0xff, 0xff, 0xff, 0xff, 0xff, 1]);
-        let assign = |member_id: &str| Assignment {
-            member_id: member_id.into(),
-            assignment: garbage.clone(),
-            ..Default::default()
-        };
-        let request = SyncGroupRequest {
-            group_id: "hostile-f".into(),
-            generation_id: joined.generation_id,
-            member_id: joined.member_id.clone(),
-            assignments: vec![assign(&joined.member_id), assign("a-stranger")],
-            ..Default::default()
-        };
-        let synced = client.ask(3, &request).await;
-        let is_same = if synced.assignment == garbage { "as it was sent" } else { "changed" };
-        format!("{}, {is_same}", code(synced.error_code))
-    }),
+    row!(
+        "a member with a thousand protocols of 32 KiB",
+        "others are served",
+        writes("__consumer_offsets"),
+        async |it: &Stage| {
+            let metadata = Bytes::from(vec![7; 32 << 10]);
+            let protocols = (0..1_000).map(|number| Protocol {
+                name: format!("{number}").into(),
+                metadata: metadata.clone(),
+                ..Default::default()
+            });
+            join(it, JoinGroupRequest { protocols: protocols.collect(), ..member("e") }).await;
+            it.others().await
+        }
+    ),
+    row!(
+        "a leader that assigns garbage to itself and to strangers",
+        "NONE, as it was sent",
+        writes("__consumer_offsets"),
+        async |it: &Stage| {
+            let mut client = it.connect().await;
+            let joined = client.ask(3, &JoinGroupRequest { ..member("f") }).await;
+            let garbage = Bytes::from_static(&[0x7f, 0xff, 0xff, 0xff, 0xff, 0xff, 1]);
+            let assign = |member_id: &str| Assignment {
+                member_id: member_id.into(),
+                assignment: garbage.clone(),
+                ..Default::default()
+            };
+            let request = SyncGroupRequest {
+                group_id: "hostile-f".into(),
+                generation_id: joined.generation_id,
+                member_id: joined.member_id.clone(),
+                assignments: vec![assign(&joined.member_id), assign("a-stranger")],
+                ..Default::default()
+            };
+            let synced = client.ask(3, &request).await;
+            let is_same = if synced.assignment == garbage { "as it was sent" } else { "changed" };
+            format!("{}, {is_same}", code(synced.error_code))
+        }
+    ),
     row!("a heartbeat of a generation to come", "UNKNOWN_MEMBER_ID", async |it: &Stage| {
         let request = HeartbeatRequest {
             group_id: "g".into(),
@@ -80,13 +90,17 @@ pub const ROWS: &[Row] = &[
         &"m".repeat(5_000)
     )
     .await),
-    row!("offset -5", "NONE", async |it: &Stage| commit(it, TOPIC, -5, "").await),
-    row!("offset 2^63-1", "NONE", async |it: &Stage| commit(it, TOPIC, i64::MAX, "").await),
+    row!("offset -5", "NONE", writes("__consumer_offsets"), async |it: &Stage| commit(it, TOPIC, -5, "").await),
+    row!("offset 2^63-1", "NONE", writes("__consumer_offsets"), async |it: &Stage| commit(it, TOPIC, i64::MAX, "")
+        .await),
     row!("an offset of a topic that is not there", "UNKNOWN_TOPIC_OR_PARTITION", async |it: &Stage| commit(
         it, "nowhere", 1, ""
     )
     .await),
-    row!("a pattern that takes others forever", "NONE", async |it: &Stage| subscribe(it, "(a+)+$").await),
+    row!("a pattern that takes others forever", "NONE", writes("__consumer_offsets"), async |it: &Stage| subscribe(
+        it, "(a+)+$"
+    )
+    .await),
     row!("a pattern that is none", "INVALID_REGULAR_EXPRESSION", async |it: &Stage| subscribe(it, "(").await),
     row!(
         "a pattern that is multiplied a million times",
@@ -110,28 +124,38 @@ pub const ROWS: &[Row] = &[
     row!("a transaction of -1 ms", "INVALID_TRANSACTION_TIMEOUT", async |it: &Stage| begin(it, "a", -1).await),
     row!("a transaction of weeks", "INVALID_TRANSACTION_TIMEOUT", async |it: &Stage| begin(it, "a", i32::MAX).await),
     row!("a transactional id without a letter", "INVALID_REQUEST", async |it: &Stage| begin(it, "", 1_000).await),
-    row!("the end of a transaction that is another's", "INVALID_PRODUCER_ID_MAPPING", async |it: &Stage| {
-        begin(it, "mine", 60_000).await;
-        let request = EndTxnRequest {
-            transactional_id: "mine".into(),
-            producer_id: 5_000_001,
-            committed: true,
-            ..Default::default()
-        };
-        it.ask(3, &request, |answer| answer.error_code).await
-    }),
-    row!("an epoch that the producer never had", "PRODUCER_FENCED", async |it: &Stage| {
-        let mut client = it.connect().await;
-        let producer_id = producer(&mut client, "own").await;
-        let request = EndTxnRequest {
-            transactional_id: "own".into(),
-            producer_id,
-            producer_epoch: i16::MAX,
-            ..Default::default()
-        };
-        ask(&mut client, 3, &request, |answer| answer.error_code).await
-    }),
-    row!("an epoch that is the last of all", "PRODUCER_FENCED", async |it: &Stage| {
+    row!(
+        "the end of a transaction that is another's",
+        "INVALID_PRODUCER_ID_MAPPING",
+        writes("__transaction_state"),
+        async |it: &Stage| {
+            begin(it, "mine", 60_000).await;
+            let request = EndTxnRequest {
+                transactional_id: "mine".into(),
+                producer_id: 5_000_001,
+                committed: true,
+                ..Default::default()
+            };
+            it.ask(3, &request, |answer| answer.error_code).await
+        }
+    ),
+    row!(
+        "an epoch that the producer never had",
+        "PRODUCER_FENCED",
+        writes("__transaction_state"),
+        async |it: &Stage| {
+            let mut client = it.connect().await;
+            let producer_id = producer(&mut client, "own").await;
+            let request = EndTxnRequest {
+                transactional_id: "own".into(),
+                producer_id,
+                producer_epoch: i16::MAX,
+                ..Default::default()
+            };
+            ask(&mut client, 3, &request, |answer| answer.error_code).await
+        }
+    ),
+    row!("an epoch that is the last of all", "PRODUCER_FENCED", writes("__transaction_state"), async |it: &Stage| {
         let mut client = it.connect().await;
         let producer_id = producer(&mut client, "last").await;
         let request = InitProducerIdRequest { producer_id, producer_epoch: i16::MAX, ..starting("last", 60_000) };
@@ -141,13 +165,22 @@ pub const ROWS: &[Row] = &[
         let request = InitProducerIdRequest { producer_epoch: 5, ..starting("half", 60_000) };
         it.ask(4, &request, |answer| answer.error_code).await
     }),
-    row!("ten thousand transactional ids", "others are served", async |it: &Stage| {
-        let mut client = it.connect().await;
-        for number in 0..10_000 {
-            client.send(4, &starting(&format!("many-{number}"), 60_000)).await;
+    row!(
+        "ten thousand transactional ids",
+        "others are served",
+        writes("__cluster_metadata, __transaction_state"),
+        async |it: &Stage| {
+            let mut client = it.connect().await;
+            let mut sent = Vec::new();
+            for number in 0..10_000 {
+                sent.push(client.send(4, &starting(&format!("many-{number}"), 60_000)).await);
+            }
+            for correlation in sent {
+                client.receive::<InitProducerIdRequest>(4, correlation).await.expect("an answer");
+            }
+            it.others().await
         }
-        it.others().await
-    }),
+    ),
     row!("a question about a hundred thousand transactions", "others are served", async |it: &Stage| {
         let topic = added::Topic { name: TOPIC.into(), partitions: vec![0], ..Default::default() };
         let transactions = (0..100_000).map(|number| added::Transaction {
@@ -158,8 +191,7 @@ pub const ROWS: &[Row] = &[
             ..Default::default()
         });
         let request = AddPartitionsToTxnRequest { transactions: transactions.collect(), ..Default::default() };
-        let mut client = it.connect().await;
-        client.send(4, &request).await;
+        it.ask(4, &request, |answer| answer.error_code).await;
         it.others().await
     }),
     row!(
@@ -221,8 +253,8 @@ fn member(group: &str) -> JoinGroupRequest {
     let metadata = Bytes::from_static(&[0x7f, 0xff, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff]);
     JoinGroupRequest {
         group_id: format!("hostile-{group}").into(),
-        session_timeout_ms: 30_000,
-        rebalance_timeout_ms: 30_000,
+        session_timeout_ms: 1_800_000,
+        rebalance_timeout_ms: 1_800_000,
         protocol_type: "consumer".into(),
         protocols: vec![Protocol { name: "range".into(), metadata, ..Default::default() }],
         ..Default::default()

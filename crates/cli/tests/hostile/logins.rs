@@ -10,7 +10,7 @@ use wire::{
     SaslHandshakeRequest,
 };
 
-use crate::stage::{Row, Stage, ask, code, reaction, row};
+use crate::stage::{Row, Stage, ask, code, crowd_size, reaction, row};
 
 const NONCE: &str = "a-nonce-of-a-test";
 const SALT: &[u8] = b"0123456789abcdef";
@@ -75,20 +75,39 @@ pub const ROWS: &[Row] = &[
         let nonce = String::from_utf8_lossy(&challenge).split(',').next().unwrap_or_default().to_owned();
         say(&mut client, format!("c=biws,{nonce},p=AA==").as_bytes()).await
     }),
-    row!("SCRAM as it should be", "NONE", async |it: &Stage| sam(it, sams("one"), str::to_owned).await),
-    row!("SCRAM with another password", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| {
-        sam(it, sams("two"), str::to_owned).await
-    }),
-    row!("SCRAM that repeats half of the nonce", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| {
-        // The server's half was enough for Kafka once (CVE-2024-56128).
-        sam(it, sams("one"), |last| last.replace(NONCE, "")).await
-    }),
-    row!("SCRAM that repeats another header", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| {
-        sam(it, sams("one"), |last| last.replace("c=biws", "c=eSws")).await
-    }),
-    row!("SCRAM of a user who says that he is a token", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| {
-        sam(it, sams("one").with_token(), str::to_owned).await
-    }),
+    row!("SCRAM as it should be", "NONE", writes("__cluster_metadata"), async |it: &Stage| sam(
+        it,
+        sams("one"),
+        str::to_owned
+    )
+    .await),
+    row!(
+        "SCRAM with another password",
+        "SASL_AUTHENTICATION_FAILED",
+        writes("__cluster_metadata"),
+        async |it: &Stage| { sam(it, sams("two"), str::to_owned).await }
+    ),
+    row!(
+        "SCRAM that repeats half of the nonce",
+        "SASL_AUTHENTICATION_FAILED",
+        writes("__cluster_metadata"),
+        async |it: &Stage| {
+            // The server's half was enough for Kafka once (CVE-2024-56128).
+            sam(it, sams("one"), |last| last.replace(NONCE, "")).await
+        }
+    ),
+    row!(
+        "SCRAM that repeats another header",
+        "SASL_AUTHENTICATION_FAILED",
+        writes("__cluster_metadata"),
+        async |it: &Stage| { sam(it, sams("one"), |last| last.replace("c=biws", "c=eSws")).await }
+    ),
+    row!(
+        "SCRAM of a user who says that he is a token",
+        "SASL_AUTHENTICATION_FAILED",
+        writes("__cluster_metadata"),
+        async |it: &Stage| { sam(it, sams("one").with_token(), str::to_owned).await }
+    ),
     row!("SCRAM for somebody else", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| scram(
         it,
         b"n,a=admin,n=sam,r=abc"
@@ -97,9 +116,9 @@ pub const ROWS: &[Row] = &[
     row!("SCRAM with a name that is escaped as none is", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| {
         scram(it, b"n,,n=sa=6D,r=abc").await
     }),
-    row!("two thousand logins that nobody ends", "others are served", async |it: &Stage| {
+    row!("ten thousand logins that nobody ends", "others are served", async |it: &Stage| {
         let mut crowd = Vec::new();
-        for _ in 0..2_000 {
+        for _ in 0..crowd_size() {
             let mut client = shaken(it, "SCRAM-SHA-256").await;
             let first =
                 SaslAuthenticateRequest { auth_bytes: Bytes::from_static(b"n,,n=nobody,r=abc"), ..Default::default() };

@@ -1,13 +1,15 @@
 //! Input that means harm, or comes from a broken program: one table, played against the running program.
 //!
-//! A row says what is sent and what must be seen: the code of the answer, or that the connection ends. After each row the node must still serve others and
-//! have the memory it is allowed to have, and in the end it must not have panicked. Where Apache Kafka answers otherwise, the row says that too;
+//! A row says what is sent and what must be seen: the code of the answer, or that the connection ends. It must leave the files as they were, unless it
+//! says where it writes. All the while a bystander is served. After each row the node must take new connections and have no more memory than it is
+//! allowed to have, and in the end it must not have panicked. Where Apache Kafka answers otherwise, the row says that too;
 //! `HOSTILE=plain,sasl,controller` (three addresses) plays the table against a broker that runs already and belongs to Kafka, as
 //! `interop/security/codes.py` does.
 #![allow(clippy::disallowed_methods, reason = "tests touch real files and processes")]
 
 mod administration;
 mod batches;
+mod bystander;
 mod encrypted;
 mod frames;
 mod groups;
@@ -19,7 +21,9 @@ mod settings;
 mod stage;
 mod tokens;
 mod values;
+mod written;
 
+use bystander::Bystander;
 use stage::{OTHERS_ARE_SERVED, OUT_OF_MEMORY, Row, Stage};
 
 const TABLE: &[&[Row]] = &[
@@ -39,6 +43,7 @@ const OWN: &[&[Row]] = &[encrypted::ROWS, tokens::ROWS, settings::ROWS];
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whatever_comes_is_answered_as_it_deserves_and_nobody_else_notices() {
     let stage = Stage::open().await;
+    let bystander = (!stage.is_kafka()).then(|| Bystander::at(stage.address()));
     let mut wrong = Vec::new();
     // What is a matter of quantity is not for Kafka: it would have to be started again after each.
     let is_played =
@@ -46,6 +51,7 @@ async fn whatever_comes_is_answered_as_it_deserves_and_nobody_else_notices() {
     let own: &[&[Row]] = if stage.is_kafka() { &[] } else { OWN };
     for row in TABLE.iter().chain(own).copied().flatten().filter(is_played) {
         let expected = if stage.is_kafka() { row.by_kafka.unwrap_or(row.seen) } else { row.seen };
+        let before = stage.written();
         let seen = (row.play)(&stage).await;
         if stage.is_kafka() {
             println!("{} {}: {seen}", if seen == expected { "same" } else { "DIFFERENT" }, row.name);
@@ -56,6 +62,19 @@ async fn whatever_comes_is_answered_as_it_deserves_and_nobody_else_notices() {
         if let Err(harm) = stage.is_well().await {
             panic!("after `{}`: {harm}\n{}", row.name, wrong.join("\n"));
         }
+        let written = stage.written().zip(before).map(|(after, before)| after.since(&before));
+        if let Some(written) = written.filter(|written| written != row.writes) {
+            wrong.push(format!("{}: writes to [{written}] instead of [{}]", row.name, row.writes));
+        }
+        if bystander.as_ref().is_some_and(Bystander::has_given_up) {
+            wrong.push(format!("{}: the bystander has given up", row.name));
+            break;
+        }
+    }
+    match bystander.map(Bystander::leave) {
+        Some(Ok(waits)) => println!("{waits}"),
+        Some(Err(harm)) => wrong.push(harm),
+        None => {}
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     stage.close();

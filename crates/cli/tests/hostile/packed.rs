@@ -16,7 +16,9 @@ const END: [u8; 4] = [0; 4];
 const LONG_RECORD: &[u8] = b"\x1f\x8b\x08\0\0\0\0\0\0\xff\x01\x0c\0\xf3\xff\x92\x80\x80\x64\0\0\0\x01\x80\x80\x80\x64\xdb\x8f\x0a\x2b\x0c\0\0\0";
 
 pub const ROWS: &[Row] = &[
-    row!("a record in a frame of lz4", "NONE", async |it: &Stage| it.produce(lz4(&LZ4, &RECORD, &END)).await),
+    row!("a record in a frame of lz4", "NONE", writes("t"), async |it: &Stage| it
+        .produce(lz4(&LZ4, &RECORD, &END))
+        .await),
     row!(
         "lz4 with a wrong checksum of its header",
         "INVALID_RECORD",
@@ -40,7 +42,7 @@ pub const ROWS: &[Row] = &[
         it.produce(packed(Codec::Lz4, &pieces.concat())).await
     }),
     row!("a batch within a batch", "INVALID_RECORD", async |it: &Stage| it.produce(lz4(&LZ4, &good(), &END)).await),
-    row!("snappy's frames in a version to come", "NONE", async |it: &Stage| {
+    row!("snappy's frames in a version to come", "NONE", writes("t"), async |it: &Stage| {
         let mut batch = of_zeros(Codec::Snappy, 100).to_vec();
         // Behind eight bytes of magic stand the version and the lowest one that can read it.
         batch[HEADER_LENGTH + 8..HEADER_LENGTH + 12].copy_from_slice(&99i32.to_be_bytes());

@@ -56,7 +56,7 @@ pub const ROWS: &[Row] = &[
             format!("{refused}, {}", fetch(&mut it.connect().await, request).await)
         }
     ),
-    row!("a fetch from before the beginning", "NONE, OFFSET_OUT_OF_RANGE", async |it: &Stage| {
+    row!("a fetch from before the beginning", "NONE, OFFSET_OUT_OF_RANGE", writes("unpacked"), async |it: &Stage| {
         let mut client = it.connect().await;
         it.produce_to(UNPACKED, 0, good()).await;
         let partition = records::Partition { offset: -1, ..Default::default() };
@@ -114,20 +114,28 @@ pub const ROWS: &[Row] = &[
     row!("a transaction's marker of somebody who may not", "CLUSTER_AUTHORIZATION_FAILED", async |it: &Stage| {
         mark(&mut it.connect_sasl().await.authenticated("alice").await, 0).await
     }),
-    row!("a marker for a producer that nobody knows", "NONE", async |it: &Stage| mark(&mut it.connect().await, 0)
-        .await),
+    row!("a marker for a producer that nobody knows", "NONE", writes("t"), async |it: &Stage| mark(
+        &mut it.connect().await,
+        0
+    )
+    .await),
     row!("a marker of epoch -1", "INVALID_PRODUCER_EPOCH", kafka("UNKNOWN_SERVER_ERROR"), async |it: &Stage| mark(
         &mut it.connect().await,
         -1
     )
     .await),
-    row!("a marker of a coordinator that was replaced", "NONE, TRANSACTION_COORDINATOR_FENCED", async |it: &Stage| {
-        let mut client = it.connect().await;
-        let of = |coordinator_epoch| Marker { coordinator_epoch, producer_id: 9_000_002, ..marker(0) };
-        let new = write(&mut client, 1, of(7)).await;
-        format!("{new}, {}", write(&mut client, 1, of(6)).await)
-    }),
-    row!("a marker in version 127 of transactions", "NONE", async |it: &Stage| {
+    row!(
+        "a marker of a coordinator that was replaced",
+        "NONE, TRANSACTION_COORDINATOR_FENCED",
+        writes("t"),
+        async |it: &Stage| {
+            let mut client = it.connect().await;
+            let of = |coordinator_epoch| Marker { coordinator_epoch, producer_id: 9_000_002, ..marker(0) };
+            let new = write(&mut client, 1, of(7)).await;
+            format!("{new}, {}", write(&mut client, 1, of(6)).await)
+        }
+    ),
+    row!("a marker in version 127 of transactions", "NONE", writes("t"), async |it: &Stage| {
         let marker = Marker { transaction_version: 127, producer_id: 9_000_003, ..marker(0) };
         write(&mut it.connect().await, 2, marker).await
     }),

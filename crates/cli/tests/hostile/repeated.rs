@@ -101,7 +101,7 @@ pub const ROWS: &[Row] = &[
         let answer = it.connect().await.ask(11, &request).await;
         times(answer.responses.iter().map(|topic| topic.partitions.len()).sum())
     }),
-    row!("two offsets for one partition", "NONE, NONE", async |it: &Stage| {
+    row!("two offsets for one partition", "NONE, NONE", writes("__consumer_offsets"), async |it: &Stage| {
         let partition = |committed_offset| commits::Partition { committed_offset, ..Default::default() };
         let topic =
             |offset| commits::Topic { name: TOPIC.into(), partitions: vec![partition(offset)], ..Default::default() };

@@ -25,13 +25,19 @@ pub const ROWS: &[Row] = &[
         // Looked up, it would be a good one.
         set(it, "log.cleaner.threads", &format!("${{file:{}:threads}}", it.secrets())).await
     }),
-    row!("a text that stands in a file of the node", "NONE, shown as it was sent", async |it: &Stage| {
-        text(it, &format!("${{file:{}:name}}", it.secrets())).await
-    }),
-    row!("a text that stands in the node's environment", "NONE, shown as it was sent", async |it: &Stage| {
-        text(it, "${env:PATH}").await
-    }),
-    row!("Kafka's own login module", "NONE", async |it: &Stage| {
+    row!(
+        "a text that stands in a file of the node",
+        "NONE, shown as it was sent",
+        writes("__cluster_metadata"),
+        async |it: &Stage| { text(it, &format!("${{file:{}:name}}", it.secrets())).await }
+    ),
+    row!(
+        "a text that stands in the node's environment",
+        "NONE, shown as it was sent",
+        writes("__cluster_metadata"),
+        async |it: &Stage| { text(it, "${env:PATH}").await }
+    ),
+    row!("Kafka's own login module", "NONE", writes("__cluster_metadata"), async |it: &Stage| {
         let module = "org.apache.kafka.common.security.plain.PlainLoginModule required user_alice=\"alice-secret\";";
         set(it, LOGIN, module).await
     }),
@@ -77,6 +83,20 @@ pub const ROWS: &[Row] = &[
         }
         all(seen)
     }),
+    row!(
+        "key stores that are missing, no file, without an end, or something else",
+        "INVALID_REQUEST",
+        async |it: &Stage| {
+            let mut seen = Vec::new();
+            for path in
+                ["/nowhere", "/", "/dev/zero", "/proc/self/environ", env!("CARGO_BIN_EXE_vltava"), &it.secrets()]
+            {
+                seen.push(set(it, "listener.name.ssl.ssl.keystore.location", path).await);
+                seen.push(set(it, "listener.name.ssl.ssl.truststore.location", path).await);
+            }
+            all(seen)
+        }
+    ),
     row!("a name that a log could look up", "TOPIC_AUTHORIZATION_FAILED, logged as it was sent", async |it: &Stage| {
         let called = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
         let name = format!("${{jndi:ldap://{}/x}}", called.local_addr().expect("it has an address"));

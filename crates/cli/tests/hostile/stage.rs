@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tempfile::TempDir;
-use testkit::{
-    AUDIENCE, Authority, BrokerProcess, Client, ClientError, ISSUER, SigningKey, eventually, jwk_set, produce_request,
-};
+use testkit::{AUDIENCE, Authority, BrokerProcess, Client, ClientError, ISSUER, SigningKey, eventually, jwk_set};
 use types::ErrorCode;
 use wire::create_topics_request::{Config, Topic as NewTopic};
 use wire::produce_request::{PartitionData, TopicData};
-use wire::{CreateTopicsRequest, FindCoordinatorRequest, ProduceRequest, Request};
+use wire::{CreateTopicsRequest, FindCoordinatorRequest, InitProducerIdRequest, ProduceRequest, Request};
+
+use crate::bystander::{self, OTHERS};
+use crate::written::Written;
 
 /// A topic with one partition, for whatever is sent.
 pub const TOPIC: &str = "t";
@@ -21,8 +22,6 @@ pub const TOPIC: &str = "t";
 pub const COMPACTED: &str = "compacted";
 /// A topic that keeps its batches unpacked.
 pub const UNPACKED: &str = "unpacked";
-/// The topic of those who mean no harm.
-const OTHERS: &str = "others";
 
 /// Whose coordinator is asked for.
 const GROUP: i8 = 0;
@@ -33,7 +32,7 @@ const REQUEST_MEMORY: u64 = 128 << 20;
 /// The memory that the node may have: twice its budget for requests, and room for itself.
 const MEMORY: u64 = 2 * REQUEST_MEMORY + (256 << 20);
 /// Nobody waits longer for an answer, or for the end of a connection.
-const PATIENCE: Duration = Duration::from_secs(60);
+pub const PATIENCE: Duration = Duration::from_secs(60);
 
 const USERS: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required user_alice=\"alice-secret\";";
 
@@ -54,22 +53,31 @@ pub struct Row {
     pub seen: &'static str,
     /// Where Apache Kafka shows something else.
     pub by_kafka: Option<&'static str>,
+    /// The topics that are not the same on disk afterwards.
+    pub writes: &'static str,
     pub play: for<'a> fn(&'a Stage) -> Pin<Box<dyn Future<Output = String> + 'a>>,
 }
 
-/// A row: a name, what must be seen, what Apache Kafka shows where that is something else, and the steps.
+/// A row: a name, what must be seen, what Apache Kafka shows where that is something else, where it writes if anywhere, and the steps.
 macro_rules! row {
+    ($name:literal, $seen:literal, kafka($kafka:literal), writes($writes:literal), $steps:expr) => {
+        row!(@ $name, $seen, Some($kafka), $writes, $steps)
+    };
     ($name:literal, $seen:literal, kafka($kafka:literal), $steps:expr) => {
-        row!(@ $name, $seen, Some($kafka), $steps)
+        row!(@ $name, $seen, Some($kafka), "", $steps)
+    };
+    ($name:literal, $seen:literal, writes($writes:literal), $steps:expr) => {
+        row!(@ $name, $seen, None, $writes, $steps)
     };
     ($name:literal, $seen:literal, $steps:expr) => {
-        row!(@ $name, $seen, None, $steps)
+        row!(@ $name, $seen, None, "", $steps)
     };
-    (@ $name:literal, $seen:literal, $kafka:expr, $steps:expr) => {
+    (@ $name:literal, $seen:literal, $kafka:expr, $writes:literal, $steps:expr) => {
         $crate::stage::Row {
             name: $name,
             seen: $seen,
             by_kafka: $kafka,
+            writes: $writes,
             play: |stage| Box::pin(async move { $crate::stage::seen($steps(stage).await) }),
         }
     };
@@ -79,6 +87,11 @@ pub(crate) use row;
 /// What a row has seen, as text.
 pub fn seen(what: impl Into<String>) -> String {
     what.into()
+}
+
+/// How many connections make a crowd: ten thousand, where the node takes so many and some more. It gives them half of its descriptors.
+pub fn crowd_size() -> u64 {
+    (runtime::raise_open_file_limit() * 19 / 40).min(10_000)
 }
 
 /// The name of a code.
@@ -140,6 +153,9 @@ impl Stage {
             let request = FindCoordinatorRequest { key: "x".into(), key_type, ..FindCoordinatorRequest::default() };
             eventually("there is a coordinator", async || client.ask(2, &request).await.error_code == 0).await;
         }
+        // The first producer id is written into the metadata, with the next thousand.
+        let request = InitProducerIdRequest { transactional_id: None, ..InitProducerIdRequest::default() };
+        eventually("there are producer ids", async || client.ask(4, &request).await.error_code == 0).await;
         stage
     }
 
@@ -181,6 +197,10 @@ impl Stage {
             ("connection.failed.authentication.delay.ms", "0"),
             ("group.initial.rebalance.delay.ms", "0"),
             ("auto.create.topics.enable", "false"),
+            // Nothing is written but what a row writes: no member expires, no log is padded.
+            ("group.consumer.session.timeout.ms", "1800000"),
+            ("group.consumer.max.session.timeout.ms", "1800000"),
+            ("vltava.log.padding.writes.per.second", "-1"),
             ("vltava.request.memory.bytes", &memory),
         ];
         let program = Path::new(env!("CARGO_BIN_EXE_vltava"));
@@ -200,17 +220,8 @@ impl Stage {
 
     /// Do others get their records written, and has the node no more memory than it may have?
     pub async fn is_well(&self) -> Result<(), String> {
-        let others = async {
-            let mut client = Client::try_connect(self.plain).await?;
-            let answer = client.try_ask(9, &produce_request(OTHERS, 0, &["well"])).await.ok()?;
-            Some(answer.responses[0].partition_responses[0].error_code)
-        };
-        match tokio::time::timeout(PATIENCE, others).await {
-            Ok(Some(0)) => {}
-            Ok(Some(number)) => return Err(format!("others are refused with {}", code(number))),
-            Ok(None) => return Err("others are not served".to_owned()),
-            Err(_) => return Err("others wait".to_owned()),
-        }
+        let connected = tokio::time::timeout(PATIENCE, Client::try_connect(self.plain)).await;
+        bystander::write(&mut connected.ok().flatten().ok_or("others cannot connect")?).await?;
         match self.process.as_ref().and_then(BrokerProcess::resident_bytes) {
             Some(bytes) if bytes > MEMORY => Err(format!("the node has {} MiB of memory", bytes >> 20)),
             _ => Ok(()),
@@ -220,6 +231,11 @@ impl Stage {
     /// The same as something that a row can see, while it still holds what it has opened.
     pub async fn others(&self) -> String {
         self.is_well().await.map_or_else(|harm| harm, |()| OTHERS_ARE_SERVED.to_owned())
+    }
+
+    /// What the node has on disk, and what lies beside its data; nothing for Apache Kafka, which writes when it likes.
+    pub fn written(&self) -> Option<Written> {
+        Some(Written::below(self.process.as_ref()?.data().parent()?))
     }
 
     /// Returns when this stands in the node's log.

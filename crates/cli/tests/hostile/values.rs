@@ -109,18 +109,16 @@ pub const ROWS: &[Row] = &[
     ),
     row!("a million topics without a name", "others are served", async |it: &Stage| {
         let body = [&1_000_000i32.to_be_bytes()[..], &[0; 2_000_000]].concat();
-        let mut client = it.connect().await;
-        client.send_raw(&crate::stage::frame(METADATA, 1, &[&[0xff, 0xff], &body[..]].concat())).await;
+        it.request(METADATA, 1, &body).await;
         it.others().await
     }),
     row!("two million times the same partition", "others are served", async |it: &Stage| {
         let partition = offsets::Partition { timestamp: -1, ..Default::default() };
         let topic = offsets::Topic { name: TOPIC.into(), partitions: vec![partition; 2_000_000], ..Default::default() };
-        let mut client = it.connect().await;
-        client.send(7, &ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() }).await;
+        it.ask(7, &ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() }, |_| 0).await;
         it.others().await
     }),
-    row!("Produce with the same partition twice", "NONE, NONE", kafka("NONE"), async |it: &Stage| {
+    row!("Produce with the same partition twice", "NONE, NONE", kafka("NONE"), writes("t"), async |it: &Stage| {
         let data = wire::produce_request::PartitionData { records: Some(good().into()), ..Default::default() };
         let topic = wire::produce_request::TopicData {
             name: TOPIC.into(),
@@ -160,10 +158,15 @@ pub const ROWS: &[Row] = &[
         kafka("UNKNOWN_SERVER_ERROR"),
         async |it: &Stage| create(it, &"a".repeat(32_767)).await
     ),
-    row!("a topic whose metrics would have the name of another's", "INVALID_TOPIC_EXCEPTION", async |it: &Stage| {
-        create(it, "a.b").await;
-        create(it, "a_b").await
-    }),
+    row!(
+        "a topic whose metrics would have the name of another's",
+        "INVALID_TOPIC_EXCEPTION",
+        writes("__cluster_metadata"),
+        async |it: &Stage| {
+            create(it, "a.b").await;
+            create(it, "a_b").await
+        }
+    ),
     row!("Metadata for a name that is none", "INVALID_TOPIC_EXCEPTION", async |it: &Stage| topic(
         it,
         Uuid::ZERO,
