@@ -2,7 +2,7 @@
 
 use std::future::poll_fn;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
@@ -36,8 +36,8 @@ pub(crate) struct Session {
     /// Requests that have arrived, so that a held answer can give way to those behind it.
     arrivals: AtomicU64,
     arrived: Notify,
-    /// A request has not begun yet, and so none behind it may.
-    is_behind: AtomicBool,
+    /// For how many reasons a request has not begun yet, and so none behind it may.
+    postponed: AtomicU8,
 }
 
 /// A request that begins later than the connection has started it. Dropped when it has begun.
@@ -47,7 +47,7 @@ impl Drop for Postponed<'_> {
     fn drop(&mut self) {
         // The connection has settled what the requests before it had queued, and does not come by again.
         self.0.settle();
-        self.0.is_behind.store(false, Ordering::Relaxed);
+        self.0.postponed.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -65,18 +65,18 @@ impl Session {
             readers: Precedence::default(),
             arrivals: AtomicU64::new(0),
             arrived: Notify::new(),
-            is_behind: AtomicBool::new(false),
+            postponed: AtomicU8::new(0),
         }
     }
 
     /// No further request of this connection is started while this lives.
     pub(crate) fn postpone(&self) -> Postponed<'_> {
-        self.is_behind.store(true, Ordering::Relaxed);
+        self.postponed.fetch_add(1, Ordering::Relaxed);
         Postponed(self)
     }
 
     pub(crate) fn is_behind(&self) -> bool {
-        self.is_behind.load(Ordering::Relaxed)
+        self.postponed.load(Ordering::Relaxed) > 0
     }
 
     /// What its user may do, as far as requests have wanted it.

@@ -19,7 +19,7 @@ pub(crate) enum End {
     Deaf,
     #[error("connections held too much memory (vltava.connection.memory.bytes), and it was among those that held most")]
     Evicted,
-    #[error("the node has all the connections that it may have, and it was among those that had longest not logged in")]
+    #[error("the node has all the connections that it may have, and it had not logged in")]
     Displaced,
     #[error("not authenticated in time")]
     Unknown,

@@ -5,10 +5,12 @@
 //! most are closed, and nobody begins anything until they are gone: the limit is exceeded by one piece of work a thread.
 //!
 //! Those who have not shown who they are go first while they hold more than a quarter, so that no number of them drives out a client that has.
-//! Nor do they keep one out: when the node has all the connections that it may have, those of them leave who came first.
+//! Nor do they keep one out: when the node has all the connections that it may have, those of them leave who came first from the
+//! addresses that have most.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -37,6 +39,7 @@ struct Shared {
 
 #[derive(Debug)]
 struct Holder {
+    from: IpAddr,
     bytes: AtomicUsize,
     is_known: AtomicBool,
     leaves_for: OnceLock<Scarce>,
@@ -86,9 +89,9 @@ impl Holdings {
     }
 
     /// A connection begins. `cut` is cancelled when it has to leave.
-    pub(crate) fn enter(&self, id: u64, cut: CancellationToken) -> Holding {
+    pub(crate) fn enter(&self, id: u64, from: IpAddr, cut: CancellationToken) -> Holding {
         let (bytes, is_known, leaves_for) = Default::default();
-        let own = Arc::new(Holder { bytes, is_known, leaves_for, cut });
+        let own = Arc::new(Holder { from, bytes, is_known, leaves_for, cut });
         self.0.strangers.fetch_add(1, Ordering::SeqCst);
         self.0.holders.lock().insert(id, own.clone());
         Holding { all: self.clone(), id, own }
@@ -116,17 +119,20 @@ impl Holdings {
         }
     }
 
-    /// Somebody has found no place: the quarter of the strangers leaves that has had most time to log in. Where they are few, they are not
-    /// what is wrong, and not worth looking at everybody for.
+    /// Somebody has found no place: a quarter of the strangers leaves. Where they are few, they are not what is wrong, and not worth looking at
+    /// everybody for.
     pub(crate) fn make_places(&self) {
         let mut holders = self.0.holders.lock();
         if self.0.leaving.load(Ordering::SeqCst) > 0 || self.0.strangers.load(Ordering::SeqCst) < holders.len() / 16 {
             return;
         }
         let unknown = holders.iter().filter(|(_, holder)| !holder.is_known.load(Ordering::Relaxed));
-        let mut strangers: Vec<u64> = unknown.map(|(&id, _)| id).collect();
-        strangers.sort_unstable();
-        for holder in strangers[..strangers.len() / 4].iter().filter_map(|id| holders.remove(id)) {
+        let mut strangers: Vec<(u64, IpAddr)> = unknown.map(|(&id, holder)| (id, holder.from)).collect();
+        let mut crowds: HashMap<IpAddr, usize> = HashMap::new();
+        strangers.iter().for_each(|(_, from)| *crowds.entry(*from).or_default() += 1);
+        // A login from far away takes longer than a flood needs to make it the oldest.
+        strangers.sort_by_cached_key(|(id, from)| (Reverse(crowds[from]), *id));
+        for holder in strangers[..strangers.len() / 4].iter().filter_map(|(id, _)| holders.remove(id)) {
             self.send_away(&holder, Scarce::Places);
         }
     }
@@ -229,7 +235,7 @@ mod tests {
     }
 
     fn holder(all: &Holdings, id: u64, steps: usize, is_known: bool) -> Holding {
-        let holding = all.enter(id, CancellationToken::new());
+        let holding = all.enter(id, [10, 0, 0, 1].into(), CancellationToken::new());
         if is_known {
             holding.admit();
         }
@@ -273,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn places_are_made_by_the_oldest_strangers_where_there_are_many() {
+    fn places_are_made_by_the_oldest_strangers_of_the_largest_crowd() {
         let all = Holdings::new(usize::MAX);
         let mut there: Vec<_> = (0..200).map(|id| holder(&all, id, 1, id >= 8)).collect();
         let leaving = |there: &[Holding]| -> Vec<u64> {
@@ -281,8 +287,9 @@ mod tests {
             there.iter().filter(|it| it.leaves_for() == Some(Scarce::Places)).map(|it| it.id).collect()
         };
         assert!(leaving(&there).is_empty());
-        there.extend((200..228).map(|id| holder(&all, id, 1, false)));
-        let first = [0, 1, 2, 3, 4, 5, 6, 7, 200];
+        there.push(all.enter(200, [10, 0, 0, 2].into(), CancellationToken::new()));
+        there.extend((201..228).map(|id| holder(&all, id, 1, false)));
+        let first = [0, 1, 2, 3, 4, 5, 6, 7, 201];
         assert_eq!(leaving(&there), first);
         assert_eq!(leaving(&there), first, "one round at a time");
         drop(there);

@@ -196,7 +196,7 @@ impl Listener {
         let mut limits = self.limits.clone();
         let (service, tls) = (service.clone(), self.tls.as_ref().map(tls::Shared::now));
         let stops = Stops { stop: stops.stop.clone(), cut: stops.cut.child_token() };
-        let holding = limits.holdings.enter(id, stops.cut.clone());
+        let holding = limits.holdings.enter(id, peer.ip(), stops.cut.clone());
         holding.set(IDLE_BYTES + if tls.is_some() { TLS_BUFFER_BYTES } else { 0 });
         tasks.spawn(async move {
             let accepted = Instant::now();

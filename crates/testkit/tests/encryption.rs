@@ -39,6 +39,19 @@ async fn ssl(broker: &TestBroker, config: Arc<ClientConfig>) -> Option<Client> {
     Some(client)
 }
 
+const SET: i8 = 0;
+const SUBTRACT: i8 = 3;
+
+/// Changes a key of the node: the code and the words of the answer.
+async fn alter(admin: &mut Client, name: &str, config_operation: i8, value: &str) -> (ErrorCode, String) {
+    use wire::incremental_alter_configs_request::{Config, Resource};
+    let configs = vec![Config { name: name.into(), config_operation, value: Some(value.into()), ..Default::default() }];
+    let resources = vec![Resource { resource_type: 4, resource_name: "1".into(), configs, ..Default::default() }];
+    let answer = admin.ask(1, &wire::IncrementalAlterConfigsRequest { resources, ..Default::default() }).await;
+    let told = &answer.responses[0];
+    (ErrorCode::from_code(told.error_code), told.error_message.as_deref().unwrap_or_default().to_owned())
+}
+
 async fn topic(broker: &TestBroker, name: &str) {
     let mut admin = Client::login(broker.address_of("SASL_PLAINTEXT"), "admin").await;
     let topic = wire::create_topics_request::Topic {
@@ -161,28 +174,59 @@ async fn new_certificates_are_for_new_connections() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn settings_with_which_the_node_would_not_start_again_are_refused() {
-    use wire::incremental_alter_configs_request::{Config, Resource};
-    const SET: i8 = 0;
-    const SUBTRACT: i8 = 3;
+async fn settings_that_cannot_be_put_in_force_are_refused() {
     let authority = Authority::default();
     let broker = broker(&authority, &[("listener.name.ssl.ssl.cipher.suites", "TLS_AES_256_GCM_SHA384,NONE")]).await;
     let mut admin = Client::login(broker.address_of("SASL_PLAINTEXT"), "admin").await;
     let (another_key, _) = authority.issue("localhost");
-    for (key, config_operation, value, reason) in [
+    for (key, operation, value, reason) in [
         ("ssl.keystore.key", SET, another_key.as_str(), "do not fit"),
         ("ssl.keystore.certificate.chain", SET, "no certificate", "ssl.keystore.key"),
         ("ssl.truststore.location", SET, "/nowhere", "/nowhere"),
         ("ssl.cipher.suites", SUBTRACT, "TLS_AES_256_GCM_SHA384", "ssl.cipher.suites"),
     ] {
-        let name = format!("listener.name.ssl.{key}").into();
-        let configs = vec![Config { name, config_operation, value: Some(value.into()), ..Default::default() }];
-        let resources = vec![Resource { resource_type: 4, resource_name: "1".into(), configs, ..Default::default() }];
-        let answer = admin.ask(1, &wire::IncrementalAlterConfigsRequest { resources, ..Default::default() }).await;
-        let (code, message) = (answer.responses[0].error_code, answer.responses[0].error_message.as_deref());
-        assert_eq!(ErrorCode::from_code(code), ErrorCode::InvalidRequest, "{key}");
-        assert!(message.is_some_and(|it| it.contains(reason) && !it.contains("PRIVATE")), "{key}: {message:?}");
+        let (code, message) = alter(&mut admin, &format!("listener.name.ssl.{key}"), operation, value).await;
+        assert_eq!(code, ErrorCode::InvalidRequest, "{key}");
+        assert!(message.contains(reason) && !message.contains("PRIVATE"), "{key}: {message}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broken_file_is_told_to_who_names_it_again_and_hinders_nothing_else() {
+    let (authority, files) = (Authority::default(), tempfile::tempdir().expect("a directory"));
+    let [path, pipe] = ["node.pem", "pipe"].map(|name| files.path().join(name).display().to_string());
+    let write = |text: &str| runtime::Disk::os().write_replacing(path.as_ref(), text.as_bytes()).expect("a file");
+    let (key, chain) = authority.issue("localhost");
+    write(&(key + &chain));
+    let listeners = ("listeners", "PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0,CONTROLLER://127.0.0.1:0");
+    let broker =
+        TestBroker::on_disk_with(&[listeners, ("ssl.keystore.type", "PEM"), ("ssl.keystore.location", &path)]).await;
+    let (mut admin, location) = (Client::connect(broker.address()).await, "listener.name.ssl.ssl.keystore.location");
+    assert_eq!(alter(&mut admin, location, SET, &path).await.0, ErrorCode::None);
+    let (key, chain) = authority.issue_until("localhost", 86_400);
+    write(&(key + &chain));
+    assert!(alter(&mut admin, location, SET, &path).await.1.contains("expired on 1970-01-02"));
+    write("broken");
+    assert_eq!(alter(&mut admin, location, SET, &path).await.0, ErrorCode::InvalidRequest);
+    assert_eq!(alter(&mut admin, "listener.name.ssl.max.connections", SET, "9").await.0, ErrorCode::None);
+    assert!(std::process::Command::new("mkfifo").arg(&pipe).status().expect("it runs").success());
+    assert!(alter(&mut admin, location, SET, &pipe).await.1.contains("not a regular file"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_listener_with_passwords_asks_for_certificates_from_when_it_is_told_to() {
+    let authority = Authority::default();
+    // Without the listener in front the key says nothing to it.
+    let broker = broker(&authority, &[("ssl.client.auth", "required")]).await;
+    let gets_in = async |name| {
+        let connected = Client::connect_tls(broker.address_of("SASL_SSL"), authority.client(name)).await;
+        let Ok(mut client) = connected else { return false };
+        client.try_ask(0, &wire::ApiVersionsRequest::default()).await.is_ok()
+    };
+    assert!(gets_in(None).await);
+    let mut admin = Client::login(broker.address_of("SASL_PLAINTEXT"), "admin").await;
+    assert_eq!(alter(&mut admin, "listener.name.sasl_ssl.ssl.client.auth", SET, "required").await.0, ErrorCode::None);
+    assert!(!gets_in(None).await && gets_in(Some("alice")).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -154,10 +154,10 @@ impl ServerCertVerifier for Servers {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let verdict = match Version1::of(own) {
-            // The names of a host stand in an extension.
-            Some(own) => {
-                own.verify(&self.trusted, &self.served, now).and(Err(CertificateError::NotValidForName.into()))
-            }
+            Some(own) => own.verify(&self.trusted, &self.served, now).and_then(|()| match own.names(name) {
+                true => Ok(ServerCertVerified::assertion()),
+                false => Err(CertificateError::NotValidForName.into()),
+            }),
             None => self.usual.verify_server_cert(own, others, name, ocsp, now),
         };
         let Err(error) = verdict else { return verdict };
@@ -218,4 +218,5 @@ fn is_trusted_itself(own: &CertificateDer<'_>, trusted: &Roots, now: UnixTime) -
 fn is_named(own: &CertificateDer<'_>, name: &ServerName<'_>) -> bool {
     let parsed = rustls::server::ParsedCertificate::try_from(own);
     parsed.is_ok_and(|parsed| rustls::client::verify_server_name(&parsed, name).is_ok())
+        || Version1::of(own).is_some_and(|own| own.names(name))
 }

@@ -6,7 +6,7 @@
 
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
-use rustls::pki_types::{SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime};
+use rustls::pki_types::{ServerName, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, DigitallySignedStruct, Error, InconsistentKeys, PeerMisbehaved};
 use x509_parser::certificate::X509Certificate;
@@ -33,7 +33,8 @@ impl<'a> Version1<'a> {
         let (signed_with, _) = content(behind_the_signed, SEQUENCE)?;
         let is_one = parsed.version() == X509Version::V1 && parsed.extensions().is_empty();
         let is_whole = rest.is_empty() && parsed.signature == parsed.signature_algorithm;
-        (is_one && is_whole).then_some(Version1 { parsed, signed_with })
+        let has_name = parsed.subject().iter().next().is_some();
+        (is_one && is_whole && has_name).then_some(Version1 { parsed, signed_with })
     }
 
     /// Has a trusted authority signed it, and is it valid now?
@@ -51,10 +52,21 @@ impl<'a> Version1<'a> {
         });
         let (signed, signature) = (self.parsed.tbs_certificate.as_ref(), self.parsed.signature_value.data.as_ref());
         let algorithms = || served.all.iter().filter(|it| it.signature_alg_id().as_ref() == self.signed_with);
+        if algorithms().next().is_none() {
+            return Err(Error::General(
+                "the certificate is signed by an algorithm that is not served, such as SHA-1".to_owned(),
+            ));
+        }
         if !issuers.any(|issuer| has_signed(&issuer, algorithms(), signed, signature)) {
             return Err(CertificateError::UnknownIssuer.into());
         }
         check_dates(&self.parsed, now)
+    }
+
+    /// Is this host its last common name? It has no other place for one, and Java looks there too (RFC 2818, 3.1).
+    pub(crate) fn names(&self, host: &ServerName<'_>) -> bool {
+        let own = self.parsed.subject().iter_common_name().last().and_then(|name| name.as_str().ok());
+        matches!((own, host), (Some(own), ServerName::DnsName(host)) if own.eq_ignore_ascii_case(host.as_ref()))
     }
 
     /// Has the owner of its key signed this handshake of TLS 1.2?

@@ -275,13 +275,14 @@ mod version_1 {
     }
 
     #[test]
-    fn a_server_is_believed_where_nobody_asks_for_its_name() {
+    fn a_server_is_believed_under_its_common_name() {
         let offer = || server(identity(file!("rsa")), roots(file!("authority")), ClientAuth::Required);
         let asks = |trusted, checks_name| client(Some(identity(file!("ec"))), roots(trusted), checks_name);
         assert!(shake_hands(offer(), asks(file!("authority"), false), "localhost").is_ok());
+        assert!(shake_hands(offer(), asks(file!("authority"), true), "Alice").is_ok());
         let named = shake_hands(offer(), asks(file!("authority"), true), "localhost");
         assert_eq!(named, Err(InvalidCertificate(NotValidForName)));
-        let unknown = shake_hands(offer(), asks(file!("namesake"), false), "localhost");
+        let unknown = shake_hands(offer(), asks(file!("namesake"), false), "alice");
         assert_eq!(unknown, Err(InvalidCertificate(UnknownIssuer)));
     }
 }

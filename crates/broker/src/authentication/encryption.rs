@@ -2,13 +2,12 @@
 //!
 //! Connections keep the settings they began with. What cannot be read later changes nothing: a broken file must not close a port.
 
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use config::{Settings, Value};
 use parking_lot::Mutex;
-use runtime::{Disk, Open};
+use runtime::Disk;
 use tls::{Choice, ClientAuth, ServerTls, StoreKind, server_config, store};
 use types::TimestampMs;
 
@@ -33,6 +32,8 @@ struct Loaded {
     files: Files,
     /// The end of the own certificate, in seconds since 1970.
     end: Option<i64>,
+    /// Has [`Encryption::newly_ending`] looked at it, or the start?
+    is_end_told: bool,
     /// Why what is wanted cannot be used.
     failure: Option<String>,
 }
@@ -71,6 +72,7 @@ impl Encryption {
                 wanted: settings.clone(),
                 files,
                 end,
+                is_end_told: true,
                 failure: None,
             }),
         })
@@ -98,21 +100,33 @@ impl Encryption {
         })
     }
 
+    /// The same, once, of a certificate that was taken up after the start.
+    pub(crate) fn newly_ending(&self, now_ms: TimestampMs) -> Option<String> {
+        let is_told = std::mem::replace(&mut self.loaded.lock().is_end_told, true);
+        if is_told { None } else { self.ending(now_ms) }
+    }
+
     /// Takes up files that have changed; waits for the disk.
     pub(crate) fn look_at_files(&self) {
         self.renew(&mut self.loaded.lock());
     }
 
-    /// Would these settings do, as far as they differ from those that it has? Changes nothing; waits for the disk.
-    pub(crate) fn try_out(&self, settings: &Settings) -> Result<(), String> {
-        let present = self.loaded.lock().wanted.clone();
+    /// Does this key speak of its TLS?
+    pub(crate) fn follows(&self, key: &str) -> bool {
+        let own = format!("listener.name.{}.", self.listener.to_lowercase());
+        key.strip_prefix(&own).unwrap_or(key).starts_with("ssl.")
+    }
+
+    /// Would these settings do, with the files as they are? Changes nothing; waits for the disk.
+    pub(crate) fn try_out(&self, settings: &Settings, now_ms: TimestampMs) -> Result<(), String> {
         let tried = Source { settings, listener: &self.listener, with_sasl: self.with_sasl };
-        let present = Source { settings: &present, ..tried };
-        let has_moved = LOCATIONS.iter().any(|key| tried.value(key) != present.value(key));
-        if has_moved || tried.values() != present.values() || tried.client_auth() != present.client_auth() {
-            tried.config(&tried.files(&self.disk)?)?;
+        let (_, end) = tried.config(&tried.files(&self.disk)?)?;
+        match end.filter(|&end| end < now_ms / 1000) {
+            // It would shut out those who could take it back.
+            Some(end) => Err(tried
+                .failed(&tried.place_of_certificate(), format_args!("the certificate expired on {}", tls::day(end)))),
+            None => Ok(()),
         }
-        Ok(())
     }
 
     /// Takes up settings that were changed at run time; waits for the disk.
@@ -136,7 +150,7 @@ impl Encryption {
             Ok(Some((files, (config, end)))) => {
                 self.shared.replace(config);
                 let wanted = loaded.wanted.clone();
-                *loaded = Loaded { settings: wanted.clone(), wanted, files, end, failure: None };
+                *loaded = Loaded { settings: wanted.clone(), wanted, files, end, is_end_told: false, failure: None };
                 tracing::info!(listener, "TLS settings and certificates were read again");
             }
             // Said once, and not each time that the files are looked at.
@@ -149,13 +163,9 @@ impl Encryption {
     }
 }
 
-/// The keys that name the key store and the trust store.
-const LOCATIONS: [&str; 2] = ["ssl.keystore.location", "ssl.truststore.location"];
-
-/// The keys that the TLS of a listener follows; the stores themselves are looked into.
+/// The keys that the TLS of a listener follows, beside `ssl.client.auth`; the stores themselves are looked into.
 const FOLLOWED: &[&str] = &[
     "ssl.cipher.suites",
-    "ssl.client.auth",
     "ssl.enabled.protocols",
     "ssl.key.password",
     "ssl.keystore.certificate.chain",
@@ -180,8 +190,8 @@ impl Source<'_> {
         self.settings.listener_value(self.listener, None, key)
     }
 
-    fn values(&self) -> Vec<Value> {
-        FOLLOWED.iter().map(|key| self.value(key)).collect()
+    fn values(&self) -> (Vec<Value>, ClientAuth) {
+        (FOLLOWED.iter().map(|key| self.value(key)).collect(), self.client_auth())
     }
 
     fn text(&self, key: &str) -> Option<String> {
@@ -192,16 +202,19 @@ impl Source<'_> {
         format!("listener {}: {key}: {error}", self.listener)
     }
 
+    /// What is wrong with the file that the keys `ssl.keystore.*` or `ssl.truststore.*` name.
+    fn unreadable(&self, store: &str, error: impl std::fmt::Display) -> String {
+        let key = format!("ssl.{store}.location");
+        self.failed(&key, format_args!("{}: {error}", self.text(&key).unwrap_or_default()))
+    }
+
     fn files(&self, disk: &Disk) -> Result<Files, String> {
-        let read = |key: &str| {
-            let path = self.text(key).map(PathBuf::from);
-            path.map(|path| {
-                read_store(disk, &path).map_err(|error| self.failed(key, format_args!("{}: {error}", path.display())))
-            })
-            .transpose()
+        let read = |name: &str| {
+            let path = self.text(&format!("ssl.{name}.location")).map(PathBuf::from);
+            let bytes = path.map(|path| disk.read_at_most(&path, store::MAX_STORE_BYTES)).transpose();
+            bytes.map_err(|error| self.unreadable(name, error))
         };
-        let [key_store, trust_store] = LOCATIONS.map(read);
-        Ok(Files { key_store: key_store?, trust_store: trust_store? })
+        Ok(Files { key_store: read("keystore")?, trust_store: read("truststore")? })
     }
 
     fn kind(&self, key: &str) -> Result<StoreKind, String> {
@@ -264,7 +277,7 @@ impl Source<'_> {
         };
         let (kind, password) = (self.kind("ssl.keystore.type")?, self.text("ssl.keystore.password"));
         store::identity(bytes, kind, password.as_deref(), key_password.as_deref())
-            .map_err(|error| self.failed("ssl.keystore.location", error))
+            .map_err(|error| self.unreadable("keystore", error))
     }
 
     fn roots(&self, files: &Files) -> Result<tls::Roots, String> {
@@ -277,21 +290,14 @@ impl Source<'_> {
             return Err(self.failed("ssl.truststore.location", missing));
         };
         let (kind, password) = (self.kind("ssl.truststore.type")?, self.text("ssl.truststore.password"));
-        store::roots(bytes, kind, password.as_deref()).map_err(|error| self.failed("ssl.truststore.location", error))
+        store::roots(bytes, kind, password.as_deref()).map_err(|error| self.unreadable("truststore", error))
     }
-}
-
-/// Reads no more than the file says that it has, and than a store may have: a request can name any file, and `/dev/zero` has no end.
-fn read_store(disk: &Disk, path: &Path) -> io::Result<Vec<u8>> {
-    let file = disk.open(path, Open::Read)?;
-    let length = usize::try_from(file.len()?).ok().filter(|&length| length <= store::MAX_STORE_BYTES);
-    let mut bytes = vec![0; length.ok_or_else(|| io::Error::other(tls::StoreError::TooLarge))?];
-    file.read_exact_at(&mut bytes, 0)?;
-    Ok(bytes)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::*;
 
     const FIRST: &[u8] = include_bytes!("../../../tls/tests/data/keys.p12");
@@ -309,17 +315,6 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_file_keeps_no_other_setting_from_being_changed() {
-        let disk = Disk::memory();
-        disk.create_dir_all(Path::new("/")).unwrap();
-        disk.write_replacing(Path::new("/first"), FIRST).unwrap();
-        let encryption = Encryption::load(&settings("/first"), "SSL", false, &disk).unwrap();
-        disk.write_replacing(Path::new("/first"), b"broken").unwrap();
-        assert_eq!(encryption.try_out(&settings("/first")), Ok(()));
-        assert!(encryption.try_out(&settings("/second")).is_err_and(|told| told.contains("/second")));
-    }
-
-    #[test]
     fn a_certificate_may_come_after_the_setting_that_names_it() {
         let disk = Disk::memory();
         disk.create_dir_all(Path::new("/")).unwrap();
@@ -333,5 +328,7 @@ mod tests {
         encryption.look_at_files();
         assert!(!Arc::ptr_eq(&first, &encryption.shared().now()));
         assert_eq!(encryption.loaded.lock().failure, None);
+        assert!(encryption.newly_ending(i64::MAX).is_some_and(|told| told.contains("/second expired")));
+        assert_eq!(encryption.newly_ending(i64::MAX), None);
     }
 }

@@ -15,7 +15,7 @@ use types::CLUSTER_METADATA;
 
 use super::ports::ending_certificates;
 use super::{register, room};
-use crate::authentication::{Bearer, Encryption};
+use crate::authentication::Bearer;
 use crate::compaction;
 use crate::memory;
 use crate::moves;
@@ -73,7 +73,10 @@ pub(super) fn spawn(node: &Arc<Node>, tasks: &TaskTracker, stop: &CancellationTo
     tasks.spawn(compaction::run(node.clone(), tasks.clone(), stop.clone()));
     if node.doors.iter().any(|door| door.encryption().is_some()) {
         repeat_blocking(node, tasks, stop, STORES_CHECK, |node| {
-            node.doors.iter().filter_map(|door| door.encryption()).for_each(Encryption::look_at_files);
+            for encryption in node.doors.iter().filter_map(|door| door.encryption()) {
+                encryption.look_at_files();
+                encryption.newly_ending(node.clock.now_ms()).inspect(|told| tracing::warn!("{told}"));
+            }
         });
         repeat_blocking(node, tasks, stop, CERTIFICATES_CHECK, |node| {
             let ending = ending_certificates(&node.doors, node.clock.now_ms());

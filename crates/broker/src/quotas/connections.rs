@@ -107,13 +107,12 @@ impl Connections {
         let Open { node, listeners, addresses } = &mut *open;
         let on_listener = listeners.entry(listener.clone()).or_default();
         let from_address = addresses.get(&address).copied().unwrap_or(0);
-        if !for_controllers && node.open >= rules.node.at_once {
+        if from_address >= per_address {
+            return Entrance::Closed("of the address");
+        } else if !for_controllers && node.open >= rules.node.at_once {
             return Entrance::Full;
-        }
-        let full =
-            [("of the listener", on_listener.open >= bounds.at_once), ("of the address", from_address >= per_address)];
-        if let Some((whose, _)) = full.into_iter().find(|(_, is_full)| *is_full) {
-            return Entrance::Closed(whose);
+        } else if on_listener.open >= bounds.at_once {
+            return Entrance::Closed("of the listener");
         }
         on_listener.open += 1;
         on_listener.created += 1;

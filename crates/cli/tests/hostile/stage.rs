@@ -197,7 +197,9 @@ impl Stage {
             ("connection.failed.authentication.delay.ms", "0"),
             ("group.initial.rebalance.delay.ms", "0"),
             ("auto.create.topics.enable", "false"),
-            // Nothing is written but what a row writes: no member expires, no log is padded.
+            // Nothing is written but what a row writes: nothing expires, no log is padded.
+            ("log.retention.ms", "-1"),
+            ("offsets.retention.check.interval.ms", "3600000"),
             ("group.consumer.session.timeout.ms", "1800000"),
             ("group.consumer.max.session.timeout.ms", "1800000"),
             ("vltava.log.padding.writes.per.second", "-1"),

@@ -90,7 +90,7 @@ impl fmt::Display for ConnectError {
             ),
             ConnectFailure::ClosedAtOnce => write!(
                 f,
-                "{address} closed the connection on the first request: it may expect TLS or SASL, or not be Kafka"
+                "{address} closed the connection on the first request: it may expect TLS or SASL, have too many connections, or not be Kafka"
             ),
             ConnectFailure::Tls => {
                 write!(

@@ -122,6 +122,19 @@ impl Disk {
         }
     }
 
+    /// The whole content of a file that somebody else has named. A device, a pipe and what has more than `limit` bytes are errors: reading them may
+    /// never end.
+    pub fn read_at_most(&self, path: &Path, limit: usize) -> io::Result<Vec<u8>> {
+        if matches!(self.0, Kind::Os) && !std::fs::metadata(path)?.is_file() {
+            return Err(io::Error::other("it is not a regular file"));
+        }
+        let file = self.open(path, Open::Read)?;
+        let length = usize::try_from(file.len()?).ok().filter(|&length| length <= limit);
+        let mut bytes = vec![0; length.ok_or_else(|| io::Error::other(format!("it has more than {limit} bytes")))?];
+        file.read_exact_at(&mut bytes, 0)?;
+        Ok(bytes)
+    }
+
     /// Replaces a file in one step and durably: after a crash it is either the old one or the new one, and after the
     /// return it is the new one (temporary file, sync, rename, sync of the directory).
     pub fn write_durably(&self, path: &Path, content: &[u8]) -> io::Result<()> {

@@ -1,35 +1,40 @@
-//! Settings of this node are tried before the controller stores them: with a key store that cannot be read the node would not start again.
+//! Settings of this node's TLS are tried before the controller stores them: whoever is told that a certificate is replaced must not find the old one.
 //!
-//! Only the node itself can say that, for the files are on its machine.
+//! Only the node itself can try them, for the files are on its machine. A listener is tried where one of its keys is named, even with the value that
+//! it has: that is how Kafka is told of a new file. So a broken file keeps no other setting from being changed.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use metadata::ConfigResource;
 use metadata::controller::{ConfigOperation, ResourceChanges, ResourceConfigs};
 use types::ErrorCode;
 
 use super::refusal::Refused;
+use crate::authentication::Door;
 use crate::live_config::{in_file, set_for};
 use crate::router::Context;
 use crate::tasks;
 
-/// Is there anything to try for this resource?
+/// Is this the node itself?
 pub(super) fn is_due(context: &Context, resource: &ConfigResource) -> bool {
-    let node = &context.node;
-    node.doors.iter().any(|door| door.encryption().is_some()) && *resource == ConfigResource::broker(node.id)
+    *resource == ConfigResource::broker(context.node.id)
 }
 
 /// Tries these settings in place of all that the node has.
 pub(super) async fn of_whole(context: &Context, asked: &ResourceConfigs) -> Result<(), Refused> {
     let given = asked.configs.iter().filter_map(|(name, value)| Some((name.to_string(), value.as_ref()?.to_string())));
-    of(context, given.collect()).await
+    let (own, before) = (BTreeMap::from_iter(given), set_for(&context.node.cluster.image(), &asked.resource));
+    let doors = concerned(context, own.keys().chain(before.keys()).map(String::as_str));
+    of(context, doors, own).await
 }
 
 /// Tries the node's settings with these changes.
 pub(super) async fn of_changes(context: &Context, asked: &ResourceChanges) -> Result<(), Refused> {
-    let mut own = set_for(&context.node.cluster.image(), &asked.resource);
     // Each key once: the controller refuses anything else.
     let changes: BTreeMap<&str, _> = asked.changes.iter().map(|change| (&change.name[..], change)).collect();
+    let doors = concerned(context, changes.keys().copied());
+    let mut own = set_for(&context.node.cluster.image(), &asked.resource);
     for (name, change) in changes {
         let present = own.remove(name).or_else(|| match change.operation {
             ConfigOperation::Append | ConfigOperation::Subtract => in_file(&context.node.settings, name),
@@ -38,19 +43,31 @@ pub(super) async fn of_changes(context: &Context, asked: &ResourceChanges) -> Re
         let value = change.operation.applied(&present.unwrap_or_default(), change.value.as_deref().unwrap_or_default());
         own.extend(value.map(|value| (name.to_owned(), value)));
     }
-    of(context, own).await
+    of(context, doors, own).await
 }
 
-async fn of(context: &Context, own: BTreeMap<String, String>) -> Result<(), Refused> {
+/// The listeners of whose TLS one of these keys speaks.
+fn concerned<'k>(context: &Context, keys: impl Iterator<Item = &'k str> + Clone) -> Vec<Arc<Door>> {
+    let is_concerned =
+        |door: &&Arc<Door>| door.encryption().is_some_and(|tls| keys.clone().any(|key| tls.follows(key)));
+    context.node.doors.iter().filter(is_concerned).cloned().collect()
+}
+
+async fn of(context: &Context, doors: Vec<Arc<Door>>, own: BTreeMap<String, String>) -> Result<(), Refused> {
+    if doors.is_empty() {
+        return Ok(());
+    }
     // What follows on this connection must not reach the controller first.
     let _postponed = context.session.postpone();
     let (node, aside) = (context.node.clone(), context.node.memory.work.aside().await);
     let tried = tasks::blocking(move || {
         let _aside = aside;
-        let for_all = set_for(&node.cluster.image(), &ConfigResource::cluster());
-        // Values that do not fit their keys are for the controller to refuse.
-        let Ok(settings) = node.settings.overlaid(&for_all, &own) else { return Ok(()) };
-        node.doors.iter().filter_map(|door| door.encryption()).try_for_each(|tls| tls.try_out(&settings))
+        // No key of TLS can be set for all nodes. Values that do not fit their keys are for the controller to refuse.
+        let Ok(settings) = node.settings.overlaid(&BTreeMap::new(), &own) else { return Ok(()) };
+        doors
+            .iter()
+            .filter_map(|door| door.encryption())
+            .try_for_each(|tls| tls.try_out(&settings, node.clock.now_ms()))
     });
     match tried.await {
         Ok(tried) => tried.map_err(|reason| (ErrorCode::InvalidRequest, reason.into())),
