@@ -17,8 +17,9 @@ use crate::transport::{Transport, poll_send_slice};
 const MAX_PIECES: usize = 64;
 /// Bytes of a file sent per system call: other connections get their turn in between.
 const MAX_SLICE: u32 = 4 * 1024 * 1024;
-/// Bytes of a file that are read at once to be encrypted: four records of TLS.
-const MAX_COPY: u32 = 64 * 1024;
+/// Bytes of a file that are read at once to be encrypted: four records of TLS, which with their heads and tags still fit the 64 KiB that the
+/// kernel sends as one piece.
+const MAX_COPY: u32 = 63 * 1024;
 
 #[derive(Default)]
 pub(crate) struct Outbox {
