@@ -11,7 +11,10 @@ use testkit::{AUDIENCE, Authority, BrokerProcess, Client, ClientError, ISSUER, S
 use types::ErrorCode;
 use wire::create_topics_request::{Config, Topic as NewTopic};
 use wire::produce_request::{PartitionData, TopicData};
-use wire::{CreateTopicsRequest, FindCoordinatorRequest, InitProducerIdRequest, ProduceRequest, Request};
+use wire::{
+    CreateTopicsRequest, FindCoordinatorRequest, InitProducerIdRequest, ListOffsetsRequest, ProduceRequest, Request,
+    list_offsets_request as offsets,
+};
 
 use crate::bystander::{self, OTHERS};
 use crate::written::Written;
@@ -149,6 +152,14 @@ impl Stage {
         ];
         let request = CreateTopicsRequest { topics, timeout_ms: 10_000, ..CreateTopicsRequest::default() };
         client.ask(5, &request).await;
+        // Apache Kafka answers before it leads them.
+        for name in [TOPIC, COMPACTED, UNPACKED, OTHERS] {
+            let partitions = vec![offsets::Partition { timestamp: -1, ..Default::default() }];
+            let topics = vec![offsets::Topic { name: name.into(), partitions, ..Default::default() }];
+            let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
+            eventually("it is led", async || client.ask(7, &request).await.topics[0].partitions[0].error_code == 0)
+                .await;
+        }
         for key_type in [GROUP, TRANSACTION] {
             let request = FindCoordinatorRequest { key: "x".into(), key_type, ..FindCoordinatorRequest::default() };
             eventually("there is a coordinator", async || client.ask(2, &request).await.error_code == 0).await;
