@@ -111,10 +111,10 @@ impl Encryption {
         self.renew(&mut self.loaded.lock());
     }
 
-    /// Does this key speak of its TLS?
-    pub(crate) fn follows(&self, key: &str) -> bool {
+    /// Does one of these keys speak of its TLS?
+    pub(crate) fn follows_any<'k>(&self, mut keys: impl Iterator<Item = &'k str>) -> bool {
         let own = format!("listener.name.{}.", self.listener.to_lowercase());
-        key.strip_prefix(&own).unwrap_or(key).starts_with("ssl.")
+        keys.any(|key| key.strip_prefix(&own).unwrap_or(key).starts_with("ssl."))
     }
 
     /// Would these settings do, with the files as they are? Changes nothing; waits for the disk.

@@ -60,7 +60,10 @@ pub const ROWS: &[Row] = &[
             for client in &mut slow {
                 client.send_raw(&[byte]).await;
             }
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            // Meanwhile the node reads each byte by itself.
+            if let Err(harm) = it.is_well().await {
+                return harm;
+            }
         }
         // They have announced eighty times the budget, and hold nothing that a long request needs.
         let long = [&[0; 4][..], &vec![0; 10 << 20]].concat();

@@ -48,8 +48,7 @@ pub(super) async fn of_changes(context: &Context, asked: &ResourceChanges) -> Re
 
 /// The listeners of whose TLS one of these keys speaks.
 fn concerned<'k>(context: &Context, keys: impl Iterator<Item = &'k str> + Clone) -> Vec<Arc<Door>> {
-    let is_concerned =
-        |door: &&Arc<Door>| door.encryption().is_some_and(|tls| keys.clone().any(|key| tls.follows(key)));
+    let is_concerned = |door: &&Arc<Door>| door.encryption().is_some_and(|tls| tls.follows_any(keys.clone()));
     context.node.doors.iter().filter(is_concerned).cloned().collect()
 }
 
