@@ -118,6 +118,14 @@ impl LogView {
         }
     }
 
+    /// The epoch of the record before `end_offset`, if the log contains that record.
+    pub(crate) fn epoch_before(&self, end_offset: Offset) -> Option<LeaderEpoch> {
+        if end_offset <= self.start_offset || end_offset > self.end_offset {
+            return None;
+        }
+        self.epochs.iter().rfind(|entry| entry.start_offset < end_offset).map(|entry| entry.epoch)
+    }
+
     /// The end of the largest epoch not above `epoch`.
     pub(crate) fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> EpochEnd {
         let above = self.epochs.partition_point(|entry| entry.epoch <= epoch);

@@ -34,6 +34,16 @@ impl Membership {
         self.kraft_versions.last().map_or(0, |(_, level)| *level)
     }
 
+    /// The level of kraft.version that the records below `end_offset` set.
+    pub(crate) fn kraft_version_before(&self, end_offset: Offset) -> i16 {
+        last_before(&self.kraft_versions, end_offset).copied().unwrap_or(0)
+    }
+
+    /// The voters that the records below `end_offset` set.
+    pub(crate) fn voters_before(&self, end_offset: Offset) -> Option<&VoterSet> {
+        last_before(&self.voters, end_offset)
+    }
+
     /// Can voters be added and removed?
     pub(crate) fn is_dynamic(&self) -> bool {
         self.kraft_version() >= 1
@@ -69,6 +79,10 @@ impl Membership {
         self.kraft_versions = vec![(last_offset, kraft_version)];
         self.voters = voters.map(|voters| (last_offset, voters)).into_iter().collect();
     }
+}
+
+fn last_before<T>(history: &[(Offset, T)], end_offset: Offset) -> Option<&T> {
+    history.iter().rfind(|(offset, _)| *offset < end_offset).map(|(_, value)| value)
 }
 
 fn forget_before<T>(history: &mut Vec<(Offset, T)>, start_offset: Offset) {

@@ -13,6 +13,7 @@
 //!
 //! Every step handles its input and then polls the role: timers that are due, requests that can be sent. Transitions are in
 //! `transition.rs`, what all roles do with news of a leader in `leadership.rs`, what must be durable when in `persist.rs`.
+//! `failover.rs` shortens the timers after the loss of a leader.
 
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ use types::{ErrorCode, LeaderEpoch, NodeId, Offset};
 use crate::checkpoint::SnapshotId;
 use crate::connections::{Asked, Connections};
 use crate::endpoints::{Destination, Endpoints};
+use crate::failover::Failover;
 use crate::io::{Alarm, Input, Output};
 use crate::log_view::{LogFacts, LogView};
 use crate::membership::Membership;
@@ -63,6 +65,8 @@ pub struct Quorum {
     pub(crate) persisted: Option<QuorumState>,
     pub(crate) sync_requested: Option<(Offset, LeaderEpoch)>,
     pub(crate) shutting_down: bool,
+    /// Set from the loss of a leader until a leader works again.
+    pub(crate) failover: Option<Failover>,
     /// Counts transitions, so that a poll sees that it caused one.
     pub(crate) transitions: u64,
     announced: (LeaderEpoch, Option<NodeId>),
@@ -106,6 +110,7 @@ impl Quorum {
             persisted: stored,
             sync_requested: None,
             shutting_down: false,
+            failover: None,
             transitions: 0,
             announced: (types::NO_EPOCH, None),
             polled_at: now.monotonic,
@@ -182,6 +187,9 @@ impl Quorum {
         out: &mut Vec<Output>,
     ) {
         let Some(asked) = self.connections.answered(from, correlation) else { return };
+        if reply.is_err() {
+            self.confirm_leader_loss(now, from);
+        }
         let progress = match (asked, reply) {
             (Asked::PreVote | Asked::Vote, Ok(Response::Vote(answer))) => self.on_vote_answer(now, from, &answer, out),
             (Asked::BeginQuorumEpoch, Ok(Response::BeginQuorumEpoch(answer))) => {
@@ -259,10 +267,11 @@ impl Quorum {
         true
     }
 
-    /// A moment between one and two election timeouts ahead.
+    /// A moment between one and two election timeouts ahead; earlier during a failover.
     pub(crate) fn election_deadline(&mut self, now: Now) -> Duration {
         let timeout = self.options.election_timeout_ms.max(0);
-        now.after_ms(timeout + self.random.below(timeout as u64) as i64)
+        let configured_ms = timeout + self.random.below(timeout as u64) as i64;
+        now.after_ms(self.failover_round_ms(now).map_or(configured_ms, |short_ms| short_ms.min(configured_ms)))
     }
 
     pub(crate) fn is_voter(&self) -> bool {
@@ -372,6 +381,7 @@ impl Machine for Quorum {
                 out.push(Output::Respond { ticket, response });
             }
             Input::Resign { epoch } => self.on_resign(epoch),
+            Input::LeaderLost { epoch, leader_id } => self.on_leader_lost(now, epoch, leader_id),
             Input::Shutdown => self.shutting_down = true,
         }
         self.poll(now, out);

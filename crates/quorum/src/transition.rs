@@ -74,6 +74,7 @@ impl Quorum {
         let voted = if epoch == self.election.epoch { self.election.voted } else { None };
         self.election = Election { epoch, leader_id: Some(leader_id), voted };
         self.leader_endpoints = endpoints;
+        self.end_failover_before(epoch);
         let role = self.follower_role(now);
         self.enter(role, out);
     }
@@ -85,8 +86,9 @@ impl Quorum {
         }
         let votes = Votes::new(self.membership.voters(), self.options.local.id);
         let won = votes.is_won();
+        self.count_failover_round();
         let election_deadline = self.election_deadline(now);
-        self.enter(Role::Prospective(Prospective { votes, election_deadline }), out);
+        self.enter(Role::Prospective(Prospective { votes, election_deadline, yielded: false }), out);
         if won {
             self.become_candidate(now, out);
         }
@@ -121,6 +123,7 @@ impl Quorum {
         let local = self.options.local.id;
         self.election = Election { leader_id: Some(local), voted: None, ..self.election };
         self.leader_endpoints = self.options.endpoints.clone();
+        self.end_failover();
         let epoch_start_offset = self.log.end_offset();
         let leader = Leader::new(now, &self.options, &self.membership, self.election.epoch, epoch_start_offset);
         self.enter(Role::Leader(Box::new(leader)), out);

@@ -4,7 +4,7 @@ mod script;
 
 use machine::Machine;
 use quorum::message::{EndQuorumEpochRequest, Request};
-use quorum::{Alarm, EpochStart, Input, LogFacts, QuorumState, RoleName};
+use quorum::{Alarm, EpochStart, Input, LogFacts, QuorumState, RoleName, SnapshotFacts, SnapshotId};
 use script::{CLUSTER, Script, endpoints, fetched, hint, key, options};
 use types::{ErrorCode, Str};
 
@@ -348,4 +348,148 @@ fn unexpected_answer_is_no_panic() {
     let lines = script.answer(2, Ok(wrong));
     assert_eq!(lines[0], format!("alarm: {}", Alarm::UnexpectedAnswer { from: 2, error: ErrorCode::CorruptMessage }));
     assert_eq!(script.quorum.role(), RoleName::Prospective);
+}
+
+/// Node 1 has fetched from `leader_id` in epoch 1 and has its next fetch parked there.
+fn following(voters: &[i32], leader_id: i32) -> Script {
+    let mut script = Script::fresh(voters);
+    script.begin(leader_id, 1);
+    script.answer(leader_id, Ok(quorum::message::Response::Fetch(fetched(leader_id, 1, Some(0)))));
+    script
+}
+
+/// Delivers the hint and fails the fetch that checks it.
+fn lose_leader(script: &mut Script, leader_id: i32) -> Vec<String> {
+    let probe = script.step(Input::LeaderLost { epoch: 1, leader_id });
+    assert_eq!(probe, [format!("send fetch e1 0/0 to {leader_id}")]);
+    script.answer(leader_id, Err(ErrorCode::BrokerNotAvailable))
+}
+
+#[test]
+fn first_ranked_voter_starts_the_pre_vote_when_the_leader_refuses_connections() {
+    let mut script = following(&[1, 2, 3], 2);
+    assert_eq!(lose_leader(&mut script, 2), ["send pre-vote e1 to 2", "send pre-vote e1 to 3"]);
+    assert_eq!((script.quorum.role(), script.quorum.epoch()), (RoleName::Prospective, 1));
+}
+
+#[test]
+fn second_ranked_voter_grants_pre_votes_and_waits_for_its_turn() {
+    let mut script = following(&[0, 1, 2, 3, 4], 2);
+    assert!(lose_leader(&mut script, 2).is_empty());
+    assert_eq!(script.vote(0, 1, (0, 0), true), ["answer vote granted (e1 leader 2)"]);
+    assert!(script.pass(19).is_empty());
+    assert!(script.pass(1).contains(&"send pre-vote e1 to 0".to_owned()));
+}
+
+#[test]
+fn voter_starts_the_pre_vote_when_the_suspected_leader_does_not_respond() {
+    let mut script = following(&[1, 2, 3], 2);
+    script.step(Input::LeaderLost { epoch: 1, leader_id: 2 });
+    assert!(script.pass(39).is_empty());
+    assert_eq!(script.pass(1), ["send pre-vote e1 to 2", "send pre-vote e1 to 3"]);
+    assert_eq!(script.answer_vote(2, false, hint(1, Some(2))), ["send fetch e1 0/0 to 2"], "the leader is alive");
+}
+
+#[test]
+fn stale_and_repeated_hints_are_ignored() {
+    let mut script = following(&[1, 2, 3], 2);
+    assert!(script.step(Input::LeaderLost { epoch: 0, leader_id: 2 }).is_empty());
+    assert!(script.step(Input::LeaderLost { epoch: 1, leader_id: 3 }).is_empty());
+    assert_eq!(script.vote(3, 1, (0, 0), true), ["answer vote rejected (e1 leader 2)"]);
+    lose_leader(&mut script, 2);
+    assert!(script.step(Input::LeaderLost { epoch: 1, leader_id: 2 }).is_empty());
+}
+
+#[test]
+fn successful_fetch_ends_a_false_suspicion() {
+    let mut script = following(&[1, 2, 3], 2);
+    script.step(Input::LeaderLost { epoch: 1, leader_id: 2 });
+    script.answer(2, Ok(quorum::message::Response::Fetch(fetched(2, 1, Some(0)))));
+    assert_eq!(script.vote(3, 1, (0, 0), true), ["answer vote rejected (e1 leader 2)"]);
+    assert!(script.pass(1_999).is_empty());
+}
+
+#[test]
+fn voter_that_rejected_the_pre_vote_is_asked_again_during_a_failover() {
+    let mut script = following(&[1, 2, 3], 2);
+    lose_leader(&mut script, 2);
+    assert!(script.answer_vote(3, false, hint(1, Some(2))).is_empty());
+    assert!(script.pass(20).contains(&"send pre-vote e1 to 3".to_owned()));
+    script.answer_vote(3, true, hint(1, Some(2)));
+    assert_eq!((script.quorum.role(), script.quorum.epoch()), (RoleName::Candidate, 2));
+}
+
+#[test]
+fn only_the_better_of_two_crossing_pre_votes_leads_to_a_candidacy() {
+    for (other_log, role) in [((0, 0), RoleName::Candidate), ((1, 1), RoleName::Prospective)] {
+        let mut script = following(&[1, 2, 3], 2);
+        lose_leader(&mut script, 2);
+        assert_eq!(script.vote(3, 1, other_log, true), ["answer vote granted (e1 leader 2)"]);
+        script.answer_vote(3, true, hint(1, Some(2)));
+        assert_eq!(script.quorum.role(), role);
+    }
+}
+
+#[test]
+fn split_vote_is_retried_soon_during_a_failover() {
+    let mut script = following(&[1, 2, 3], 2);
+    lose_leader(&mut script, 2);
+    script.answer_vote(3, true, hint(1, Some(2)));
+    script.answer_vote(3, false, hint(2, None));
+    assert!(script.pass(110).contains(&"send pre-vote e2 to 3".to_owned()));
+}
+
+#[test]
+fn repeated_hints_do_not_extend_the_short_timers() {
+    let mut script = following(&[1, 2, 3], 2);
+    lose_leader(&mut script, 2);
+    let mut rounds_in = |ms: u64| {
+        let lines = (0..ms / 100).flat_map(|_| {
+            let mut lines = script.step(Input::LeaderLost { epoch: 1, leader_id: 2 });
+            lines.extend(script.pass(100));
+            lines
+        });
+        lines.filter(|line| line == "send pre-vote e1 to 3").count()
+    };
+    assert!(rounds_in(3_000) >= 8);
+    assert!(rounds_in(6_000) <= 2);
+}
+
+#[test]
+fn observer_keeps_looking_while_voters_name_the_lost_leader() {
+    let mut script = following(&[2, 3, 4], 2);
+    let lines = script.step(Input::LeaderLost { epoch: 1, leader_id: 2 });
+    assert_eq!(lines, ["send fetch e1 0/0 to 2", "send fetch e1 0/0 to 3", "send fetch e1 0/0 to 4"]);
+    let rejection = |error, leader_id, epoch| {
+        Ok(quorum::message::Response::Fetch(quorum::message::FetchResponse {
+            error,
+            ..fetched(leader_id, epoch, None)
+        }))
+    };
+    assert!(script.answer(3, rejection(ErrorCode::NotLeaderOrFollower, 2, 1)).is_empty());
+    assert_eq!(script.pass(20), ["send fetch e1 0/0 to 3"]);
+    let lines = script.answer(3, rejection(ErrorCode::FencedLeaderEpoch, 4, 2));
+    assert_eq!(lines, ["persist e2 leader 4 voted -", "send fetch e2 0/0 to 4", "leader of e2 is 4"]);
+}
+
+#[test]
+fn snapshot_point_has_the_epoch_and_voters_of_its_last_record() {
+    let (three, two) = (options(&[1, 2, 3]).static_voters, options(&[1, 2]).static_voters);
+    let facts = LogFacts {
+        start_offset: 5,
+        epochs: vec![EpochStart { epoch: 1, start_offset: 5 }, EpochStart { epoch: 3, start_offset: 20 }],
+        snapshots: [5, 8].map(|end| SnapshotFacts { id: SnapshotId::new(end, 1), size_bytes: 1 }).to_vec(),
+        kraft_versions: vec![(10, 1)],
+        voters: vec![(11, three.clone()), (25, two.clone())],
+        ..log(30, 1)
+    };
+    let script = Script::start(options(&[1, 2, 3]), stored(7, None, None), &facts);
+    let point = |end| script.quorum.snapshot_point(end).map(|it| (it.id, it.kraft_version, it.voters));
+    assert_eq!(point(10), Some((SnapshotId::new(10, 1), 0, None)));
+    assert_eq!(point(20), Some((SnapshotId::new(20, 1), 1, Some(three.clone()))));
+    assert_eq!(point(25), Some((SnapshotId::new(25, 3), 1, Some(three))));
+    assert_eq!(point(30), Some((SnapshotId::new(30, 3), 1, Some(two))));
+    for end in [-1, 0, 4, 5, 8, 31] {
+        assert_eq!(point(end), None, "end offset {end}");
+    }
 }

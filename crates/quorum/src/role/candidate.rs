@@ -71,6 +71,9 @@ impl Quorum {
         if granted && !request.pre_vote && self.election.voted.is_none() {
             self.vote_for(now, request.candidate, out);
         }
+        if granted && request.pre_vote {
+            self.yield_to_better_candidate(now, request);
+        }
         answer(self, ErrorCode::None, granted)
     }
 

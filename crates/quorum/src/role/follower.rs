@@ -124,7 +124,13 @@ impl Quorum {
     /// Fetches from the leader; when it does not answer, somebody else may know why.
     fn fetch_from_leader(&mut self, now: Now, out: &mut Vec<Output>) {
         let Some(leader) = self.leader_destination() else { return };
-        if self.connections.has_timed_out(leader.id, now.monotonic) {
+        if self.is_failing_over(now) {
+            self.probe(now, vec![leader], out);
+            // A voter learns of the new leader from the election.
+            if !self.is_voter() {
+                self.fetch_from_bootstrap(now, out);
+            }
+        } else if self.connections.has_timed_out(leader.id, now.monotonic) {
             self.connections.reset(leader.id);
             self.fetch_from_bootstrap(now, out);
         } else if self.connections.is_backing_off(leader.id, now.monotonic) {
@@ -154,6 +160,7 @@ impl Quorum {
 
     /// The leader was reached: its time starts anew.
     fn leader_is_well(&mut self, now: Now) {
+        self.end_failover();
         let deadline = now.after_ms(self.options.fetch_timeout_ms);
         if let Role::Follower(follower) = &mut self.role {
             follower.fetch_deadline = deadline;
@@ -168,10 +175,19 @@ impl Quorum {
         answer: FetchResponse,
         out: &mut Vec<Output>,
     ) -> bool {
+        // Observers get no EndQuorumEpoch: this error is how they learn that the leader has resigned.
+        let is_from_leader = self.election.leader_id == Some(from) && answer.leader.epoch == self.election.epoch;
+        if is_from_leader && answer.error == ErrorCode::NotLeaderOrFollower && !self.is_voter() {
+            self.on_leader_resigned(now, from, 0);
+        }
         match self.consider_answer(now, from, answer.error, &answer.leader, out) {
             Answer::Done(learned) => return learned,
             Answer::Concerns if answer.error.is_none() && matches!(self.role, Role::Follower(_)) => {}
             Answer::Concerns => return self.unexpected(from, answer.error, out),
+        }
+        if self.failover.is_some() {
+            // The response to a probe replaces a download that was in progress.
+            self.drop_download(out);
         }
         let progress = if let Some(end) = answer.diverging {
             self.cut_back(end, out)
@@ -287,16 +303,20 @@ impl Quorum {
 
     /// The leader has the snapshot no longer, or sends nonsense: the next fetch says what to do instead.
     fn abandon_download(&mut self, now: Now, from: NodeId, error: ErrorCode, out: &mut Vec<Output>) -> bool {
-        if let Role::Follower(follower) = &mut self.role
-            && let Some(download) = follower.download.take()
-        {
-            out.push(Output::AbandonSnapshot(download.id));
-        }
+        self.drop_download(out);
         if error == ErrorCode::SnapshotNotFound {
             self.leader_is_well(now);
             return true;
         }
         self.unexpected(from, error, out)
+    }
+
+    fn drop_download(&mut self, out: &mut Vec<Output>) {
+        if let Role::Follower(follower) = &mut self.role
+            && let Some(download) = follower.download.take()
+        {
+            out.push(Output::AbandonSnapshot(download.id));
+        }
     }
 
     pub(crate) fn on_snapshot_installed(
@@ -313,7 +333,10 @@ impl Quorum {
         self.membership.replaced_by(snapshot.id.end_offset - 1, kraft_version, voters);
         self.sync_requested = None;
         self.commit(snapshot.id.end_offset, out);
-        self.leader_is_well(now);
+        // The leader may have been lost during the installation.
+        if self.failover.is_none() {
+            self.leader_is_well(now);
+        }
     }
 
     pub(crate) fn on_snapshot_rejected(&mut self, now: Now, id: SnapshotId, out: &mut Vec<Output>) {

@@ -3,6 +3,7 @@
 //! A majority makes it a candidate. Without one it goes back to the leader it knows, or to waiting; its epoch never rises
 //! here. Votes of others are still granted, once in the epoch.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use machine::Now;
@@ -22,16 +23,38 @@ pub(crate) struct Prospective {
     pub(crate) votes: Votes,
     /// When it gives up.
     pub(crate) election_deadline: Duration,
+    /// It leaves this round to a better candidate.
+    pub(crate) yielded: bool,
 }
 
 impl Quorum {
     pub(crate) fn poll_prospective(&mut self, now: Now, out: &mut Vec<Output>) {
         let Role::Prospective(prospective) = &self.role else { return };
         if prospective.election_deadline <= now.monotonic && !self.shutting_down {
-            self.give_up_prospect(now, out);
+            if self.is_failing_over(now) {
+                self.become_prospective(now, out);
+            } else {
+                self.give_up_prospect(now, out);
+            }
             return;
         }
-        self.ask_for_votes(now, true, out);
+        if !prospective.yielded {
+            self.ask_for_votes(now, true, out);
+        }
+    }
+
+    /// Two pre-votes crossed during a failover, and both would succeed. To avoid a split vote, this replica stops its
+    /// round if the other has the longer log, or an equal log and the lower id.
+    pub(crate) fn yield_to_better_candidate(&mut self, now: Now, request: &VoteRequest) {
+        let own = (self.log.last_epoch(), self.log.end_offset(), Reverse(self.options.local.id));
+        let is_better = (request.last_epoch, request.end_offset, Reverse(request.candidate.id)) > own;
+        if is_better
+            && self.is_failing_over(now)
+            && let Role::Prospective(prospective) = &mut self.role
+        {
+            prospective.yielded = true;
+            self.connections.reset_all();
+        }
     }
 
     /// Back to the leader that is known and reachable, else to waiting.
@@ -88,6 +111,9 @@ impl Quorum {
             Answer::Concerns if answer.error.is_none() => {}
             Answer::Concerns => return self.unexpected(from, answer.error, out),
         }
+        if !answer.granted && matches!(self.role, Role::Prospective(_)) && self.is_failing_over(now) {
+            return self.on_failover_rejection(now, from, out);
+        }
         match &mut self.role {
             Role::Prospective(prospective) => {
                 prospective.votes.record(from, answer.granted);
@@ -105,6 +131,17 @@ impl Quorum {
             Role::Unattached(_) | Role::Leader(_) | Role::Follower(_) | Role::Resigned(_) => {}
         }
         true
+    }
+
+    /// A pre-vote was rejected during a failover. A rejection by the suspected leader shows that the hint was false. Any
+    /// other voter is asked again after the retry backoff.
+    fn on_failover_rejection(&mut self, now: Now, from: NodeId, out: &mut Vec<Output>) -> bool {
+        let leader_is_alive = self.suspects(from);
+        if leader_is_alive {
+            self.end_failover();
+            self.give_up_prospect(now, out);
+        }
+        leader_is_alive
     }
 
     /// A voter is too old to know pre-votes: the election is held without them.

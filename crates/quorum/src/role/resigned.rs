@@ -9,6 +9,7 @@ use std::time::Duration;
 use machine::Now;
 use types::{ErrorCode, NodeId};
 
+use crate::failover::RANK_STEP_MS;
 use crate::io::Output;
 use crate::leadership::{Answer, News};
 use crate::message::{EndQuorumEpochRequest, EndQuorumEpochResponse, Request, Response};
@@ -107,29 +108,21 @@ impl Quorum {
         if news == News::Contradiction {
             return Err(ErrorCode::InvalidRequest);
         }
-        let wait_ms = self.succession_wait_ms(&request.preferred_candidates);
-        if let Role::Follower(follower) = &mut self.role
-            && self.election.leader_id == leader_id
-        {
-            follower.fetch_deadline = now.after_ms(wait_ms);
+        if request.leader_id != self.options.local.id {
+            let wait_ms = self.succession_wait_ms(request.leader_id, &request.preferred_candidates);
+            self.on_leader_resigned(now, request.leader_id, wait_ms);
         }
         answer(self, ErrorCode::None)
     }
 
-    /// Nothing for the first successor, then ever longer, so that the most advanced voter is elected at the first attempt.
-    fn succession_wait_ms(&self, successors: &[ReplicaKey]) -> i64 {
-        let longest = self.options.election_backoff_max_ms.max(0);
-        let local = self.options.local;
-        let place = successors.iter().position(|key| key.means(&local)).unwrap_or(successors.len());
-        if place == 0 {
-            return 0;
-        }
-        if place >= successors.len() {
-            return longest;
-        }
-        let shortest = longest.checked_shr(successors.len() as u32 - 1).unwrap_or(0);
-        let factor = 1i64.checked_shl(place as u32 - 1).filter(|factor| *factor > 0).unwrap_or(i64::MAX);
-        shortest.saturating_mul(factor).min(longest)
+    /// The first successor does not wait, so that the most advanced voter is elected at the first attempt. Voters that
+    /// the leader did not list come last, in the order of their ids.
+    fn succession_wait_ms(&self, leader_id: NodeId, successors: &[ReplicaKey]) -> i64 {
+        let rank = match successors.iter().position(|key| key.means(&self.options.local)) {
+            Some(position) => position as i64,
+            None => successors.len() as i64 + self.rank_without(leader_id),
+        };
+        rank.saturating_mul(RANK_STEP_MS).min(self.options.election_backoff_max_ms.max(0))
     }
 }
 
@@ -147,13 +140,13 @@ mod tests {
         let endpoints = Endpoints::single("CONTROLLER", "localhost", 9093);
         let options = QuorumOptions::new("cluster", key(1), "CONTROLLER", endpoints);
         let quorum = Quorum::start(options, None, &LogFacts::default(), Now::default(), &mut Vec::new());
-        let wait = |ids: &[NodeId]| quorum.succession_wait_ms(&ids.iter().map(|&id| key(id)).collect::<Vec<_>>());
+        let wait = |ids: &[NodeId]| quorum.succession_wait_ms(0, &ids.iter().map(|&id| key(id)).collect::<Vec<_>>());
         assert_eq!(wait(&[1, 2, 3]), 0);
-        assert_eq!(wait(&[2, 1, 3]), 250);
-        assert_eq!(wait(&[2, 3, 1]), 500);
-        assert_eq!(wait(&[2, 3]), 1_000);
+        assert_eq!(wait(&[2, 1, 3]), 20);
+        assert_eq!(wait(&[2, 3, 1]), 40);
+        assert_eq!(wait(&[2, 3]), 40);
         assert_eq!(wait(&[]), 0);
         let many: Vec<NodeId> = (2..200).chain([1]).collect();
-        assert!((0..=1_000).contains(&wait(&many)));
+        assert_eq!(wait(&many), 1_000);
     }
 }

@@ -43,6 +43,10 @@ impl Quorum {
 
     /// Fetches from any bootstrap server that is ready, unless an answer is still awaited from anybody.
     pub(crate) fn fetch_from_bootstrap(&mut self, now: Now, out: &mut Vec<Output>) {
+        if self.is_failing_over(now) {
+            self.probe(now, self.bootstrap_servers(), out);
+            return;
+        }
         if !self.may_fetch() || self.connections.any_on_the_way(now.monotonic) {
             return;
         }
@@ -55,6 +59,16 @@ impl Quorum {
         let index = self.random.below(ready.len() as u64) as usize;
         if let Some(server) = ready.get(index) {
             self.send(now, (*server).clone(), Quorum::fetch_request, out);
+        }
+    }
+
+    /// Sends each of `servers` that is ready a fetch that is not parked. The first successful response ends the failover
+    /// and with it the wait for the others.
+    pub(crate) fn probe(&mut self, now: Now, servers: Vec<Destination>, out: &mut Vec<Output>) {
+        if self.may_fetch() {
+            for server in servers {
+                self.send(now, server, |quorum| quorum.fetch_request_with_wait(0), out);
+            }
         }
     }
 
@@ -85,6 +99,10 @@ impl Quorum {
     }
 
     pub(crate) fn fetch_request(&self) -> Request {
+        self.fetch_request_with_wait(self.options.fetch_max_wait_ms)
+    }
+
+    fn fetch_request_with_wait(&self, max_wait_ms: i32) -> Request {
         Request::Fetch(FetchRequest {
             cluster_id: Some(self.options.cluster_id.clone()),
             replica: self.options.local,
@@ -92,7 +110,7 @@ impl Quorum {
             fetch_offset: self.log.end_offset(),
             last_fetched_epoch: self.log.last_epoch(),
             high_watermark: self.committed.unwrap_or(types::NO_OFFSET),
-            max_wait_ms: self.options.fetch_max_wait_ms,
+            max_wait_ms,
             max_bytes: self.options.fetch_max_bytes,
         })
     }

@@ -3,6 +3,7 @@
 mod chance;
 mod checker;
 mod disk;
+mod failover;
 mod nemesis;
 mod world;
 
@@ -27,6 +28,8 @@ fn plan(seed: u64, voters: i32, dynamic: bool) -> Plan {
         delay_ms: chance.pick(&[2, 10, 30, 100]).unwrap_or(2),
         crashes: chance.happens(75),
         partitions: chance.happens(75),
+        true_hints: chance.happens(60),
+        false_hints: chance.happens(50),
     }
 }
 
@@ -101,6 +104,8 @@ fn calm(voters: i32) -> Plan {
         delay_ms: 5,
         crashes: false,
         partitions: false,
+        true_hints: false,
+        false_hints: false,
     }
 }
 

@@ -51,11 +51,33 @@ impl World {
             }
             _ => {}
         }
+        if self.plan.false_hints {
+            self.false_hints();
+        }
         let (heal, next) = (self.chance.between(200, 4_000), self.chance.between(200, 1_800));
         if self.plan.partitions {
             self.schedule(heal, Event::Heal);
         }
         self.schedule(next, Event::Nemesis);
+    }
+
+    /// Tells some nodes that their leader is lost, whatever its state. Some hints name an earlier epoch.
+    fn false_hints(&mut self) {
+        let percent = self.chance.pick(&[0, 30, 100]).unwrap_or(0);
+        for id in self.ids() {
+            let known = self.quorum(id).and_then(|quorum| Some((quorum.epoch(), quorum.leader_id()?)));
+            if let Some((epoch, leader_id)) = known.filter(|_| self.chance.happens(percent)) {
+                let epoch = epoch - i32::from(self.chance.happens(20));
+                self.step(id, Input::LeaderLost { epoch, leader_id });
+            }
+        }
+    }
+
+    /// The driver of `node` turns a refused connection into a hint. The machine ignores it unless `peer` is its leader.
+    pub fn refused(&mut self, node: NodeId, peer: NodeId) {
+        if let Some(epoch) = self.quorum(node).map(Quorum::epoch).filter(|_| self.plan.true_hints) {
+            self.step(node, Input::LeaderLost { epoch, leader_id: peer });
+        }
     }
 
     /// Nothing reaches the node, and nothing it says reaches anybody.
@@ -104,6 +126,7 @@ impl World {
             repeat_percent: 0,
             crashes: false,
             partitions: false,
+            false_hints: false,
             dynamic: false,
             ..self.plan.clone()
         };

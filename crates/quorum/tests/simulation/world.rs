@@ -35,6 +35,10 @@ pub struct Plan {
     pub delay_ms: u64,
     pub crashes: bool,
     pub partitions: bool,
+    /// Drivers report refused connections as `LeaderLost`.
+    pub true_hints: bool,
+    /// The nemesis reports healthy leaders and those of earlier epochs as lost.
+    pub false_hints: bool,
 }
 
 pub enum Event {
@@ -64,6 +68,11 @@ pub enum Event {
         truncations: u64,
         end_offset: Offset,
         epoch: LeaderEpoch,
+    },
+    /// `peer` refused a connection of `node`.
+    Refused {
+        node: NodeId,
+        peer: NodeId,
     },
     Restart(NodeId),
     Heal,
@@ -105,6 +114,8 @@ pub struct World {
     last_ticket: Ticket,
     pub last_number: u64,
     pub clients: bool,
+    /// Nodes whose process has ended on a host that still runs: they refuse every connection.
+    killed: BTreeSet<NodeId>,
 }
 
 pub fn key(id: NodeId) -> ReplicaKey {
@@ -131,6 +142,7 @@ impl World {
             last_ticket: 0,
             last_number: 0,
             clients: true,
+            killed: BTreeSet::new(),
             plan,
         };
         for id in 1..=world.plan.voters + world.plan.others {
@@ -197,6 +209,20 @@ impl World {
         self.schedule(downtime, Event::Restart(id));
     }
 
+    /// Ends a node's process for good. Its connections close, so its parked requests fail.
+    pub fn kill(&mut self, id: NodeId) {
+        self.nodes.get_mut(&id).expect("a node").quorum = None;
+        self.killed.insert(id);
+        let parked = self.waiting.iter().filter(|(_, waiting)| waiting.node == id).map(|(ticket, _)| *ticket);
+        for ticket in parked.collect::<Vec<Ticket>>() {
+            self.respond(id, ticket, Err(ErrorCode::BrokerNotAvailable));
+        }
+        for node in self.ids() {
+            let delay = self.chance.between(1, self.plan.delay_ms + 1);
+            self.schedule(delay, Event::Refused { node, peer: id });
+        }
+    }
+
     pub fn schedule(&mut self, in_ms: u64, event: Event) {
         self.scheduled += 1;
         self.queue.insert((self.now + in_ms, self.scheduled), event);
@@ -241,6 +267,7 @@ impl World {
                     self.start(id);
                 }
             }
+            Event::Refused { node, peer } => self.refused(node, peer),
             Event::Heal => self.blocked.clear(),
             Event::Client => self.client(),
             Event::Nemesis => self.nemesis(),
@@ -279,8 +306,9 @@ impl World {
         let back = |reply| Event::Tell { to: from, incarnation, from: known_as, sender: to, correlation, reply };
         if self.nodes.get(&to).is_none_or(|node| node.quorum.is_none()) {
             // The connection is refused, or nothing is heard at all.
-            if self.chance.happens(50) {
+            if self.killed.contains(&to) || self.chance.happens(50) {
                 self.schedule(1, back(Err(ErrorCode::BrokerNotAvailable)));
+                self.schedule(1, Event::Refused { node: from, peer: to });
             }
             return;
         }
