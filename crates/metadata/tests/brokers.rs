@@ -363,3 +363,162 @@ fn a_no_op_is_one_record() {
     assert_eq!(answer, Answer::NoOp(Ok(())));
     assert!(matches!(records[..], [MetadataRecord::NoOp(_)]));
 }
+
+/// With and without eligible leader replicas.
+const HINT_VERSIONS: [&str; 2] = ["3.9", "4.3"];
+
+/// Three brokers and a partition that allows unclean elections. Only its leader, broker 1, is in sync.
+fn only_leader_in_sync(version_name: &str) -> Cluster {
+    let mut cluster = Cluster::with_options(version(version_name), |options| {
+        options.unclean_leader_election = true;
+        options.election_interval_ms = 1_000;
+    });
+    (1..=3).for_each(|broker| cluster.start(broker));
+    cluster.create_assigned("t", &[&[1, 2, 3]]);
+    cluster.alter_isr("t", 0, &[1]).expect("the leader may shrink the ISR");
+    cluster
+}
+
+/// Time passes while brokers 2 and 3 send heartbeats.
+fn pass_with_heartbeats(cluster: &mut Cluster, ms: u64) {
+    for step in (0..ms).step_by(1_000) {
+        cluster.pass(1_000.min(ms - step));
+        cluster.heartbeat(2);
+        cluster.heartbeat(3);
+    }
+}
+
+#[test]
+fn hint_delays_the_unclean_election_until_the_session_would_have_expired() {
+    for name in HINT_VERSIONS {
+        let mut cluster = only_leader_in_sync(name);
+        pass_with_heartbeats(&mut cluster, 2_500);
+        assert!(cluster.hint(1));
+        assert_eq!(cluster.image().leader_of("t", 0), None, "{name}");
+        cluster.fence(3);
+        cluster.heartbeat(3);
+        assert_eq!(cluster.image().leader_of("t", 0), None, "{name}: after another broker was unfenced");
+        pass_with_heartbeats(&mut cluster, 6_499);
+        assert_eq!(cluster.image().leader_of("t", 0), None, "{name}: after periodic elections");
+        cluster.pass(1);
+        assert_eq!(cluster.told("t", 0), "leader 2 isr [2] elr []", "{name}");
+    }
+}
+
+#[test]
+fn hint_moves_leadership_within_the_isr_at_once() {
+    let mut cluster = Cluster::of(version("4.3"), 3);
+    cluster.create_assigned("t", &[&[1, 2, 3]]);
+    assert!(cluster.hint(1));
+    assert_eq!(cluster.told("t", 0), "leader 2 isr [2, 3] elr []");
+}
+
+#[test]
+fn wrongly_suspected_broker_leads_again_and_hints_about_it_are_ignored_for_a_minute() {
+    for name in HINT_VERSIONS {
+        let mut cluster = only_leader_in_sync(name);
+        assert!(cluster.hint(1));
+        assert!(!cluster.heartbeat(1).is_fenced);
+        assert_eq!(cluster.told("t", 0), "leader 1 isr [1] elr []", "{name}");
+        assert_eq!(cluster.partition("t", 0).leader_recovery_state.code(), 0, "{name}: the election was clean");
+        for _ in 0..12 {
+            assert!(!cluster.hint(1), "{name}");
+            pass_with_heartbeats(&mut cluster, 5_000);
+            cluster.heartbeat(1);
+        }
+        assert!(cluster.hint(1), "{name}");
+    }
+}
+
+#[test]
+fn restarted_broker_was_suspected_rightly() {
+    for name in HINT_VERSIONS {
+        let mut cluster = only_leader_in_sync(name);
+        assert!(cluster.hint(1));
+        cluster.register(1, 1).expect("it has the same directories");
+        cluster.heartbeat(1);
+        assert_eq!(cluster.told("t", 0), "leader 1 isr [1] elr []", "{name}");
+        assert!(cluster.hint(1), "{name}");
+    }
+}
+
+#[test]
+fn hints_about_most_brokers_at_once_are_ignored() {
+    let mut cluster = Cluster::of(version("4.3"), 5);
+    assert_eq!([1, 2, 3, 4].map(|broker| cluster.hint(broker)), [true, true, false, false]);
+    assert!(cluster.image().is_active(3) && cluster.image().is_active(4));
+    cluster.pass(1_000);
+    assert_eq!([3, 4].map(|broker| cluster.hint(broker)), [true, false]);
+}
+
+#[test]
+fn new_controller_waits_one_session_before_an_unclean_election() {
+    for name in HINT_VERSIONS {
+        let mut cluster = only_leader_in_sync(name);
+        assert!(cluster.hint(1));
+        pass_with_heartbeats(&mut cluster, 4_000);
+        cluster.fail_over();
+        cluster.start(4);
+        pass_with_heartbeats(&mut cluster, 8_999);
+        assert_eq!(cluster.image().leader_of("t", 0), None, "{name}");
+        cluster.pass(1);
+        assert_eq!(cluster.told("t", 0), "leader 2 isr [2] elr []", "{name}");
+    }
+}
+
+#[test]
+fn operator_need_not_wait_for_a_suspect() {
+    for name in HINT_VERSIONS {
+        let mut cluster = only_leader_in_sync(name);
+        cluster.hint(1);
+        cluster.elect(ElectionType::Unclean, "t", 0).expect("broker 2 can lead");
+        assert_eq!(cluster.image().leader_of("t", 0), Some(2), "{name}");
+
+        let mut cluster = only_leader_in_sync(name);
+        cluster.hint(1);
+        cluster.ask(Command::UnregisterBroker(1));
+        assert_eq!(cluster.image().leader_of("t", 0), Some(2), "{name}");
+    }
+}
+
+#[test]
+fn suspect_keeps_its_id_until_its_session_would_have_expired() {
+    for fail_over in [false, true] {
+        let mut cluster = only_leader_in_sync("4.3");
+        let other_dirs = |it: &mut RegisterBroker| it.log_dirs = vec![directory(7, 0)];
+        assert!(cluster.hint(1));
+        if fail_over {
+            cluster.fail_over();
+        }
+        pass_with_heartbeats(&mut cluster, 8_999);
+        assert_eq!(code(register(&mut cluster, other_dirs)), ErrorCode::DuplicateBrokerRegistration);
+        cluster.pass(1);
+        register(&mut cluster, other_dirs).expect("the session has expired");
+    }
+}
+
+#[test]
+fn fenced_broker_keeps_its_id_while_it_sends_heartbeats() {
+    let mut cluster = Cluster::empty(version("4.3"));
+    let other_dirs = |it: &mut RegisterBroker| it.log_dirs = vec![directory(7, 0)];
+    cluster.register(1, 0).expect("the id is free");
+    cluster.fence(1);
+    assert_eq!(code(register(&mut cluster, other_dirs)), ErrorCode::DuplicateBrokerRegistration);
+    cluster.beat(BrokerHeartbeat { want_shut_down: true, ..cluster.heartbeat_of(1) }).expect("it is registered");
+    register(&mut cluster, other_dirs).expect("the earlier process has shut down");
+}
+
+#[test]
+fn new_controller_does_not_unfence_a_broker_that_has_not_read_its_registration() {
+    let mut cluster = Cluster::of(version("4.3"), 2);
+    cluster.create_assigned("t", &[&[1, 2], &[1, 2]]);
+    let epoch = cluster.register(1, 1).expect("it was restarted");
+    assert_eq!(cluster.next_offset(), epoch + 3, "two partition changes come before the registration");
+    cluster.fail_over();
+    let mut reply_at = |current_metadata_offset| {
+        let reply = cluster.beat(BrokerHeartbeat { current_metadata_offset, ..cluster.heartbeat_of(1) });
+        reply.map(|reply| (reply.is_caught_up, reply.is_fenced))
+    };
+    assert_eq!(reply_at(epoch + 1), Ok((false, true)));
+    assert_eq!(reply_at(epoch + 2), Ok((true, false)));
+}

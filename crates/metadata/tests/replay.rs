@@ -22,6 +22,7 @@ enum Step {
     Register { broker: NodeId, incarnation: u8, clean: bool },
     Heartbeat { broker: NodeId, behind: bool, want_fence: bool, want_shut_down: bool, lost: Option<u8> },
     Fence(NodeId),
+    Hint(NodeId),
     Unregister(NodeId),
     Create { topic: usize, partitions: i32, replicas: i16 },
     CreateAssigned { topic: usize, replicas: Vec<NodeId> },
@@ -52,7 +53,8 @@ fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(broker, behind, want_fence, want_shut_down, lost)| {
                 Step::Heartbeat { broker, behind, want_fence, want_shut_down, lost }
             }),
-        2 => broker().prop_map(Step::Fence),
+        1 => broker().prop_map(Step::Fence),
+        2 => broker().prop_map(Step::Hint),
         1 => broker().prop_map(Step::Unregister),
         3 => (topic(), -1..4i32, -1..4i16)
             .prop_map(|(topic, partitions, replicas)| Step::Create { topic, partitions, replicas }),
@@ -79,6 +81,19 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
+/// A hint elects only from the ISR and the eligible leader replicas.
+fn hint(cluster: &mut Cluster, broker: NodeId) {
+    let before = cluster.image().clone();
+    cluster.hint(broker);
+    for topic in before.topics() {
+        for (number, old) in &topic.partitions {
+            let leader = cluster.partition(&topic.name, *number).leader;
+            let is_clean = leader == -1 || old.isr.contains(&leader) || old.eligible_leader_replicas.contains(&leader);
+            assert!(is_clean, "a hint elected {leader} for {old:?}");
+        }
+    }
+}
+
 fn take(cluster: &mut Cluster, step: Step) {
     match step {
         Step::Register { broker, incarnation, clean } => {
@@ -95,6 +110,7 @@ fn take(cluster: &mut Cluster, step: Step) {
             cluster.ask(Command::BrokerHeartbeat(command));
         }
         Step::Fence(broker) => drop(cluster.fence(broker)),
+        Step::Hint(broker) => hint(cluster, broker),
         Step::Unregister(broker) => drop(cluster.ask(Command::UnregisterBroker(broker))),
         Step::Create { topic: index, partitions, replicas } => {
             cluster.create(vec![topic(TOPICS[index], partitions, replicas)]);

@@ -56,7 +56,7 @@ fn an_unclean_restart_brings_every_partition_back_as_recovering() {
             cluster.pass(9_000);
         }),
         ("killed, and its connection was seen to break", |cluster| {
-            cluster.fence(1);
+            assert!(cluster.hint(1));
         }),
         ("killed after it began to leave", |cluster| {
             let leave = BrokerHeartbeat { want_shut_down: true, ..cluster.heartbeat_of(1) };
@@ -157,9 +157,15 @@ fn a_node_that_was_down_while_min_in_sync_replicas_changed_comes_back_as_well() 
 #[test]
 fn a_killed_node_starts_again_without_a_known_directory() {
     for name in ["3.3-IV3", "4.3"] {
-        let mut cluster = Cluster::with_options(version(name), |options| options.node_id = 1);
+        let mut cluster = Cluster::with_options(version(name), |options| {
+            options.node_id = 1;
+            options.own_incarnation_id = Some(types::Uuid::from_bytes(700u128.to_be_bytes()));
+        });
         cluster.start(1);
         cluster.fail_over();
+        let other = RegisterBroker { log_dirs: vec![directory(7, 0)], ..cluster.registration(1, 199) };
+        let Answer::RegisterBroker(rejected) = cluster.ask(Command::RegisterBroker(other)) else { panic!("{name}") };
+        assert_eq!(code(rejected), types::ErrorCode::DuplicateBrokerRegistration, "{name}: another process");
         let again = RegisterBroker { log_dirs: vec![directory(7, 0)], ..cluster.registration(1, 200) };
         let answer = cluster.ask(Command::RegisterBroker(again));
         assert!(matches!(answer, Answer::RegisterBroker(Ok(_))), "{name}: {answer:?}");

@@ -60,7 +60,7 @@ pub(super) fn activate(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, command
     if bootstrapped {
         write_bootstrap(draft, command.bootstrap);
     }
-    soft.start(draft.image(), now);
+    soft.start(draft.image(), draft.options(), now);
     Activated { bootstrapped, aborted_transaction }
 }
 

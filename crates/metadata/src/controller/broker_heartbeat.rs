@@ -70,19 +70,24 @@ pub(super) fn heartbeat(
 ) -> Result<HeartbeatReply, Refusal> {
     let broker = draft.broker_with_epoch(command.broker_id, command.broker_epoch)?.clone();
     let lowest_active_offset = soft.lowest_active_offset(draft.image());
+    soft.hints.on_heartbeat(&broker, now);
     let session = soft.session(&broker, now);
+    let is_caught_up =
+        command.current_metadata_offset >= session.registration_offset(draft.image(), command.next_offset);
     let present = present_state(&broker, session);
-    let next = next_state(draft, &command, session, present, lowest_active_offset);
+    let next = next_state(draft, &command, session, present, is_caught_up, lowest_active_offset);
     if next != present {
         match next {
             State::Fenced | State::ShutDown => fence(draft, command.broker_id),
-            State::Unfenced => unfence(draft, &broker),
+            State::Unfenced => unfence(draft, soft, &broker),
             State::Leaving => begin_to_leave(draft, &broker),
         }
     }
     take_directories_offline(draft, &command);
     cordon_directories(draft, &command);
 
+    let session = soft.session(&broker, now);
+    session.is_running = next != State::ShutDown;
     session.last_heard = now.monotonic;
     session.metadata_offset = command.current_metadata_offset;
     match next {
@@ -93,7 +98,7 @@ pub(super) fn heartbeat(
         State::Leaving | State::Unfenced => {}
     }
     Ok(HeartbeatReply {
-        is_caught_up: command.current_metadata_offset >= session.registration_offset,
+        is_caught_up,
         is_fenced: matches!(next, State::Fenced | State::ShutDown),
         should_shut_down: next == State::ShutDown,
     })
@@ -114,14 +119,13 @@ fn next_state(
     command: &BrokerHeartbeat,
     session: &Session,
     present: State,
+    is_caught_up: bool,
     lowest_active_offset: Offset,
 ) -> State {
     let leads = || !draft.partitions_where(|partition| partition.leader == command.broker_id).is_empty();
     match present {
         State::Fenced if command.want_shut_down => State::ShutDown,
-        State::Fenced if !command.want_fence && command.current_metadata_offset >= session.registration_offset => {
-            State::Unfenced
-        }
+        State::Fenced if !command.want_fence && is_caught_up => State::Unfenced,
         State::Fenced => State::Fenced,
         State::Unfenced if command.want_fence && command.want_shut_down => State::ShutDown,
         State::Unfenced if command.want_fence => State::Fenced,
@@ -142,7 +146,8 @@ fn next_state(
     }
 }
 
-fn unfence(draft: &mut Draft<'_>, broker: &Broker) {
+fn unfence(draft: &mut Draft<'_>, soft: &mut Soft, broker: &Broker) {
+    soft.hints.release(draft, broker.id);
     let record = BrokerRegistrationChangeRecord { fenced: -1, ..change_of(broker) };
     draft.push(MetadataRecord::BrokerRegistrationChange(record));
     elect_for_leaderless_partitions(draft);

@@ -16,7 +16,7 @@ pub enum Command {
     RegisterBroker(RegisterBroker),
     /// A broker says that it is alive, and what it wants.
     BrokerHeartbeat(BrokerHeartbeat),
-    /// A broker is known to be gone before its session ends.
+    /// A hint that a broker is down before its session expires.
     FenceBroker(FenceBroker),
     /// A broker will never come back.
     UnregisterBroker(NodeId),
@@ -71,7 +71,7 @@ pub enum Answer {
     RegisterBroker(Result<i64, Refusal>),
     /// To `BrokerHeartbeat`.
     BrokerHeartbeat(Result<HeartbeatReply, Refusal>),
-    /// To `FenceBroker`: whether that incarnation was unfenced until now.
+    /// To `FenceBroker`: whether the hint fenced the broker.
     FenceBroker(Result<bool, Refusal>),
     /// To `UnregisterBroker`.
     UnregisterBroker(Result<(), Refusal>),
@@ -122,7 +122,7 @@ pub(super) fn carry_out(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, comman
         Command::Activate(it) => Answer::Activate(Ok(bootstrap::activate(draft, soft, now, it))),
         Command::RegisterBroker(it) => Answer::RegisterBroker(register_broker::register(draft, soft, now, it)),
         Command::BrokerHeartbeat(it) => Answer::BrokerHeartbeat(broker_heartbeat::heartbeat(draft, soft, now, it)),
-        Command::FenceBroker(it) => Answer::FenceBroker(Ok(fencing::fence_lost(draft, it))),
+        Command::FenceBroker(it) => Answer::FenceBroker(Ok(hints::fence_on_hint(draft, soft, now, it))),
         Command::UnregisterBroker(id) => Answer::UnregisterBroker(unregister_broker::unregister(draft, soft, id)),
         Command::RegisterController(it) => Answer::RegisterController(register_controller::register(draft, it)),
         Command::CreateTopics(it) => Answer::CreateTopics(create_topics::create(draft, it)),

@@ -3,6 +3,7 @@
 use records::{ConfigRecord, MetadataRecord, PartitionChangeRecord};
 use types::{ErrorCode, NodeId, Offset, Str, Uuid};
 
+use super::hints::best_replicas;
 use super::options::ControllerOptions;
 use super::partition_change::PartitionChange;
 use crate::Refusal;
@@ -17,6 +18,8 @@ pub(super) struct Draft<'c> {
     image: ClusterImage,
     records: Vec<MetadataRecord>,
     options: &'c ControllerOptions,
+    /// Brokers that may be alive although they are fenced (`hints.rs`).
+    suspects: Vec<NodeId>,
 }
 
 /// A point to which a draft can be taken back.
@@ -26,8 +29,17 @@ pub(super) struct Mark {
 }
 
 impl<'c> Draft<'c> {
-    pub fn new(image: &ClusterImage, options: &'c ControllerOptions) -> Draft<'c> {
-        Draft { image: image.clone(), records: Vec::new(), options }
+    pub fn new(image: &ClusterImage, options: &'c ControllerOptions, suspects: Vec<NodeId>) -> Draft<'c> {
+        Draft { image: image.clone(), records: Vec::new(), options, suspects }
+    }
+
+    pub fn set_suspects(&mut self, suspects: Vec<NodeId>) {
+        self.suspects = suspects;
+    }
+
+    /// Must unclean elections of this partition wait, because a suspect may return with all its records?
+    pub fn awaits_suspect(&self, partition: &Partition) -> bool {
+        !self.suspects.is_empty() && best_replicas(partition).any(|replica| self.suspects.contains(&replica))
     }
 
     /// The image with everything pushed so far.
@@ -114,7 +126,7 @@ impl<'c> Draft<'c> {
         set.map_or(self.options.unclean_leader_election, |value| value.trim().eq_ignore_ascii_case("true"))
     }
 
-    /// A change of a partition, to be filled in; it elects uncleanly where the topic allows it.
+    /// A change of a partition, to be filled in; it elects uncleanly where the topic allows it and no suspect is awaited.
     pub fn change<'d>(&'d self, topic: &'d Topic, number: i32, partition: &'d Partition) -> PartitionChange<'d> {
         PartitionChange::new(self, topic, number, partition)
     }

@@ -13,6 +13,8 @@
 //! The last known leader and the first that merely can are *unclean* choices: records may be lost, the in-sync set becomes the
 //! leader alone, and it is marked as recovering. The last known leader is asked only where eligible replicas are kept, both sets
 //! are empty, and exactly one is known.
+//!
+//! Unclean choices wait while a broker that only a hint has fenced could do better (`hints.rs`).
 
 use machine::Now;
 use types::{NO_NODE, NodeId};

@@ -1,7 +1,7 @@
 //! Fencing: a broker that is not heard of leads nothing and is in no in-sync set until it comes back.
 //!
 //! Stale brokers are fenced one at a time, the one that was silent longest first, so that the effect of each is seen before
-//! the next is judged. A broker whose connection broke is fenced at once, by its epoch: a newer incarnation is left alone.
+//! the next is judged. `hints.rs` fences a broker before its session expires.
 
 use machine::Now;
 use records::{BrokerRegistrationChangeRecord, MetadataRecord};
@@ -12,22 +12,13 @@ use super::draft::Draft;
 use super::elections::{Departure, remove_from_in_sync_sets};
 use super::soft::Soft;
 
-/// A broker is known to be gone before its session ends.
+/// A hint that a broker is down before its session expires. It may be false, and never causes an unclean election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FenceBroker {
     /// Its node id.
     pub broker_id: NodeId,
-    /// The incarnation that is gone.
+    /// The incarnation that seems to be down.
     pub broker_epoch: i64,
-}
-
-/// Returns whether that incarnation was registered and unfenced.
-pub(super) fn fence_lost(draft: &mut Draft<'_>, command: FenceBroker) -> bool {
-    let lost = draft.broker_with_epoch(command.broker_id, command.broker_epoch).is_ok_and(|broker| !broker.fenced);
-    if lost {
-        fence(draft, command.broker_id);
-    }
-    lost
 }
 
 /// Fences the broker that was silent longest, if that was too long.

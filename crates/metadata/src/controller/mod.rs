@@ -33,6 +33,7 @@ mod draft;
 mod elect_leaders;
 mod elections;
 mod fencing;
+mod hints;
 mod incremental_alter_configs;
 mod no_op;
 mod options;
@@ -135,7 +136,7 @@ impl Ledger for Controller {
     type Soft = Soft;
 
     fn decide(&self, soft: &mut Soft, now: Now, ticket: Ticket, command: Command) -> Decision<MetadataRecord, Answer> {
-        let mut draft = Draft::new(&self.image, &self.options);
+        let mut draft = Draft::new(&self.image, &self.options, soft.hints.suspects());
         let answer = command::carry_out(&mut draft, soft, now, command);
         // A cluster begins with what it was formatted with.
         if !matches!(answer, Answer::Activate(_))
@@ -157,7 +158,8 @@ impl Ledger for Controller {
     }
 
     fn expire(&self, soft: &mut Soft, now: Now) -> Decision<MetadataRecord, Answer> {
-        let mut draft = Draft::new(&self.image, &self.options);
+        let mut draft = Draft::new(&self.image, &self.options, soft.hints.suspects());
+        hints::release_expired_suspects(&mut draft, soft, now);
         fencing::fence_one_stale_broker(&mut draft, soft, now);
         elections::elect_from_time_to_time(&mut draft, soft, now);
         delegation_tokens::remove_expired(&mut draft, soft, now);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use types::{NO_NODE, NodeId, Str};
+use types::{NO_NODE, NodeId, Str, Uuid};
 
 use super::config_rules::{AnyConfig, ConfigRules};
 use crate::MetadataVersion;
@@ -16,6 +16,9 @@ pub struct ControllerOptions {
     pub cluster_id: Str,
     /// The id of the node this controller runs on.
     pub node_id: NodeId,
+    /// The incarnation id of the broker in this controller's own process, if there is one. That broker replaces an earlier
+    /// registration of `node_id` without waiting for its session to expire.
+    pub own_incarnation_id: Option<Uuid>,
     /// Partitions of a topic that asks for -1: `num.partitions`.
     pub default_partitions: i32,
     /// Replicas of a topic that asks for -1: `default.replication.factor`.
@@ -73,6 +76,7 @@ impl Default for ControllerOptions {
         ControllerOptions {
             cluster_id: Str::EMPTY,
             node_id: NO_NODE,
+            own_incarnation_id: None,
             default_partitions: 1,
             default_replication_factor: 1,
             min_in_sync_replicas: 1,

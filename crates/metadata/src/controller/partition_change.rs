@@ -24,6 +24,7 @@ pub(super) struct PartitionChange<'d> {
     partition: &'d Partition,
     min_in_sync_replicas: usize,
     keeps_eligible_replicas: bool,
+    awaits_suspect: bool,
     pub election: Election,
     /// A broker that must not be elected although it is still registered as active.
     pub never: Option<NodeId>,
@@ -41,6 +42,8 @@ pub(super) struct PartitionChange<'d> {
 
 impl<'d> PartitionChange<'d> {
     pub fn new(draft: &'d Draft<'_>, topic: &'d Topic, number: i32, partition: &'d Partition) -> PartitionChange<'d> {
+        let awaits_suspect = draft.awaits_suspect(partition);
+        let unclean = !awaits_suspect && draft.allows_unclean_election(&topic.name);
         PartitionChange {
             image: draft.image(),
             topic,
@@ -48,7 +51,8 @@ impl<'d> PartitionChange<'d> {
             partition,
             min_in_sync_replicas: draft.min_in_sync_replicas(topic),
             keeps_eligible_replicas: draft.keeps_eligible_replicas(),
-            election: if draft.allows_unclean_election(&topic.name) { Election::Unclean } else { Election::Online },
+            awaits_suspect,
+            election: if unclean { Election::Unclean } else { Election::Online },
             never: None,
             unclean_shutdown: None,
             isr: partition.isr.clone(),
@@ -122,7 +126,8 @@ impl<'d> PartitionChange<'d> {
             isr: &self.isr,
             eligible: &self.eligible,
             never: [self.never, self.unclean_shutdown],
-            may_elect_last_known_leader: self.keeps_eligible_replicas,
+            may_elect_last_known_leader: self.keeps_eligible_replicas
+                && (!self.awaits_suspect || self.election == Election::Unclean),
         };
         let elected = elections::elect(self.election, &candidates);
         if elected.leader == self.partition.leader {

@@ -6,6 +6,9 @@
 //!
 //! An id with a live session is refused to another process. A process that brings one of the earlier one's log directories is
 //! the same broker started again, for directories are locked by the process that uses them: it takes over at once.
+//!
+//! A broker that only a hint has fenced keeps its id until its session would have expired. Otherwise a false hint would let a
+//! process with empty directories take the place of the last replica that has all records.
 
 use machine::Now;
 use records::MetadataRecord;
@@ -55,8 +58,9 @@ pub(super) fn register(
     let same_incarnation = earlier.as_ref().filter(|earlier| earlier.incarnation_id == command.incarnation_id);
     if let (Some(earlier), None) = (&earlier, same_incarnation) {
         // This controller's own broker lives in its process: the earlier one has ended, whatever its directories were.
-        let restarted = command.broker_id == draft.options().node_id
-            || earlier.log_dirs.iter().any(|dir| command.log_dirs.contains(dir));
+        let options = draft.options();
+        let is_own = command.broker_id == options.node_id && options.own_incarnation_id == Some(command.incarnation_id);
+        let restarted = is_own || earlier.log_dirs.iter().any(|dir| command.log_dirs.contains(dir));
         if !restarted && soft.is_alive(earlier, draft.options(), now) {
             return Err(Refusal::new(
                 ErrorCode::DuplicateBrokerRegistration,

@@ -9,6 +9,7 @@ use std::time::Duration;
 use machine::Now;
 use types::{NodeId, Offset};
 
+use super::hints::Hints;
 use super::options::ControllerOptions;
 use crate::image::{Broker, ClusterImage};
 
@@ -16,6 +17,7 @@ use crate::image::{Broker, ClusterImage};
 #[derive(Clone, Debug, Default)]
 pub struct Soft {
     sessions: BTreeMap<NodeId, Session>,
+    pub(super) hints: Hints,
     next_elections: Option<Duration>,
     next_token_check: Option<Duration>,
 }
@@ -27,16 +29,31 @@ pub(super) struct Session {
     pub last_heard: Duration,
     /// How far it has read the metadata log.
     pub metadata_offset: Offset,
-    /// Where its registration stands in the log; it is caught up when it has read so far.
-    pub registration_offset: Offset,
+    /// Where its registration stands in the log; it is caught up when it has read so far. `None` if another controller
+    /// wrote the registration and no heartbeat has arrived yet.
+    registration_offset: Option<Offset>,
+    /// It has sent a heartbeat and was not told to shut down.
+    pub is_running: bool,
     /// Set when it began to leave: the offset behind the last change made for that.
     pub controlled_shutdown_offset: Option<Offset>,
 }
 
+impl Session {
+    /// The offset that the broker must have read to be caught up.
+    ///
+    /// The image does not keep the offset of a registration, so an upper bound replaces an unknown one. The broker epoch is
+    /// the offset of the first record written with the registration, and at most one record per partition comes before it.
+    pub fn registration_offset(&mut self, image: &ClusterImage, next_offset: Offset) -> Offset {
+        let latest = self.epoch.saturating_add(image.partition_count() as Offset);
+        *self.registration_offset.get_or_insert(latest.min(next_offset.saturating_sub(1)).max(self.epoch))
+    }
+}
+
 impl Soft {
     /// Forgets every session: this controller has just become active.
-    pub(super) fn start(&mut self, image: &ClusterImage, now: Now) {
-        *self = Soft::default();
+    pub(super) fn start(&mut self, image: &ClusterImage, options: &ControllerOptions, now: Now) {
+        let hints = Hints::after_failover(image, now.after_ms(options.session_timeout_ms.max(0)));
+        *self = Soft { hints, ..Soft::default() };
         for broker in image.brokers().values() {
             self.session(broker, now);
         }
@@ -48,7 +65,8 @@ impl Soft {
             epoch: broker.epoch,
             last_heard: now.monotonic,
             metadata_offset: -1,
-            registration_offset: broker.epoch,
+            registration_offset: None,
+            is_running: false,
             controlled_shutdown_offset: None,
         };
         let session = self.sessions.entry(broker.id).or_insert_with(fresh);
@@ -62,7 +80,7 @@ impl Soft {
     pub(super) fn registered(&mut self, broker: &Broker, registration_offset: Offset, now: Now) {
         let session = self.session(broker, now);
         session.last_heard = now.monotonic;
-        session.registration_offset = registration_offset;
+        session.registration_offset = Some(registration_offset);
     }
 
     /// A broker is not registered any more.
@@ -70,9 +88,16 @@ impl Soft {
         self.sessions.remove(&broker);
     }
 
-    /// Has a broker that is not fenced been heard of in time?
+    /// When the broker's session expires unless a heartbeat arrives.
+    pub(super) fn session_end(&mut self, broker: &Broker, options: &ControllerOptions, now: Now) -> Duration {
+        expiry(self.session(broker, now), options)
+    }
+
+    /// May the broker's process still be running? A fenced one is while it sends heartbeats, as during log recovery.
     pub(super) fn is_alive(&mut self, broker: &Broker, options: &ControllerOptions, now: Now) -> bool {
-        !broker.fenced && now.monotonic < expiry(self.session(broker, now), options)
+        let session = self.session(broker, now);
+        let has_session = (!broker.fenced || session.is_running) && now.monotonic < expiry(session, options);
+        has_session || self.hints.is_suspect(broker.id, now)
     }
 
     /// How far the active broker that is furthest behind has read the metadata log.
@@ -129,7 +154,7 @@ impl Soft {
             _ => Duration::ZERO,
         });
         let tokens = (!image.delegation_tokens().is_empty()).then(|| self.next_token_check.unwrap_or(Duration::ZERO));
-        ends.chain([self.next_elections.unwrap_or(Duration::ZERO)]).chain(tokens).min()
+        ends.chain([self.next_elections.unwrap_or(Duration::ZERO)]).chain(tokens).chain(self.hints.deadline()).min()
     }
 }
 

@@ -14,6 +14,7 @@ pub(super) fn unregister(draft: &mut Draft<'_>, soft: &mut Soft, broker_id: Node
     let Some(broker) = draft.image().broker(broker_id).cloned() else {
         return Err(Refusal::new(ErrorCode::BrokerIdNotRegistered, format!("Broker {broker_id} is not registered.")));
     };
+    soft.hints.release(draft, broker_id);
     remove_from_in_sync_sets(draft, broker_id, Departure::Unclean);
     let record = UnregisterBrokerRecord { broker_id, broker_epoch: broker.epoch, ..Default::default() };
     draft.push(MetadataRecord::UnregisterBroker(record));

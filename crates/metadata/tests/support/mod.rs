@@ -229,9 +229,15 @@ impl Cluster {
         assert!(!self.heartbeat(broker).is_fenced);
     }
 
+    /// Fences a broker at its own request.
     pub fn fence(&mut self, broker: NodeId) -> Vec<MetadataRecord> {
+        self.wrote(Command::BrokerHeartbeat(BrokerHeartbeat { want_fence: true, ..self.heartbeat_of(broker) })).1
+    }
+
+    /// Reports a broker as down. Returns whether the hint fenced it.
+    pub fn hint(&mut self, broker: NodeId) -> bool {
         let broker_epoch = self.epoch(broker);
-        self.wrote(Command::FenceBroker(FenceBroker { broker_id: broker, broker_epoch })).1
+        self.ask(Command::FenceBroker(FenceBroker { broker_id: broker, broker_epoch })) == Answer::FenceBroker(Ok(true))
     }
 
     pub fn create(&mut self, topics: Vec<NewTopic>) -> Vec<CreateTopicsResult> {
