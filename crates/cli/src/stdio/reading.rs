@@ -98,7 +98,9 @@ pub(crate) async fn run(
                 break;
             }
             outcome.printed += 1;
-            printed.insert(record.partition.clone(), CommittedOffset::new(record.offset + 1));
+            // The epoch lets the next consumer detect a truncated log or a deposed leader.
+            let next = CommittedOffset { leader_epoch: record.leader_epoch, ..CommittedOffset::new(record.offset + 1) };
+            printed.insert(record.partition.clone(), next);
         }
         match stop.finish(write(buffer)).await {
             Some(Ok(is_read)) => outcome.unread = !is_read,

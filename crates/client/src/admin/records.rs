@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use types::{ErrorCode, Offset, TimestampMs, TopicPartition};
+use types::{ErrorCode, NO_EPOCH, Offset, TimestampMs, TopicPartition};
 use wire::delete_records_request::{Partition as DeletedPartition, Topic as DeletedTopic};
 use wire::list_offsets_request::{Partition, Topic};
 use wire::{DeleteRecordsRequest, ListOffsetsRequest};
@@ -81,11 +81,15 @@ impl Admin {
             if keys.iter().any(|key| specs[key].since() > version) {
                 return Err(AdminError::refused(ErrorCode::UnsupportedVersion));
             }
+            // With the epoch, a broker that is behind on the metadata rejects the request (KIP-320).
+            let metadata = self.cluster().metadata();
+            let epoch = |topic: &str, partition| metadata.leader(topic, partition).map_or(NO_EPOCH, |(_, epoch)| epoch);
             let topics = by_topic(keys).into_iter().map(|(name, partitions)| Topic {
                 partitions: partitions
                     .into_iter()
                     .map(|partition_index| Partition {
                         partition_index,
+                        current_leader_epoch: epoch(&name, partition_index),
                         timestamp: spec(&name, partition_index).unwrap_or(OffsetSpec::Latest).timestamp(),
                         ..Partition::default()
                     })

@@ -101,6 +101,27 @@ impl Metadata {
         }
     }
 
+    /// Forgets nodes and leaders for a new bootstrap. Leader epochs stay, so that a deposed leader is not accepted
+    /// again. The topic id keeps them from applying to another cluster; without an id they are dropped.
+    pub(crate) fn forget_nodes(&mut self) {
+        self.nodes.clear();
+        for topic in self.topics.values_mut().map(Arc::make_mut) {
+            for partition in &mut topic.partitions {
+                let leader_epoch = if topic.id.is_zero() { NO_EPOCH } else { partition.leader_epoch };
+                *partition = PartitionInfo { leader_epoch, ..PartitionInfo::default() };
+            }
+        }
+    }
+
+    /// True if the response names a leader that was ignored for its old epoch, and no newer leader is known.
+    pub(crate) fn lacks_leader_of(&self, answer: &MetadataResponse) -> bool {
+        answer.topics.iter().any(|topic| {
+            let Some(name) = &topic.name else { return false };
+            let mut led = topic.partitions.iter().filter(|partition| partition.leader_id >= 0);
+            led.any(|partition| self.leader(name, partition.partition_index).is_none())
+        })
+    }
+
     /// The topic, if it is known.
     pub(crate) fn topic(&self, name: &str) -> Option<&TopicInfo> {
         self.topics.get(name).map(|topic| &**topic)
@@ -187,6 +208,22 @@ mod tests {
         assert!(first.with_leader("t", 0, 2, 5).is_none());
         assert_eq!(first.with_leader("t", 0, 2, 6).expect("newer").leader("t", 0), Some((2, 6)));
         assert!(first.with_leader("t", 0, 9, 6).is_none(), "a node without an address is no use");
+    }
+
+    #[test]
+    fn leader_epochs_outlast_a_new_bootstrap_of_the_same_cluster() {
+        let of_topic = |id: u8, leader, epoch| {
+            let mut response = answer(leader, epoch);
+            response.topics[0].topic_id = Uuid::from_bytes([id; 16]);
+            response
+        };
+        let mut known = Metadata::default().of_answer(&of_topic(1, 1, 5));
+        known.forget_nodes();
+        let stale = of_topic(1, 2, 4);
+        assert_eq!(known.of_answer(&stale).leader("t", 0), None);
+        assert!(known.of_answer(&stale).lacks_leader_of(&stale));
+        assert_eq!(known.of_answer(&of_topic(1, 1, 5)).leader("t", 0), Some((1, 5)));
+        assert_eq!(known.of_answer(&of_topic(2, 2, 0)).leader("t", 0), Some((2, 0)), "another cluster's topic");
     }
 
     #[test]

@@ -17,6 +17,7 @@ mod refresh;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -29,8 +30,8 @@ use types::{ErrorCode, NodeId};
 pub(crate) use backoff::Backoff;
 pub(crate) use broker::Broker;
 pub(crate) use coordinator::{CoordinatorKind, NoCoordinator, refusal_of};
+pub(crate) use metadata::Metadata;
 pub use metadata::Node;
-pub(crate) use metadata::{Metadata, PartitionInfo};
 
 use crate::config::ClientConfig;
 use crate::connection::{Connection, Dialer, Peer, RequestError, ServerKind};
@@ -43,6 +44,8 @@ pub(crate) enum Purpose {
     Data,
     /// Group membership: a join waits for the others.
     Coordination,
+    /// A consumer's fetches, which the broker delays until it has records.
+    Fetch,
 }
 
 /// Topics whose metadata is kept.
@@ -93,6 +96,8 @@ struct Shared {
     /// What the last attempt to get metadata ended with.
     trouble: watch::Sender<Option<NoMetadata>>,
     wanted: Notify,
+    /// The last metadata was older than a leader epoch that the client has seen.
+    is_stale: AtomicBool,
     coordinators: Mutex<BTreeMap<(CoordinatorKind, String), NodeId>>,
 }
 
@@ -111,6 +116,7 @@ impl Cluster {
             metadata: watch::Sender::new(Arc::default()),
             trouble: watch::Sender::new(None),
             wanted: Notify::new(),
+            is_stale: AtomicBool::new(false),
             coordinators: Mutex::default(),
         });
         shared.fill_bootstrap_nodes();
@@ -193,6 +199,12 @@ impl Cluster {
     /// Asks for fresh metadata, without waiting.
     pub(crate) fn refresh(&self) {
         self.shared().wanted.notify_one();
+    }
+
+    /// Requests fresh metadata from a random broker, because the usual one has returned an outdated leader.
+    pub(crate) fn refresh_stale(&self) {
+        self.shared().is_stale.store(true, Ordering::Relaxed);
+        self.refresh();
     }
 
     /// Fresh metadata: one that was asked for after this call. Fails when the deadline passes, or at once where the addresses
@@ -316,17 +328,23 @@ impl Shared {
     }
 
     fn any_broker(&self) -> Broker {
+        self.least(Broker::load)
+    }
+
+    /// The broker for the next Metadata request. A broker that has lost the controller keeps returning old metadata,
+    /// so an open connection gets no preference after a stale response.
+    fn metadata_broker(&self) -> Broker {
+        if self.is_stale.swap(false, Ordering::Relaxed) { self.least(|_| ()) } else { self.any_broker() }
+    }
+
+    /// The broker with the lowest rank. Among equals the choice is left to chance, so that many clients spread.
+    fn least<R: Ord>(&self, rank: impl Fn(&Broker) -> R) -> Broker {
         let ids: BTreeSet<NodeId> = self.metadata.borrow().nodes.keys().copied().collect();
         let known: Vec<Broker> = ids.into_iter().filter_map(|id| self.broker(id, Purpose::Data).ok()).collect();
         let candidates = if known.is_empty() { self.bootstrap_nodes.lock().clone() } else { known };
-        self.least_loaded(candidates)
-    }
-
-    /// Among equals the choice is left to chance, so that many clients spread.
-    fn least_loaded(&self, candidates: Vec<Broker>) -> Broker {
         let best = candidates.into_iter().min_by_key(|broker| {
             let chance = self.random.next_u64();
-            (broker.pauses_until(), broker.load(), chance)
+            (broker.pauses_until(), rank(broker), chance)
         });
         best.expect("a configuration without addresses is refused when the client is made")
     }
@@ -345,16 +363,7 @@ impl Shared {
         tracing::info!(bootstrap = ?self.bootstrap, "no known broker can be reached: bootstrapping again");
         self.nodes.lock().clear();
         self.coordinators.lock().clear();
-        self.metadata.send_modify(|metadata| {
-            let changed = Arc::make_mut(metadata);
-            changed.nodes.clear();
-            for info in changed.topics.values_mut() {
-                // Leaders of a cluster that is perhaps another one: only the answer to come may say.
-                for partition in &mut Arc::make_mut(info).partitions {
-                    *partition = PartitionInfo::default();
-                }
-            }
-        });
+        self.metadata.send_modify(|metadata| Arc::make_mut(metadata).forget_nodes());
         self.fill_bootstrap_nodes();
     }
 }

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use runtime::Random;
@@ -40,7 +41,7 @@ pub(super) async fn keep_fresh(shared: Arc<Shared>) {
         let idle = idle_since.elapsed();
         let mut failures = 0;
         let is_news = loop {
-            let broker = shared.any_broker();
+            let broker = shared.metadata_broker();
             match ask(&shared, &broker).await {
                 Ok(answer) => {
                     progress.answered(&answer);
@@ -211,6 +212,7 @@ impl Shared {
         self.metadata.send_modify(|known| {
             let told = known.of_answer(answer);
             is_news = told.nodes != known.nodes || told.topics != known.topics;
+            self.is_stale.fetch_or(told.lacks_leader_of(answer), Ordering::Relaxed);
             *known = Arc::new(told);
         });
         self.trouble.send_replace(None);

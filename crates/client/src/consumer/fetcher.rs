@@ -119,6 +119,14 @@ impl Fetcher {
                 leaderless = true;
                 continue;
             };
+            let topic_id = metadata.topic(&partition.topic).map_or(Uuid::ZERO, |topic| topic.id);
+            reading.observe_topic(topic_id);
+            if reading.is_ahead_of(leader_epoch) {
+                // A deposed leader would return OFFSET_OUT_OF_RANGE, and the reset would rewind the group.
+                tracing::debug!(%partition, leader, leader_epoch, "the metadata is older than the position");
+                self.cluster.refresh_stale();
+                continue;
+            }
             if let Some(epoch) = reading.doubtful_epoch(leader_epoch) {
                 if !std::mem::replace(&mut reading.is_in_doubt, true) {
                     let (partition, serial) = (partition.clone(), reading.serial);
@@ -129,7 +137,6 @@ impl Fetcher {
             reading.preferred =
                 reading.preferred.filter(|(node, until)| *until > now && metadata.nodes.contains_key(node));
             let node = reading.preferred.map_or(leader, |(node, _)| node);
-            let topic_id = metadata.topic(&partition.topic).map_or(Uuid::ZERO, |topic| topic.id);
             let max_bytes = limit(self.config.max_partition_fetch_bytes);
             wanted
                 .entry(node)
@@ -188,7 +195,7 @@ impl Fetcher {
     }
 
     fn connect(&mut self, node: NodeId) {
-        let Ok(broker) = self.cluster.broker(node, Purpose::Data) else {
+        let Ok(broker) = self.cluster.broker(node, Purpose::Fetch) else {
             return self.cluster.refresh();
         };
         if let Some(entry) = self.brokers.get_mut(&node) {
@@ -441,11 +448,35 @@ mod tests {
 
     /// A cluster in which somebody leads partition 0 of `t` in this epoch.
     fn led_in(leader_epoch: i32) -> Metadata {
+        with_topic_id(Uuid::ZERO, leader_epoch)
+    }
+
+    fn with_topic_id(topic_id: Uuid, leader_epoch: i32) -> Metadata {
         let broker = Broker { node_id: 1, host: "h".into(), port: 1, ..Broker::default() };
         let partition = Led { leader_id: 1, leader_epoch, ..Led::default() };
-        let topic = Named { name: Some("t".into()), partitions: vec![partition], ..Named::default() };
+        let topic = Named { name: Some("t".into()), topic_id, partitions: vec![partition], ..Named::default() };
         let answer = MetadataResponse { brokers: vec![broker], topics: vec![topic], ..MetadataResponse::default() };
         Metadata::default().of_answer(&answer)
+    }
+
+    #[tokio::test]
+    async fn a_leader_older_than_the_position_gets_no_fetch() {
+        let [first, recreated] = [1, 2].map(|byte| Uuid::from_bytes([byte; 16]));
+        let config = Arc::new(ConsumerConfig::new("127.0.0.1:1"));
+        for (topic_id, epoch, fetches) in [(first, 3, true), (recreated, 0, true), (first, 1, false)] {
+            let cluster = Cluster::new(&config.client, &config.client.bootstrap_servers, ServerKind::Broker, false);
+            let ((answers, _answered), (events, _happened)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+            let mut fetcher = Fetcher::new(cluster.clone(), config.clone(), answers, events);
+            let reading = Reading::new(Position::At { offset: 150, epoch: Some(3) }, 0);
+            let mut readings = Readings::from([(TopicPartition::new("t", 0), reading)]);
+            cluster.learn(with_topic_id(first, 2));
+            fetcher.fetch(&mut readings);
+            assert!(fetcher.brokers.is_empty(), "the leader of epoch 2 is deposed");
+            cluster.learn(with_topic_id(topic_id, epoch));
+            fetcher.due = true;
+            fetcher.fetch(&mut readings);
+            assert_eq!(fetcher.brokers.contains_key(&1), fetches, "topic {topic_id}, epoch {epoch}");
+        }
     }
 
     #[tokio::test]

@@ -8,7 +8,7 @@
 //! ```
 
 use tokio::time::Instant;
-use types::{LeaderEpoch, NO_EPOCH, NodeId, Offset};
+use types::{LeaderEpoch, NO_EPOCH, NodeId, Offset, Uuid};
 
 use crate::admin::OffsetSpec;
 
@@ -45,6 +45,8 @@ pub(super) struct Reading {
     pub(super) preferred: Option<(NodeId, Instant)>,
     /// The epoch of the last leader that is known to have everything before the position.
     pub(super) valid_in: LeaderEpoch,
+    /// The id of the topic that the epochs belong to; zero before the first fetch.
+    topic_id: Uuid,
     /// A later one is being asked.
     pub(super) is_in_doubt: bool,
     /// Not asked again before this time.
@@ -64,6 +66,7 @@ impl Reading {
             log_start: None,
             preferred: None,
             valid_in: NO_EPOCH,
+            topic_id: Uuid::ZERO,
             is_in_doubt: false,
             not_before: None,
             committed: None,
@@ -76,6 +79,25 @@ impl Reading {
             Position::At { offset, .. } => Some(offset),
             _ => None,
         }
+    }
+
+    /// Drops the epochs if the topic was deleted and created again: a new topic starts at epoch 0.
+    pub(super) fn observe_topic(&mut self, topic_id: Uuid) {
+        let known = std::mem::replace(&mut self.topic_id, topic_id);
+        if known.is_zero() || known == topic_id {
+            return;
+        }
+        self.valid_in = NO_EPOCH;
+        if let Position::At { epoch, .. } = &mut self.position {
+            *epoch = None;
+        }
+    }
+
+    /// True if the position comes from a later leader than this one. This leader is deposed then (KIP-320).
+    pub(super) fn is_ahead_of(&self, leader_epoch: LeaderEpoch) -> bool {
+        // Without topic ids, a topic that was created again looks the same as a deposed leader.
+        let is_comparable = leader_epoch >= 0 && !self.topic_id.is_zero();
+        is_comparable && matches!(self.position, Position::At { epoch: Some(epoch), .. } if epoch > leader_epoch)
     }
 
     /// The epoch of the last record, where it is not certain that a leader of this epoch has that record.

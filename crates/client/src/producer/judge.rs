@@ -167,6 +167,7 @@ impl Sender {
                 created: whole.created,
                 attempts: 1,
                 state: BatchState::Retry(Instant::now()),
+                leader_epoch: whole.leader_epoch,
                 renumbered: whole.renumbered,
                 last_error: None,
                 _permit: whole._permit.clone(),

@@ -214,7 +214,8 @@ impl Sender {
         let partition = &self.windows[place].queue.partition;
         let leader = self.metadata.borrow().leader(&partition.topic, partition.partition);
         match leader {
-            Some((node, _)) => {
+            Some((node, epoch)) => {
+                self.windows[place].leader_epoch = epoch;
                 let leader = self.leaders.entry(node).or_default();
                 leader.active.push(place);
                 let full = leader.in_flight >= self.shared.config.max_in_flight;

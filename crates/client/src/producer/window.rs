@@ -16,6 +16,7 @@ use batch::increment_sequence;
 use bytes::Bytes;
 use runtime::Permit;
 use tokio::time::Instant;
+use types::{LeaderEpoch, NO_EPOCH};
 
 use super::accumulator::PartitionQueue;
 use super::error::SendError;
@@ -31,6 +32,8 @@ pub(super) struct SentBatch {
     pub(super) created: Instant,
     pub(super) attempts: u32,
     pub(super) state: BatchState,
+    /// The epoch of the leader that got the last attempt.
+    pub(super) leader_epoch: LeaderEpoch,
     /// Was its sequence number given anew after a change of the epoch?
     pub(super) renumbered: bool,
     /// What the last attempt failed with.
@@ -64,6 +67,8 @@ pub(super) struct Window {
     pub(super) in_transaction: bool,
     /// Is it on the list of a node, or of those without a leader?
     pub(super) listed: bool,
+    /// The epoch of the leader whose list it was last put on.
+    pub(super) leader_epoch: LeaderEpoch,
 }
 
 /// What may be sent next.
@@ -91,15 +96,17 @@ impl Window {
             unresolved: false,
             in_transaction: false,
             listed: false,
+            leader_epoch: NO_EPOCH,
         }
     }
 
     /// What may be sent, with at most so many batches under way.
     pub(super) fn next(&self, now: Instant, most: usize, identity: Identity) -> Next {
         if self.batches.iter().any(|batch| matches!(batch.state, BatchState::Retry(_))) {
-            return match self.batches.front().map(|batch| batch.state) {
-                Some(BatchState::Retry(at)) if at <= now => Next::Again,
-                Some(BatchState::Retry(at)) => Next::Later(at),
+            return match self.batches.front().map(|batch| (batch.state, batch.leader_epoch)) {
+                // The backoff protects the broker that failed. A new leader gets the batch at once (KIP-951).
+                Some((BatchState::Retry(at), tried)) if at <= now || tried < self.leader_epoch => Next::Again,
+                Some((BatchState::Retry(at), _)) => Next::Later(at),
                 _ => Next::Blocked,
             };
         }
@@ -213,6 +220,7 @@ mod tests {
             created: Instant::now(),
             attempts: 1,
             state,
+            leader_epoch: window.leader_epoch,
             renumbered: false,
             last_error: None,
             _permit: Arc::new(permit),
@@ -235,6 +243,17 @@ mod tests {
         window.acknowledged(&first, Some(40));
         assert_eq!(window.next(later, 5, US), Next::Again);
         assert!(window.is_next_acknowledged(2) && !window.is_next_acknowledged(3));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_leader_ends_the_retry_backoff() {
+        let (mut window, now) = (window(), Instant::now());
+        let later = now + Duration::from_millis(100);
+        window.leader_epoch = 4;
+        send(&mut window, 1, 2, BatchState::Retry(later));
+        assert_eq!(window.next(now, 5, US), Next::Later(later));
+        window.leader_epoch = 5;
+        assert_eq!(window.next(now, 5, US), Next::Again);
     }
 
     #[tokio::test]

@@ -41,8 +41,10 @@ impl Sender {
         let most = self.shared.config.max_in_flight;
         match self.windows[place].next(now, most, identity) {
             Next::Again => {
-                let front = self.windows[place].batches.front_mut()?;
+                let window = &mut self.windows[place];
+                let front = window.batches.front_mut()?;
                 front.state = BatchState::Sent;
+                front.leader_epoch = window.leader_epoch;
                 front.attempts += 1;
                 Some((front.serial, front.bytes.len()))
             }
@@ -95,6 +97,7 @@ impl Sender {
             created,
             attempts: 1,
             state: BatchState::Sent,
+            leader_epoch: window.leader_epoch,
             renumbered: false,
             last_error: None,
             _permit: Arc::new(permit),
