@@ -10,10 +10,11 @@
 //! A failover only changes timing. The pre-vote is never skipped and the voting rules stay the same. While it lasts:
 //!
 //! - A follower grants pre-votes.
-//! - A voter that rejects a pre-vote is asked again after the retry backoff, because it may not have noticed the loss yet.
+//! - A voter that rejects a pre-vote is asked again after the retry backoff, because it may not have noticed the loss
+//!   yet.
 //! - Of two voters whose pre-votes cross, the one with the shorter log or the higher id stops its round.
-//! - An election round times out after about `ROUND_TIMEOUT_MS`. Each further round gets more time, so that slow disks and
-//!   networks can complete one.
+//! - An election round times out after about `ROUND_TIMEOUT_MS`. Each further round gets more time, so that slow disks
+//!   and networks can complete one.
 //! - Fetches go to the leader and to all bootstrap servers in parallel and are not parked, so that an unresponsive node
 //!   does not delay the discovery of the new leader.
 //!
@@ -28,7 +29,8 @@ use types::{LeaderEpoch, NodeId};
 use crate::quorum::Quorum;
 use crate::role::Role;
 
-/// The delay between the pre-votes of two voters of adjacent rank. It exceeds a typical fsync, which avoids split votes.
+/// The delay between the pre-votes of two voters of adjacent rank. It exceeds a typical fsync, which avoids split
+/// votes.
 pub(crate) const RANK_STEP_MS: i64 = 20;
 /// How long a voter waits for a suspected leader that neither responds nor refuses the connection.
 const PROBE_TIMEOUT_MS: i64 = 40;

@@ -90,8 +90,8 @@ pub enum Input {
         /// The epoch.
         epoch: LeaderEpoch,
     },
-    /// A hint that the leader is down: it refused a connection. The replica looks for a new leader without waiting for the
-    /// fetch timeout. The hint may be repeated, late or false. It is ignored for another epoch or leader.
+    /// A hint that the leader is down: it refused a connection. The replica looks for a new leader without waiting for
+    /// the fetch timeout. The hint may be repeated, late or false. It is ignored for another epoch or leader.
     ///
     /// The replica checks the hint with a fetch. The driver should report the failure of that request without delay.
     LeaderLost {

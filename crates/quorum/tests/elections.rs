@@ -493,3 +493,15 @@ fn snapshot_point_has_the_epoch_and_voters_of_its_last_record() {
         assert_eq!(point(end), None, "end offset {end}");
     }
 }
+
+#[test]
+fn false_hint_during_a_snapshot_download_restarts_the_download() {
+    let mut script = following(&[1, 2, 3], 2);
+    let offer = quorum::message::FetchResponse { snapshot: Some(SnapshotId::new(50, 1)), ..fetched(2, 1, None) };
+    script.answer(2, Ok(quorum::message::Response::Fetch(offer.clone())));
+    assert_eq!(script.step(Input::LeaderLost { epoch: 1, leader_id: 2 }), ["send fetch e1 0/0 to 2"]);
+    assert_eq!(
+        script.answer(2, Ok(quorum::message::Response::Fetch(offer))),
+        ["abandon snapshot 50/1", "begin snapshot 50/1", "send fetch-snapshot e1 at 0 to 2"]
+    );
+}

@@ -126,7 +126,8 @@ impl<'c> Draft<'c> {
         set.map_or(self.options.unclean_leader_election, |value| value.trim().eq_ignore_ascii_case("true"))
     }
 
-    /// A change of a partition, to be filled in; it elects uncleanly where the topic allows it and no suspect is awaited.
+    /// A change of a partition, to be filled in; it elects uncleanly where the topic allows it and no suspect is
+    /// awaited.
     pub fn change<'d>(&'d self, topic: &'d Topic, number: i32, partition: &'d Partition) -> PartitionChange<'d> {
         PartitionChange::new(self, topic, number, partition)
     }

@@ -1,8 +1,9 @@
 //! Hints: reports that a broker is down before its session has expired, for example because its connections closed.
 //!
-//! A hint may be false. It fences the broker at once, but it never causes an unclean election. Until its session would have
-//! expired the broker is a *suspect*, and a partition that it could lead without data loss waits for it. Only an explicit
-//! unclean election or unregistration overrides that. A heartbeat unfences a suspect like any other fenced broker.
+//! A hint may be false. It fences the broker at once, but it never causes an unclean election. Until its session would
+//! have expired the broker is a *suspect*, and a partition that it could lead without data loss waits for it. Only an
+//! explicit unclean election or unregistration overrides that. A heartbeat unfences a suspect like any other fenced
+//! broker.
 //!
 //! A hint is ignored:
 //!
@@ -108,8 +109,8 @@ impl Hints {
     }
 }
 
-/// The replicas that have the most of a partition's records: ISR, eligible leader replicas and the last known leader. If
-/// all three are empty, any replica may be the one.
+/// The replicas that have the most of a partition's records: ISR, eligible leader replicas and the last known leader.
+/// If all three are empty, any replica may be the one.
 pub(super) fn best_replicas(partition: &Partition) -> impl Iterator<Item = NodeId> + '_ {
     let known = [&partition.isr, &partition.eligible_leader_replicas, &partition.last_known_elr];
     let fallback = known.iter().all(|replicas| replicas.is_empty()).then_some(&partition.replicas);

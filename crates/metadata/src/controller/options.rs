@@ -16,8 +16,8 @@ pub struct ControllerOptions {
     pub cluster_id: Str,
     /// The id of the node this controller runs on.
     pub node_id: NodeId,
-    /// The incarnation id of the broker in this controller's own process, if there is one. That broker replaces an earlier
-    /// registration of `node_id` without waiting for its session to expire.
+    /// The incarnation id of the broker in this controller's own process, if there is one. That broker replaces an
+    /// earlier registration of `node_id` without waiting for its session to expire.
     pub own_incarnation_id: Option<Uuid>,
     /// Partitions of a topic that asks for -1: `num.partitions`.
     pub default_partitions: i32,

@@ -7,8 +7,8 @@
 //! An id with a live session is refused to another process. A process that brings one of the earlier one's log directories is
 //! the same broker started again, for directories are locked by the process that uses them: it takes over at once.
 //!
-//! A broker that only a hint has fenced keeps its id until its session would have expired. Otherwise a false hint would let a
-//! process with empty directories take the place of the last replica that has all records.
+//! A broker that only a hint has fenced keeps its id until its session would have expired. Otherwise a false hint would
+//! let a process with empty directories take the place of the last replica that has all records.
 
 use machine::Now;
 use records::MetadataRecord;

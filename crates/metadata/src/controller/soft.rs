@@ -41,8 +41,9 @@ pub(super) struct Session {
 impl Session {
     /// The offset that the broker must have read to be caught up.
     ///
-    /// The image does not keep the offset of a registration, so an upper bound replaces an unknown one. The broker epoch is
-    /// the offset of the first record written with the registration, and at most one record per partition comes before it.
+    /// The image does not keep the offset of a registration, so an upper bound replaces an unknown one. The broker
+    /// epoch is the offset of the first record written with the registration, and at most one record per partition
+    /// comes before it.
     pub fn registration_offset(&mut self, image: &ClusterImage, next_offset: Offset) -> Offset {
         let latest = self.epoch.saturating_add(image.partition_count() as Offset);
         *self.registration_offset.get_or_insert(latest.min(next_offset.saturating_sub(1)).max(self.epoch))

@@ -133,8 +133,8 @@ impl Quorum {
         true
     }
 
-    /// A pre-vote was rejected during a failover. A rejection by the suspected leader shows that the hint was false. Any
-    /// other voter is asked again after the retry backoff.
+    /// A pre-vote was rejected during a failover. A rejection by the suspected leader shows that the hint was false.
+    /// Any other voter is asked again after the retry backoff.
     fn on_failover_rejection(&mut self, now: Now, from: NodeId, out: &mut Vec<Output>) -> bool {
         let leader_is_alive = self.suspects(from);
         if leader_is_alive {

@@ -62,8 +62,8 @@ impl Quorum {
         }
     }
 
-    /// Sends each of `servers` that is ready a fetch that is not parked. The first successful response ends the failover
-    /// and with it the wait for the others.
+    /// Sends each of `servers` that is ready a fetch that is not parked. The first successful response ends the
+    /// failover and with it the wait for the others.
     pub(crate) fn probe(&mut self, now: Now, servers: Vec<Destination>, out: &mut Vec<Output>) {
         if self.may_fetch() {
             for server in servers {

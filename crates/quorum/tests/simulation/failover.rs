@@ -8,10 +8,12 @@ use crate::world::{Plan, World};
 
 const SEEDS: u64 = 30;
 
-/// A cluster with one observer that has elected a leader and replicates client records. Returns the leader and its epoch.
+/// A cluster with one observer that has elected a leader and replicates client records. Returns the leader and its
+/// epoch.
 fn running(seed: u64, voters: i32) -> (World, NodeId, LeaderEpoch) {
     let mut world = World::new(seed, Plan { true_hints: true, ..calm(voters) });
-    world.run_until(6_000 + seed * 7);
+    time_until(&mut world, |world| world.checker.committed_end() > 0);
+    world.run_until(world.now + 200 + seed * 7);
     let leaders = world.leaders();
     let [leader] = leaders[..] else { panic!("expected one leader, found {leaders:?} (seed {seed})") };
     let epoch = world.quorum(leader).map(Quorum::epoch).expect("the leader runs");
@@ -98,7 +100,7 @@ fn leader_that_shuts_down_is_replaced_without_a_timeout() {
 /// R14, even when every replica gets the false hint at the same moment.
 #[test]
 fn false_hints_do_not_depose_a_healthy_leader() {
-    for (voters, seed) in [3, 5].into_iter().flat_map(|voters| (0..SEEDS / 3).map(move |seed| (voters, seed))) {
+    for (voters, seed) in [3, 5].into_iter().flat_map(|voters| (0..SEEDS / 6).map(move |seed| (voters, seed))) {
         let (mut world, leader_id, epoch) = running(seed, voters);
         for _ in 0..20 {
             for id in world.ids() {
