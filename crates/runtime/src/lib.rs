@@ -21,7 +21,7 @@ mod thread;
 pub use budget::{Budget, Permit};
 pub use clock::Clock;
 pub use descriptors::Descriptors;
-pub use disk::{Disk, Entry, Fault, File, Lock, Open, SimulatedDisk, Space};
+pub use disk::{Disk, Entry, Fault, File, FileStamp, Lock, Open, SimulatedDisk, Space};
 pub use host::{Usage, host_name, machine_memory_bytes, open_file_limit, raise_open_file_limit, resident_bytes};
 pub use names::{HostName, look_up};
 pub use port::Port;

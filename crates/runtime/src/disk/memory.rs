@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
 
-use super::{Entry, Open};
+use super::{Entry, FileStamp, Open};
 
 #[derive(Debug, Default)]
 pub(super) struct MemoryDisk {
@@ -19,10 +19,14 @@ pub(super) struct MemoryDisk {
 struct Names {
     files: BTreeMap<PathBuf, Arc<MemoryFile>>,
     directories: BTreeSet<PathBuf>,
+    files_created: u64,
 }
 
-#[derive(Debug, Default)]
-pub(super) struct MemoryFile(RwLock<Vec<u8>>);
+#[derive(Debug)]
+pub(super) struct MemoryFile {
+    id: u64,
+    content: RwLock<Vec<u8>>,
+}
 
 /// A held lock; gives the name free when dropped.
 #[derive(Debug)]
@@ -50,22 +54,20 @@ impl MemoryDisk {
             (None, Open::Read | Open::ReadWrite) => Err(missing(path)),
             (None, Open::Create | Open::CreateNew) => {
                 names.require_parent(path)?;
-                let file = Arc::new(MemoryFile::default());
-                names.files.insert(path.to_owned(), file.clone());
-                Ok(file)
+                Ok(names.create(path, Vec::new()))
             }
         }
     }
 
     pub(super) fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         let names = self.names.lock();
-        Ok(names.files.get(path).ok_or_else(|| missing(path))?.0.read().clone())
+        Ok(names.files.get(path).ok_or_else(|| missing(path))?.content.read().clone())
     }
 
     pub(super) fn write(&self, path: &Path, content: &[u8]) -> io::Result<()> {
         let mut names = self.names.lock();
         names.require_parent(path)?;
-        names.files.insert(path.to_owned(), Arc::new(MemoryFile(RwLock::new(content.to_vec()))));
+        names.create(path, content.to_vec());
         Ok(())
     }
 
@@ -77,21 +79,20 @@ impl MemoryDisk {
         Ok(())
     }
 
-    pub(super) fn list(&self, path: &Path) -> io::Result<Vec<Entry>> {
+    pub(super) fn list(&self, path: &Path) -> io::Result<Vec<(Entry, FileStamp)>> {
         let names = self.names.lock();
         if !names.directories.contains(path) {
             return Err(missing(path));
         }
-        let name_of = |child: &Path| -> Option<String> {
-            (child.parent() == Some(path)).then(|| child.file_name()?.to_str().map(str::to_owned)).flatten()
+        let entry = |child: &Path, is_dir: bool, length: u64, id: u64| {
+            let name = child.file_name().filter(|_| child.parent() == Some(path))?.to_str()?.to_owned();
+            Some((Entry { name, is_dir, length }, FileStamp { id, modified_ns: 0 }))
         };
-        let directories =
-            names.directories.iter().filter_map(|child| Some(Entry { name: name_of(child)?, is_dir: true, length: 0 }));
-        let files = names
-            .files
-            .iter()
-            .filter_map(|(child, file)| Some(Entry { name: name_of(child)?, is_dir: false, length: file.len() }));
-        Ok(directories.chain(files).collect())
+        // Paths are ordered by component, so everything below a directory follows it without a gap.
+        let directories = names.directories.range(path.to_owned()..).take_while(|child| child.starts_with(path));
+        let files = names.files.range(path.to_owned()..).take_while(|(child, _)| child.starts_with(path));
+        let directories = directories.filter_map(|child| entry(child, true, 0, 0));
+        Ok(directories.chain(files.filter_map(|(child, file)| entry(child, false, file.len(), file.id))).collect())
     }
 
     pub(super) fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -141,6 +142,13 @@ impl MemoryDisk {
 }
 
 impl Names {
+    fn create(&mut self, path: &Path, content: Vec<u8>) -> Arc<MemoryFile> {
+        self.files_created += 1;
+        let file = Arc::new(MemoryFile { id: self.files_created, content: RwLock::new(content) });
+        self.files.insert(path.to_owned(), file.clone());
+        file
+    }
+
     fn require_parent(&self, path: &Path) -> io::Result<()> {
         match path.parent() {
             Some(parent) if !self.directories.contains(parent) => Err(missing(parent)),
@@ -151,7 +159,7 @@ impl Names {
 
 impl MemoryFile {
     pub(super) fn read_at(&self, buffer: &mut [u8], offset: u64) -> usize {
-        let content = self.0.read();
+        let content = self.content.read();
         let Some(rest) = usize::try_from(offset).ok().and_then(|offset| content.get(offset..)) else { return 0 };
         let count = rest.len().min(buffer.len());
         buffer[..count].copy_from_slice(&rest[..count]);
@@ -159,7 +167,7 @@ impl MemoryFile {
     }
 
     pub(super) fn write_all_at(&self, pieces: &[IoSlice<'_>], offset: u64) {
-        let mut content = self.0.write();
+        let mut content = self.content.write();
         let mut position = offset as usize;
         if content.len() < position {
             content.resize(position, 0);
@@ -173,10 +181,10 @@ impl MemoryFile {
     }
 
     pub(super) fn set_len(&self, length: u64) {
-        self.0.write().resize(length as usize, 0);
+        self.content.write().resize(length as usize, 0);
     }
 
     pub(super) fn len(&self) -> u64 {
-        self.0.read().len() as u64
+        self.content.read().len() as u64
     }
 }

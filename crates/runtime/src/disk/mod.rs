@@ -1,5 +1,6 @@
 //! Files and directories: the operating system's, a disk in memory, or one that simulates power cuts and failures.
 
+mod lock;
 mod memory;
 mod os;
 mod simulated;
@@ -49,6 +50,15 @@ pub struct Entry {
     pub is_dir: bool,
     /// Length in bytes; 0 for directories.
     pub length: u64,
+}
+
+/// Changes when a file is replaced or written, so that a caller can detect both without reading the file.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FileStamp {
+    /// The inode number.
+    pub id: u64,
+    /// The modification time in nanoseconds since 1970. Always 0 on a disk in memory, which has no clock.
+    pub modified_ns: i64,
 }
 
 /// Room on the file system that holds a path.
@@ -172,12 +182,17 @@ impl Disk {
 
     /// What a directory holds, sorted by name.
     pub fn list(&self, path: &Path) -> io::Result<Vec<Entry>> {
+        Ok(self.list_with_stamps(path)?.into_iter().map(|(entry, _)| entry).collect())
+    }
+
+    /// Like [`Disk::list`], with the stamp of each file.
+    pub fn list_with_stamps(&self, path: &Path) -> io::Result<Vec<(Entry, FileStamp)>> {
         let mut entries = match &self.0 {
             Kind::Os => os::list(path)?,
             Kind::Memory(disk) => disk.list(path)?,
             Kind::Simulated(disk) => disk.list(path)?,
         };
-        entries.sort_by(|a, b| a.name.cmp(&b.name));
+        entries.sort_by(|(a, _), (b, _)| a.name.cmp(&b.name));
         Ok(entries)
     }
 
@@ -238,7 +253,7 @@ impl Disk {
     /// Locks a file, making it when missing. `None`: somebody else holds it.
     pub fn lock(&self, path: &Path) -> io::Result<Option<Lock>> {
         Ok(match &self.0 {
-            Kind::Os => os::lock(path)?.map(|file| Lock(LockKind::Os(file))),
+            Kind::Os => lock::lock(path)?.map(|file| Lock(LockKind::Os(file))),
             Kind::Memory(disk) => disk.lock(path)?.map(|held| Lock(LockKind::Memory(held))),
             Kind::Simulated(disk) => disk.lock(path)?.map(|held| Lock(LockKind::Simulated(held))),
         })
@@ -369,7 +384,10 @@ mod tests {
         file.set_len(5).unwrap();
         assert_eq!(file.len().unwrap(), 5);
         disk.write_durably(&dir.join("b"), b"1").unwrap();
+        let before = disk.list_with_stamps(&dir).unwrap();
         disk.write_replacing(&dir.join("b"), b"22").unwrap();
+        let after = disk.list_with_stamps(&dir).unwrap();
+        assert!(before[0] == after[0] && before[1].1 != after[1].1, "only the replaced file has a new stamp");
         let names: Vec<_> = disk.list(&dir).unwrap().into_iter().map(|e| (e.name, e.is_dir, e.length)).collect();
         assert_eq!(names, [("a.log".to_owned(), false, 5), ("b".to_owned(), false, 2)]);
         let moved = root.join("moved");

@@ -1,12 +1,12 @@
 //! Files of the operating system.
 
-use std::fs::{DirEntry, File, OpenOptions};
+use std::fs::{DirEntry, File, Metadata, OpenOptions};
 use std::io::{self, IoSlice, Write};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-use super::{Entry, Open, Space};
+use super::{Entry, FileStamp, Open, Space};
 
 /// At most this many pieces go into one vectored write: Linux refuses more (IOV_MAX).
 const MAX_PIECES: usize = 1024;
@@ -155,26 +155,30 @@ impl OsFile {
     }
 }
 
-pub(super) fn list(path: &Path) -> io::Result<Vec<Entry>> {
+pub(super) fn list(path: &Path) -> io::Result<Vec<(Entry, FileStamp)>> {
     let mut entries = Vec::new();
     for entry in std::fs::read_dir(path)? {
         let entry = entry?;
         let Ok(name) = entry.file_name().into_string() else { continue };
         // A file may vanish between listing and looking: then it is not there.
-        let Ok(length) = length_of_file(&entry) else { continue };
-        entries.push(Entry { name, is_dir: length.is_none(), length: length.unwrap_or(0) });
+        let Ok(file) = metadata_of_file(&entry) else { continue };
+        let stamp = file.as_ref().map_or_else(FileStamp::default, |file| FileStamp {
+            id: file.ino(),
+            modified_ns: file.mtime().wrapping_mul(1_000_000_000).wrapping_add(file.mtime_nsec()),
+        });
+        entries.push((Entry { name, is_dir: file.is_none(), length: file.map_or(0, |file| file.len()) }, stamp));
     }
     Ok(entries)
 }
 
 /// `None` for a directory. A link counts as what it leads to; only for that the whole path is walked again.
-fn length_of_file(entry: &DirEntry) -> io::Result<Option<u64>> {
+fn metadata_of_file(entry: &DirEntry) -> io::Result<Option<Metadata>> {
     let metadata = match entry.file_type()? {
         kind if kind.is_dir() => return Ok(None),
         kind if kind.is_symlink() => std::fs::metadata(entry.path())?,
         _ => entry.metadata()?,
     };
-    Ok((!metadata.is_dir()).then_some(metadata.len()))
+    Ok((!metadata.is_dir()).then_some(metadata))
 }
 
 pub(super) fn replace(path: &Path, content: &[u8], durably: bool) -> io::Result<()> {
@@ -202,13 +206,4 @@ pub(super) fn sync_dir(path: &Path) -> io::Result<()> {
 pub(super) fn free_space(path: &Path) -> io::Result<Space> {
     let status = rustix::fs::statvfs(path)?;
     Ok(Space { total: status.f_blocks * status.f_frsize, available: status.f_bavail * status.f_frsize })
-}
-
-pub(super) fn lock(path: &Path) -> io::Result<Option<File>> {
-    let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
-    match file.try_lock() {
-        Ok(()) => Ok(Some(file)),
-        Err(std::fs::TryLockError::WouldBlock) => Ok(None),
-        Err(std::fs::TryLockError::Error(error)) => Err(error),
-    }
 }

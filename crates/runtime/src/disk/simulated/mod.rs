@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::{Disk, Entry, Kind, Open, Space};
+use super::{Disk, Entry, FileStamp, Kind, Open, Space};
 use chance::{Chance, Loss};
 use content::Content;
 pub(super) use file::SimulatedFile;
@@ -326,10 +326,14 @@ impl SimulatedDisk {
         Ok(())
     }
 
-    pub(super) fn list(&self, path: &Path) -> io::Result<Vec<Entry>> {
+    pub(super) fn list(&self, path: &Path) -> io::Result<Vec<(Entry, FileStamp)>> {
         self.read_state(|state| {
             let id = state.names.find(path)?;
-            Ok(state.names.entries(id).map(|(name, id)| state.entry(name, id)).collect())
+            Ok(state
+                .names
+                .entries(id)
+                .map(|(name, id)| (state.entry(name, id), FileStamp { id: id as u64, modified_ns: 0 }))
+                .collect())
         })
     }
 
@@ -363,7 +367,7 @@ impl SimulatedDisk {
     }
 
     pub(super) fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        for entry in self.list(path)? {
+        for (entry, _) in self.list(path)? {
             let path = path.join(&entry.name);
             if entry.is_dir { self.remove_dir_all(&path)? } else { self.remove_file(&path)? }
         }
