@@ -25,6 +25,8 @@ pub struct BatchBuilder {
     base_timestamp: i64,
     max_timestamp: i64,
     count: i32,
+    /// Offset delta of the next record.
+    next_delta: i32,
     overflow: bool,
     /// Room for the header, then the records: a batch that is not compressed is finished where it was built.
     bytes: Vec<u8>,
@@ -44,6 +46,7 @@ impl BatchBuilder {
             base_timestamp: types::NO_TIMESTAMP,
             max_timestamp: types::NO_TIMESTAMP,
             count: 0,
+            next_delta: 0,
             overflow: false,
             bytes: Vec::new(),
         }
@@ -119,8 +122,8 @@ impl BatchBuilder {
         self.max_timestamp = self.max_timestamp.max(timestamp_ms);
         let timestamp_delta = timestamp_ms.wrapping_sub(self.base_timestamp);
         let header_count = headers.clone().count();
-        let length = record_length(timestamp_delta, self.count, key, value, headers.clone());
-        if self.bytes.len() + length > i32::MAX as usize - 16 || self.count == i32::MAX {
+        let length = record_length(timestamp_delta, self.next_delta, key, value, headers.clone());
+        if self.bytes.len() + length > i32::MAX as usize - 16 || self.next_delta == i32::MAX {
             self.overflow = true;
             return self;
         }
@@ -129,7 +132,7 @@ impl BatchBuilder {
         put_varint(output, length as i64);
         output.push(0);
         put_varint(output, timestamp_delta);
-        put_varint(output, i64::from(self.count));
+        put_varint(output, i64::from(self.next_delta));
         put_field(output, key);
         put_field(output, value);
         put_varint(output, header_count as i64);
@@ -138,7 +141,17 @@ impl BatchBuilder {
             put_field(output, value);
         }
         self.count += 1;
+        self.next_delta += 1;
         self
+    }
+
+    /// Gives the next record this offset, which leaves a gap as compaction does. The caller must then append a record.
+    /// Returns false if the offset is taken or too far from the base offset.
+    pub(crate) fn skip_to(&mut self, offset: i64) -> bool {
+        let delta = offset.checked_sub(self.base_offset).and_then(|delta| i32::try_from(delta).ok());
+        let Some(delta) = delta.filter(|&delta| delta >= self.next_delta) else { return false };
+        self.next_delta = delta;
+        true
     }
 
     /// The batch that ends the transaction of this producer in a partition: one marker, not yet with its offset.
@@ -173,7 +186,7 @@ impl BatchBuilder {
         headers: impl Iterator<Item = (&'h [u8], Option<&'h [u8]>)> + Clone,
     ) -> usize {
         let base = if self.count == 0 { timestamp_ms } else { self.base_timestamp };
-        let length = record_length(timestamp_ms.wrapping_sub(base), self.count, key, value, headers);
+        let length = record_length(timestamp_ms.wrapping_sub(base), self.next_delta, key, value, headers);
         varint_length(length as i64) + length
     }
 
@@ -207,7 +220,7 @@ impl BatchBuilder {
                 | flag(self.timestamp_type == TimestampType::LogAppendTime, TIMESTAMP_TYPE_BIT)
                 | flag(self.transactional, TRANSACTIONAL_BIT)
                 | flag(self.control, CONTROL_BIT),
-            last_offset_delta: self.count - 1,
+            last_offset_delta: self.next_delta - 1,
             base_timestamp: self.base_timestamp,
             max_timestamp: self.max_timestamp,
             producer_id: self.producer.0,

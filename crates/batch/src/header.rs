@@ -1,6 +1,8 @@
 //! The 61 bytes before the records: where each field lies, getters, and the patches a leader makes.
 
 use crate::codec::Codec;
+use crate::error::BatchError;
+use crate::legacy;
 
 /// Bytes before the records.
 pub const HEADER_LENGTH: usize = 61;
@@ -55,6 +57,39 @@ impl Header {
     /// The header in these bytes; any bytes are one, [`crate::BatchView`] checks.
     pub const fn from_bytes(bytes: [u8; HEADER_LENGTH]) -> Header {
         Header(bytes)
+    }
+
+    /// The header of the stored batch that starts in these bytes, in any record format. The first [`HEADER_LENGTH`]
+    /// bytes are enough.
+    ///
+    /// A message of format 0 or 1 is described as a batch of one record without a producer or a leader epoch. The base
+    /// offset of a compressed one is the offset of its last record, because only decompression reveals the first.
+    #[inline]
+    pub fn parse_stored(bytes: &[u8]) -> Result<Header, BatchError> {
+        if legacy::is_legacy(bytes) {
+            return legacy::header(bytes);
+        }
+        let Some(header) = bytes.first_chunk::<HEADER_LENGTH>().map(|header| Header(*header)) else {
+            return Err(BatchError::Incomplete { needed: HEADER_LENGTH, available: bytes.len() });
+        };
+        if header.magic() != MAGIC {
+            return Err(BatchError::Magic(header.magic()));
+        }
+        if header.size() < HEADER_LENGTH {
+            return Err(BatchError::Length(header.length()));
+        }
+        Ok(header)
+    }
+
+    /// Returns true for a message of record format 0 or 1. [`Header::as_bytes`] then differs from the stored bytes.
+    pub fn is_legacy(&self) -> bool {
+        matches!(self.magic(), 0 | 1)
+    }
+
+    pub(crate) fn with_format(mut self, magic: i8, crc: u32) -> Header {
+        self.put(MAGIC_AT, magic.to_be_bytes());
+        self.put(CRC_AT, crc.to_be_bytes());
+        self
     }
 
     /// The bytes to write.

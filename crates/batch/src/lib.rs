@@ -10,6 +10,9 @@
 //! `length` counts what follows it. The CRC-32C covers attributes up to the end, so a leader patches base offset and
 //! leader epoch without touching the records. [`validate_produce`] is the door for what clients send, [`Batches`] walks
 //! stored bytes, [`Records`] reads the records inside, [`BatchBuilder`] makes new batches.
+//!
+//! Old segments may contain record formats 0 and 1. [`BatchView::parse_stored`] and [`Batches::stored`] accept them, and
+//! [`BatchView::upgraded`] converts them to format 2.
 
 mod build;
 mod codec;
@@ -17,6 +20,7 @@ mod control;
 mod convert;
 mod error;
 mod header;
+mod legacy;
 mod record;
 mod retain;
 mod validate;

@@ -96,6 +96,7 @@ pub fn walk_records(
     limit: DecompressionLimit,
     mut visit: impl FnMut(i32, RecordView<'_>, usize) -> ControlFlow<()>,
 ) -> Result<(), BatchError> {
+    batch.check_current_format()?;
     let codec = batch.codec().map_err(BatchError::UnknownCodec)?;
     let mut frames = Frames::new(codec, batch.body(), limit)?;
     for index in 0..batch.count() {
@@ -255,9 +256,13 @@ impl Records {
         Records::with_limit(batch, DecompressionLimit::for_stored(batch.len()))
     }
 
-    /// The records of the batch at the beginning of these bytes, unpacked within this limit.
+    /// The records of the batch at the beginning of these bytes, unpacked within this limit. Record formats 0 and 1
+    /// are converted to format 2 first.
     pub fn with_limit(batch: &Bytes, limit: DecompressionLimit) -> Result<Records, BatchError> {
-        let view = BatchView::parse(batch)?;
+        let view = BatchView::parse_stored(batch)?;
+        if let Some(upgraded) = view.upgraded(limit)? {
+            return Records::with_limit(&upgraded, limit);
+        }
         let rest = match view.codec().map_err(BatchError::UnknownCodec)? {
             Codec::None => batch.slice(HEADER_LENGTH..view.bytes().len()),
             codec => Unpacker::new(codec, view.body(), limit)?.read_to_end()?.into(),

@@ -54,6 +54,7 @@ pub struct UnpackedRecords(Vec<u8>);
 impl UnpackedRecords {
     /// The encoded records of the batch, one behind the other.
     pub fn of<'a>(&'a mut self, batch: &BatchView<'a>, limit: DecompressionLimit) -> Result<&'a [u8], BatchError> {
+        batch.check_current_format()?;
         let codec = batch.codec().map_err(BatchError::UnknownCodec)?;
         if codec == Codec::None {
             return Ok(batch.body());

@@ -2,8 +2,12 @@
 
 use std::ops::Deref;
 
+use bytes::Bytes;
+
+use crate::codec::DecompressionLimit;
 use crate::error::BatchError;
 use crate::header::{HEADER_LENGTH, Header, LENGTH_AT, LOG_OVERHEAD, MAGIC, MAGIC_AT};
+use crate::legacy;
 
 /// One whole batch: the header's fields through `Deref`, and the bytes. Its length and magic are checked, nothing else.
 #[derive(Clone, Copy)]
@@ -25,6 +29,30 @@ impl<'a> BatchView<'a> {
         Ok(BatchView { header: Header::from_bytes(*header), bytes })
     }
 
+    /// Like [`BatchView::parse`], but also accepts record formats 0 and 1. See [`Header::parse_stored`] for their header.
+    /// To read their records, convert them with [`BatchView::upgraded`].
+    pub fn parse_stored(bytes: &'a [u8]) -> Result<BatchView<'a>, BatchError> {
+        if !legacy::is_legacy(bytes) {
+            return BatchView::parse(bytes);
+        }
+        let header = legacy::header(bytes)?;
+        match bytes.get(..header.size()) {
+            Some(bytes) => Ok(BatchView { header, bytes }),
+            None => Err(BatchError::Incomplete { needed: header.size(), available: bytes.len() }),
+        }
+    }
+
+    /// Converts a message of format 0 or 1 to a batch of format 2 with the same records and offsets. Returns `None` if
+    /// the batch has format 2 already.
+    pub fn upgraded(&self, limit: DecompressionLimit) -> Result<Option<Bytes>, BatchError> {
+        self.is_legacy().then(|| legacy::upgrade(self, limit)).transpose()
+    }
+
+    /// Fails for record formats 0 and 1, whose body does not consist of records of format 2.
+    pub(crate) fn check_current_format(&self) -> Result<(), BatchError> {
+        if self.is_legacy() { Err(BatchError::OldFormat(self.magic())) } else { Ok(()) }
+    }
+
     /// The whole batch.
     pub fn bytes(&self) -> &'a [u8] {
         self.bytes
@@ -35,9 +63,9 @@ impl<'a> BatchView<'a> {
         &self.header
     }
 
-    /// The records, compressed if the batch is.
+    /// The records, compressed if the batch is. For formats 0 and 1, the whole message.
     pub fn body(&self) -> &'a [u8] {
-        &self.bytes[HEADER_LENGTH..]
+        if self.is_legacy() { self.bytes } else { &self.bytes[HEADER_LENGTH..] }
     }
 
     /// Does the stored CRC fit the bytes?
@@ -53,6 +81,9 @@ impl<'a> BatchView<'a> {
     }
 
     fn computed_crc(&self) -> u32 {
+        if self.is_legacy() {
+            return legacy::compute_crc(self.bytes);
+        }
         crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, &self.bytes[crate::header::ATTRIBUTES_AT..]) as u32
     }
 }
@@ -95,12 +126,18 @@ fn batch_size(bytes: &[u8]) -> Result<usize, BatchError> {
 pub struct Batches<'a> {
     rest: &'a [u8],
     position: usize,
+    accepts_legacy: bool,
 }
 
 impl<'a> Batches<'a> {
     /// The batches that lie in these bytes.
     pub fn new(bytes: &'a [u8]) -> Batches<'a> {
-        Batches { rest: bytes, position: 0 }
+        Batches { rest: bytes, position: 0, accepts_legacy: false }
+    }
+
+    /// Like [`Batches::new`], but also accepts record formats 0 and 1, as [`BatchView::parse_stored`] does.
+    pub fn stored(bytes: &'a [u8]) -> Batches<'a> {
+        Batches { rest: bytes, position: 0, accepts_legacy: true }
     }
 
     /// Bytes of the batches given out so far: where the next one begins.
@@ -116,7 +153,7 @@ impl<'a> Iterator for Batches<'a> {
         if self.rest.is_empty() {
             return None;
         }
-        match BatchView::parse(self.rest) {
+        match if self.accepts_legacy { BatchView::parse_stored(self.rest) } else { BatchView::parse(self.rest) } {
             Ok(view) => {
                 self.rest = &self.rest[view.bytes.len()..];
                 self.position += view.bytes.len();

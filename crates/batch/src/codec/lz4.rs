@@ -1,6 +1,7 @@
 //! LZ4 in its frame format. Written as Kafka writes it: independent blocks of 64 KiB, without content size or checksums of
 //! the content. Read whatever the format allows, as far as the frame's end.
 
+use std::borrow::Cow;
 use std::io::{self, Write};
 
 use lz4_flex::frame::{BlockMode, BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
@@ -9,6 +10,21 @@ pub(super) type Unpacker<'a> = FrameDecoder<&'a [u8]>;
 
 pub(super) fn unpacker(input: &[u8]) -> Unpacker<'_> {
     FrameDecoder::new(input)
+}
+
+/// Corrects the checksum of a frame header. In record format 0, Kafka and its clients computed it over the wrong bytes
+/// (KAFKA-3160), and readers ignore it.
+pub(crate) fn repair_header(frame: &[u8]) -> Cow<'_, [u8]> {
+    const FLAGS_AT: usize = 4;
+    const HAS_CONTENT_SIZE: u8 = 0x08;
+    let has_content_size = frame.get(FLAGS_AT).is_some_and(|flags| flags & HAS_CONTENT_SIZE != 0);
+    let checksum_at = FLAGS_AT + if has_content_size { 10 } else { 2 };
+    let mut frame = Cow::Borrowed(frame);
+    if checksum_at < frame.len() {
+        let checksum = twox_hash::XxHash32::oneshot(0, &frame[FLAGS_AT..checksum_at]) >> 8;
+        frame.to_mut()[checksum_at] = checksum as u8;
+    }
+    frame
 }
 
 pub(super) fn pack(input: &[u8]) -> io::Result<Vec<u8>> {

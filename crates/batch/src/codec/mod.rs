@@ -11,6 +11,8 @@ mod zstd;
 use std::fmt;
 use std::io::{self, Read};
 
+pub(crate) use lz4::repair_header as repair_lz4_header;
+
 use crate::error::BatchError;
 
 /// A codec, with its number in a batch's attributes.

@@ -124,7 +124,7 @@ impl DumpLog {
                 break;
             }
             valid_bytes = end;
-            let Ok(batch) = BatchView::parse(&bytes) else { break };
+            let Ok(batch) = BatchView::parse_stored(&bytes) else { break };
             printed.line(batch_line(&batch, position));
             if self.deep_iteration || self.prints_data() {
                 self.records(path, &bytes, &mut last, printed, mismatches);
@@ -219,7 +219,9 @@ impl DumpLog {
         for (offset, position) in entries {
             log.seek(u64::from(position));
             let found = match log.next_found()? {
-                Some(Found::Batch { bytes, .. }) => BatchView::parse(&bytes).map_or(-1, |batch| batch.last_offset()),
+                Some(Found::Batch { bytes, .. }) => {
+                    BatchView::parse_stored(&bytes).map_or(-1, |batch| batch.last_offset())
+                }
                 _ => -1,
             };
             if found != offset {
@@ -248,7 +250,7 @@ impl DumpLog {
         let mut log = BatchFile::open(disk, &path.with_extension("log"))?;
         while let Some(found) = log.next_found()? {
             if let Found::Batch { bytes, .. } = found
-                && let Ok(batch) = BatchView::parse(&bytes)
+                && let Ok(batch) = BatchView::parse_stored(&bytes)
             {
                 batches.insert(batch.last_offset(), batch.max_timestamp());
             }

@@ -92,7 +92,7 @@ impl Dump {
             match found {
                 Found::Damage(damage) => printer.damage(path, damage)?,
                 Found::Batch { position, bytes } => {
-                    let Ok(batch) = BatchView::parse(&bytes) else { continue };
+                    let Ok(batch) = BatchView::parse_stored(&bytes) else { continue };
                     let valid = batch.check_crc();
                     printer.batch(position, &batch, valid.is_ok())?;
                     match valid {

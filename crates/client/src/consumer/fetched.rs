@@ -116,7 +116,7 @@ impl Fetched {
     /// Begins the next batch with records for the reader; `false` at the end.
     fn next_batch(&mut self) -> Result<bool, String> {
         while !self.rest.is_empty() {
-            let view = match BatchView::parse(&self.rest) {
+            let view = match BatchView::parse_stored(&self.rest) {
                 Ok(view) => view,
                 // Brokers cut the last batch off where the bytes that were asked for end.
                 Err(batch::BatchError::Incomplete { .. }) => return Ok(false),
