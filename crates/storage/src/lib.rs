@@ -10,7 +10,7 @@
 //! replication-offset-checkpoint       per partition: high watermark
 //! log-start-offset-checkpoint         per partition: records before this offset are deleted
 //! cleaner-offset-checkpoint           per partition: compaction has come so far
-//! vltava-logs-checkpoint              what is in the partitions' directories, so that a clean start reads one file
+//! vltava-logs-checkpoint              what is in the partitions' directories, so that a clean start only lists them
 //! <topic>-<partition>/
 //!     partition.metadata              topic id
 //!     leader-epoch-checkpoint         epoch and first offset, line by line

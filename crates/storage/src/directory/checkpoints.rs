@@ -9,10 +9,11 @@ use foldhash::HashMap;
 use types::{Offset, TopicPartition};
 
 use super::LogDirectory;
+use super::changes::Listing;
 use super::load::on_threads;
 use crate::error::StorageError;
 use crate::format::clean_shutdown;
-use crate::format::logs_checkpoint::{self, Summary};
+use crate::format::logs_checkpoint::{self, ClosedLog};
 use crate::format::offset_checkpoint::{self, Offsets};
 use crate::log::Log;
 use crate::names;
@@ -143,6 +144,14 @@ impl LogDirectory {
         self.edit(names::RECOVERY_POINTS, |offsets| lower(offsets, logs, Log::recovery_point))
     }
 
+    /// Removes the lines of these partitions from one checkpoint file.
+    pub(super) fn remove_lines(&self, name: &'static str, partitions: &[TopicPartition]) -> Result<(), StorageError> {
+        if partitions.is_empty() {
+            return Ok(());
+        }
+        self.edit(name, |offsets| partitions.iter().filter_map(|partition| offsets.remove(partition)).count() > 0)
+    }
+
     /// Per partition, how far compaction has come.
     pub fn cleaned_to(&self) -> Result<BTreeMap<TopicPartition, Offset>, StorageError> {
         let _written = self.written.lock();
@@ -205,18 +214,25 @@ impl LogDirectory {
     /// Closes the logs cleanly and marks the directory as clean. `broker_epoch` goes into the mark, -1 where there is none. After
     /// an error there is no mark, and the next start recovers. Several threads let the file system put syncs together.
     pub fn close(&self, logs: &[Arc<Log>], broker_epoch: i64, threads: usize) -> Result<(), StorageError> {
-        let mut closed: Vec<(&TopicPartition, Summary)> = Vec::with_capacity(logs.len());
-        for (log, summary) in logs.iter().zip(on_threads(threads, logs, |log| log.close())) {
-            closed.push((log.partition(), summary?));
-        }
-        closed.sort_unstable_by_key(|&(partition, _)| partition);
+        let closed: Result<Vec<_>, _> = on_threads(threads, logs, |log| self.close_log(log)).into_iter().collect();
+        let mut closed: Vec<ClosedLog> = closed?.into_iter().flatten().collect();
+        closed.sort_unstable_by(|one, other| one.partition.cmp(&other.partition));
         self.write_recovery_points(logs)?;
         self.write_log_starts(logs)?;
         self.write_high_watermarks(logs)?;
-        let content =
-            logs_checkpoint::encode(broker_epoch, closed.iter().map(|(partition, summary)| (*partition, summary)));
-        self.write_file(names::LOGS, &content)?;
+        self.write_file(names::LOGS, &logs_checkpoint::encode(broker_epoch, &closed))?;
         self.write_file(names::CLEAN_SHUTDOWN, &clean_shutdown::encode(broker_epoch))
+    }
+
+    /// Returns the log's line in the summary, or `None` if the log was deleted or moved to another directory.
+    fn close_log(&self, log: &Log) -> Result<Option<ClosedLog>, StorageError> {
+        let summary = log.close()?;
+        if !self.has(log) {
+            return Ok(None);
+        }
+        let path = log.path();
+        let listing = Listing::of(&self.disk, &path).map_err(|error| self.failed("list", &path, error))?;
+        Ok(Some(ClosedLog { partition: log.partition().clone(), summary, fingerprint: Some(listing.fingerprint) }))
     }
 }
 

@@ -1,5 +1,5 @@
-//! What a start finds in a directory. After a clean stop of ours one file says it; after one of Kafka's the partitions'
-//! directories are looked at; after a crash they are recovered.
+//! What a start finds in a directory. After a clean stop of Vltava, the summary describes each partition whose files
+//! are unchanged. Every other partition is loaded from its files, and recovered unless it was closed cleanly.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -7,15 +7,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
-use types::{Offset, TopicPartition};
+use types::{CLUSTER_METADATA, Offset, TopicPartition};
 
 use super::LogDirectory;
+use super::changes::{Listing, first_offset, has_lost_records};
 use super::progress::Progress;
 use crate::error::{DirectoryError, StorageError};
 use crate::format::clean_shutdown;
-use crate::format::logs_checkpoint::{self, Summary};
+use crate::format::logs_checkpoint::{self, ClosedLog, Summary};
 use crate::format::offset_checkpoint::{self, Offsets};
-use crate::log::{Hints, Log, Removal};
+use crate::log::{Changes, Hints, Log, Removal};
 use crate::names::{self, DirectoryName};
 use crate::options::LogOptions;
 use crate::segment::Home;
@@ -45,8 +46,61 @@ pub struct LoadedLogs {
     pub logs: Vec<Arc<Log>>,
     /// Logs whose files are damaged below what was synced: another replica must supply them.
     pub failed: Vec<FailedLog>,
-    /// Epoch of the broker that stopped cleanly; `None` where the last stop was not clean.
+    /// Partitions that held records at the last clean stop and whose directory is gone. They are not among `logs`.
+    pub missing: Vec<TopicPartition>,
+    /// Partitions among `logs` that lack records which they held at the last clean stop.
+    pub shortened: Vec<TopicPartition>,
+    /// Epoch of the broker that stopped cleanly. `None` if the last stop was not clean, or if any partition is failed,
+    /// missing or shortened: the broker must then register as unclean, so that the controller does not elect it for
+    /// records that it no longer has.
     pub clean_broker_epoch: Option<i64>,
+}
+
+/// The directory's checkpoint files, as the last process left them.
+struct LastRun {
+    /// The epoch in the clean-shutdown mark.
+    mark: Option<i64>,
+    /// The summary, if Vltava wrote the mark.
+    closed: Option<Vec<ClosedLog>>,
+    recovery_points: Offsets,
+    log_starts: Offsets,
+}
+
+impl LastRun {
+    fn closed(&self, partition: &TopicPartition) -> Option<&ClosedLog> {
+        let closed = self.closed.as_ref()?;
+        closed.binary_search_by(|log| log.partition.cmp(partition)).ok().map(|index| &closed[index])
+    }
+
+    /// The partitions that are known to have held records at a clean stop.
+    fn with_records(&self) -> Vec<&TopicPartition> {
+        match (&self.closed, self.mark) {
+            (Some(closed), _) => {
+                closed.iter().filter(|log| log.summary.log_end > 0).map(|log| &log.partition).collect()
+            }
+            (None, Some(_)) => {
+                self.recovery_points.iter().filter(|(_, point)| **point > 0).map(|(key, _)| key).collect()
+            }
+            (None, None) => Vec::new(),
+        }
+    }
+
+    fn has_lost_records(&self, partition: &TopicPartition, now: &Summary) -> bool {
+        match self.closed(partition) {
+            Some(closed) => has_lost_records(&closed.summary, now),
+            None => self.mark.is_some() && offset_of(&self.recovery_points, partition) > now.log_end,
+        }
+    }
+}
+
+/// How a partition is loaded.
+enum Source<'r> {
+    Summary(&'r Summary),
+    Files(Hints),
+}
+
+fn offset_of(offsets: &Offsets, partition: &TopicPartition) -> Offset {
+    offsets.get(partition).copied().unwrap_or(0).max(0)
 }
 
 /// Loads these directories beside each other, as [`LogDirectory::load`] does each: a disk need not wait for another one.
@@ -66,38 +120,80 @@ impl LogDirectory {
         options: &(dyn Fn(&TopicPartition) -> Arc<LogOptions> + Sync),
         threads: usize,
     ) -> Result<LoadedLogs, DirectoryError> {
-        let clean_broker_epoch = self.read(names::CLEAN_SHUTDOWN)?.and_then(|mark| clean_shutdown::decode(&mark));
+        let last = self.last_run()?;
+        let partitions = self.partitions()?;
+        let sources = on_threads(threads, &partitions, |partition| self.source_of(partition, &last));
+        self.remove_stale_lines(&partitions, &sources, &last)?;
         // From here on the directory is not clean, whatever happens.
         self.remove(names::CLEAN_SHUTDOWN)?;
-        let closed = self.summaries(clean_broker_epoch)?;
         self.remove(names::LOGS)?;
         self.disk.sync_dir(&self.path).map_err(|error| DirectoryError::io("sync", &self.path, error))?;
         let high_watermarks = self.offsets(names::HIGH_WATERMARKS)?;
-        let partitions = self.partitions()?;
-        let (logs, failed) = match closed {
-            Some(closed) if are_these(&closed, &partitions) => {
-                self.forget_all_but(|partition| is_among(&closed, partition))?;
-                let logs = closed.iter().map(|(partition, summary)| self.loaded(partition, summary, options));
-                (logs.collect(), Vec::new())
-            }
-            // Kafka's mark speaks for all logs, ours for those that were closed.
-            closed => {
-                let was_closed =
-                    |partition: &TopicPartition| closed.as_ref().is_none_or(|all| is_among(all, partition));
-                let is_clean = |partition: &TopicPartition| clean_broker_epoch.is_some() && was_closed(partition);
-                self.load_directories(&partitions, &is_clean, options, threads)?
-            }
-        };
-        for log in &logs {
-            log.advance_high_watermark(high_watermarks.get(log.partition()).copied().unwrap_or(0));
+        let mut loaded = self.load_partitions(&partitions, &sources, &last, options, threads);
+        self.add_absent(&mut loaded, &partitions, &last, options);
+        for log in &loaded.logs {
+            log.advance_high_watermark(offset_of(&high_watermarks, log.partition()));
         }
-        Ok(LoadedLogs { logs, failed, clean_broker_epoch })
+        self.update_checkpoints(&loaded, &partitions, &last)?;
+        let is_complete = loaded.failed.is_empty() && loaded.missing.is_empty() && loaded.shortened.is_empty();
+        loaded.clean_broker_epoch = last.mark.filter(|_| is_complete);
+        Ok(loaded)
     }
 
-    /// What our own clean stop wrote down. Without a broker epoch nothing ties it to the mark.
-    fn summaries(&self, mark: Option<i64>) -> Result<Option<Vec<(TopicPartition, Summary)>>, DirectoryError> {
-        let Some(epoch) = mark.filter(|&epoch| epoch != clean_shutdown::NO_BROKER_EPOCH) else { return Ok(None) };
-        Ok(self.read(names::LOGS)?.and_then(|content| logs_checkpoint::decode(&content, epoch)))
+    fn last_run(&self) -> Result<LastRun, DirectoryError> {
+        let mark = self.read(names::CLEAN_SHUTDOWN)?.and_then(|mark| clean_shutdown::decode(&mark));
+        let closed = match mark {
+            Some(epoch) => self.read(names::LOGS)?.and_then(|content| logs_checkpoint::decode(&content, epoch)),
+            None => None,
+        };
+        let (recovery_points, log_starts) = (self.offsets(names::RECOVERY_POINTS)?, self.offsets(names::LOG_STARTS)?);
+        Ok(LastRun { mark, closed, recovery_points, log_starts })
+    }
+
+    /// Compares a partition's directory with the summary. Changes nothing.
+    fn source_of<'r>(&self, partition: &TopicPartition, last: &'r LastRun) -> Source<'r> {
+        let mut hints = Hints {
+            recovery_point: offset_of(&last.recovery_points, partition),
+            log_start: offset_of(&last.log_starts, partition),
+            // Kafka's mark covers all logs. Vltava's covers those in the summary.
+            clean: last.mark.is_some() && last.closed.is_none(),
+            changes: Changes::None,
+        };
+        let Some(closed) = last.closed(partition) else { return Source::Files(hints) };
+        // Loading the files reports the error.
+        let Ok(listing) = Listing::of(&self.disk, &self.path.join(names::partition_directory(partition))) else {
+            return Source::Files(hints);
+        };
+        hints.changes = listing.changes_since(closed);
+        hints.clean = hints.changes == Changes::None;
+        if listing.restores_deleted_segments(&closed.summary) {
+            hints.log_start = 0;
+        }
+        // Kafka's quorum appends to the metadata log without removing the mark, so that log never relies on the summary.
+        let is_current = hints.clean
+            && closed.fingerprint.is_some()
+            && hints.log_start.max(first_offset(&closed.summary)) == closed.summary.log_start
+            && *partition.topic != *CLUSTER_METADATA;
+        if is_current { Source::Summary(&closed.summary) } else { Source::Files(hints) }
+    }
+
+    /// Removes checkpoint lines that describe files which have been replaced. This precedes the removal of the summary,
+    /// without which a later start could not tell that they are stale.
+    fn remove_stale_lines(
+        &self,
+        partitions: &[TopicPartition],
+        sources: &[Source<'_>],
+        last: &LastRun,
+    ) -> Result<(), DirectoryError> {
+        let remove = |name: &'static str, is_stale: &dyn Fn(&TopicPartition, &Hints) -> bool| {
+            let stale = partitions.iter().zip(sources).filter_map(|(partition, source)| match source {
+                Source::Files(hints) if is_stale(partition, hints) => Some(partition.clone()),
+                _ => None,
+            });
+            self.remove_lines(name, &stale.collect::<Vec<_>>()).map_err(|error| self.unwritten(name, &error))
+        };
+        remove(names::LOG_STARTS, &|partition, hints| hints.log_start < offset_of(&last.log_starts, partition))?;
+        remove(names::CLEANED_TO, &|_, hints| hints.changes != Changes::None)
     }
 
     fn loaded(
@@ -117,35 +213,36 @@ impl LogDirectory {
         ))
     }
 
-    fn load_directories(
+    fn load_partitions(
         &self,
         partitions: &[TopicPartition],
-        is_clean: &(dyn Fn(&TopicPartition) -> bool + Sync),
+        sources: &[Source<'_>],
+        last: &LastRun,
         options: &(dyn Fn(&TopicPartition) -> Arc<LogOptions> + Sync),
         threads: usize,
-    ) -> Result<(Vec<Arc<Log>>, Vec<FailedLog>), DirectoryError> {
-        let recovery_points = self.offsets(names::RECOVERY_POINTS)?;
-        let log_starts = self.offsets(names::LOG_STARTS)?;
-        let progress = Progress::new(&self.path, &self.clock, partitions.len());
-        let load_one = |partition: &TopicPartition| {
-            let offset = |offsets: &Offsets| offsets.get(partition).copied().unwrap_or(0).max(0);
-            let hints = Hints {
-                recovery_point: offset(&recovery_points),
-                log_start: offset(&log_starts),
-                clean: is_clean(partition),
-            };
+    ) -> LoadedLogs {
+        let (mut logs, mut from_files) = (Vec::with_capacity(partitions.len()), Vec::new());
+        for (partition, source) in partitions.iter().zip(sources) {
+            match source {
+                Source::Summary(summary) => logs.push(self.loaded(partition, summary, options)),
+                Source::Files(hints) => from_files.push((partition, *hints)),
+            }
+        }
+        let progress = Progress::new(&self.path, &self.clock, from_files.len());
+        let results = on_threads(threads, &from_files, |&(partition, hints)| {
             let loaded = self.load_one(partition, hints, &options(partition));
             progress.advance();
             loaded
-        };
-        let results = on_threads(threads, partitions, load_one);
-        let (mut logs, mut failed) = (Vec::new(), Vec::new());
-        let mut broken_promise = false;
-        for (partition, result) in partitions.iter().zip(results) {
+        });
+        let (mut failed, mut shortened) = (Vec::new(), Vec::new());
+        for ((partition, _), result) in from_files.into_iter().zip(results) {
             match result {
                 Ok(summary) => {
-                    broken_promise |=
-                        recovery_points.get(partition).is_some_and(|&point| point > summary.recovery_point);
+                    if last.has_lost_records(partition, &summary) {
+                        let log_end = summary.log_end;
+                        tracing::error!(%partition, log_end, "the log lacks records that it held at the last clean shutdown");
+                        shortened.push(partition.clone());
+                    }
                     logs.push(self.loaded(partition, &summary, options));
                 }
                 Err(error) => {
@@ -154,28 +251,64 @@ impl LogDirectory {
                 }
             }
         }
-        for name in [names::RECOVERY_POINTS, names::LOG_STARTS, names::HIGH_WATERMARKS] {
-            let mut offsets = self.offsets(name)?;
-            offsets.retain(|partition, _| failed.iter().any(|failed: &FailedLog| failed.partition == *partition));
-            self.keep(name, offsets);
-        }
-        self.forget_all_but(|partition| partitions.binary_search(partition).is_ok())?;
-        // Nothing may be appended below a recovery point: the next recovery would not dare to cut it.
-        if broken_promise {
-            self.write_recovery_points(&logs).map_err(|error| self.unwritten(names::RECOVERY_POINTS, &error))?;
-        }
-        Ok((logs, failed))
+        LoadedLogs { logs, failed, missing: Vec::new(), shortened, clean_broker_epoch: None }
     }
 
-    /// A log that was deleted, or removed by hand because it was damaged, is not the one that the next of its name is.
-    fn forget_all_but(&self, is_here: impl Fn(&TopicPartition) -> bool) -> Result<(), DirectoryError> {
-        let named =
-            self.offsets(names::RECOVERY_POINTS)?.into_keys().chain(self.offsets(names::LOG_STARTS)?.into_keys());
-        let gone: Vec<_> = named.filter(|partition| !is_here(partition)).collect();
-        if gone.is_empty() {
-            return Ok(());
+    /// Adds the partitions of the last clean stop that have no directory: those never written, and those missing.
+    fn add_absent(
+        &self,
+        loaded: &mut LoadedLogs,
+        partitions: &[TopicPartition],
+        last: &LastRun,
+        options: &(dyn Fn(&TopicPartition) -> Arc<LogOptions> + Sync),
+    ) {
+        let is_absent = |partition: &TopicPartition| partitions.binary_search(partition).is_err();
+        for ClosedLog { partition, summary, .. } in last.closed.iter().flatten() {
+            if summary.log_end == 0 && summary.segments.is_empty() && is_absent(partition) {
+                loaded.logs.push(self.loaded(partition, summary, options));
+            }
         }
-        self.forget(&gone).map_err(|error| self.unwritten(names::RECOVERY_POINTS, &error))
+        loaded.logs.sort_by(|one, other| one.partition().cmp(other.partition()));
+        for partition in last.with_records().into_iter().filter(|partition| is_absent(partition)) {
+            tracing::error!(
+                %partition,
+                directory = %self.path.display(),
+                "the partition held records at the last clean shutdown, but its directory is gone; unless it was moved \
+                 to another log directory, this replica starts empty"
+            );
+            loaded.missing.push(partition.clone());
+        }
+    }
+
+    /// Makes the checkpoint files describe the logs that were loaded.
+    fn update_checkpoints(
+        &self,
+        loaded: &LoadedLogs,
+        partitions: &[TopicPartition],
+        last: &LastRun,
+    ) -> Result<(), DirectoryError> {
+        if !loaded.failed.is_empty() {
+            for name in [names::RECOVERY_POINTS, names::LOG_STARTS, names::HIGH_WATERMARKS] {
+                let mut offsets = self.offsets(name)?;
+                offsets.retain(|partition, _| loaded.failed.iter().any(|failed| failed.partition == *partition));
+                self.keep(name, offsets);
+            }
+        }
+        // A log that was deleted, or removed by hand because it was damaged, is not the one that the next of its name is.
+        let named = last.recovery_points.keys().chain(last.log_starts.keys()).chain(&loaded.missing);
+        let gone: Vec<_> = named.filter(|partition| partitions.binary_search(partition).is_err()).cloned().collect();
+        if !gone.is_empty() {
+            self.forget(&gone).map_err(|error| self.unwritten(names::RECOVERY_POINTS, &error))?;
+        }
+        // Nothing may be appended below a recovery point: the next recovery would not dare to cut it.
+        if loaded.logs.iter().any(|log| offset_of(&last.recovery_points, log.partition()) > log.recovery_point()) {
+            self.write_recovery_points(&loaded.logs).map_err(|error| self.unwritten(names::RECOVERY_POINTS, &error))?;
+        }
+        // The old high watermark must not cover records that are appended in place of the lost ones.
+        if !loaded.shortened.is_empty() {
+            self.write_high_watermarks(&loaded.logs).map_err(|error| self.unwritten(names::HIGH_WATERMARKS, &error))?;
+        }
+        Ok(())
     }
 
     fn unwritten(&self, name: &str, error: &StorageError) -> DirectoryError {
@@ -255,18 +388,6 @@ impl LogDirectory {
             _ => Ok(()),
         }
     }
-}
-
-/// Are the logs that were closed those that are here? Somebody may have moved some by hand since, and a damaged one is never closed.
-fn are_these(closed: &[(TopicPartition, Summary)], partitions: &[TopicPartition]) -> bool {
-    // A log without records may have no files.
-    let mut with_files = closed.iter().filter(|(_, summary)| !summary.segments.is_empty());
-    with_files.all(|(partition, _)| partitions.binary_search(partition).is_ok())
-        && partitions.iter().all(|partition| is_among(closed, partition))
-}
-
-fn is_among(closed: &[(TopicPartition, Summary)], partition: &TopicPartition) -> bool {
-    closed.binary_search_by(|(other, _)| other.cmp(partition)).is_ok()
 }
 
 /// Does something with each item, on at most so many threads; the results are in the items' order. One thread is this one, so that

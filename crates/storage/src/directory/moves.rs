@@ -87,6 +87,11 @@ pub fn settle_duplicates(loaded: &mut [(Arc<LogDirectory>, LoadedLogs)]) -> Resu
             let (directory, found) = &mut loaded[index];
             let Some(log) = find(found, &partition).cloned() else { continue };
             found.logs.retain(|other| !Arc::ptr_eq(other, &log));
+            // A log that was never written has no directory to keep.
+            if !directory.disk.exists(&log.path()) {
+                drop(log.delete()?);
+                continue;
+            }
             let kept = log.set_aside()?;
             directory.forget(std::slice::from_ref(&partition))?;
             tracing::warn!(

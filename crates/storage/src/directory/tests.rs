@@ -1,5 +1,6 @@
 //! Whose a directory is, and what its checkpoint files say.
 
+mod changed_files;
 mod room;
 
 use std::path::Path;
@@ -277,7 +278,7 @@ fn logs_that_were_moved_by_hand_after_a_clean_stop_are_found() {
 
     let loaded = open(&disk, "c", 1).unwrap().load(&|_| Arc::default(), 1).unwrap();
     let ends: Vec<_> = loaded.logs.iter().map(|log| (&*log.partition().topic, log.log_end_offset())).collect();
-    assert_eq!(ends, [("put", 3), ("stays", 3)]);
+    assert_eq!(ends, [("put", 3), ("stays", 3), ("unused", 0)]);
 }
 
 #[test]

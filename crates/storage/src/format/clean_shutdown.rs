@@ -1,9 +1,6 @@
 //! `.kafka_cleanshutdown`: its presence says that everything was synced; it carries the epoch of the broker that stopped, which the
 //! next registration passes on (KIP-966).
 
-/// The epoch where none is known.
-pub(crate) const NO_BROKER_EPOCH: i64 = -1;
-
 pub(crate) fn encode(broker_epoch: i64) -> Vec<u8> {
     format!(r#"{{"version":0,"brokerEpoch":{broker_epoch}}}"#).into_bytes()
 }
@@ -23,7 +20,7 @@ mod tests {
     fn mark_is_kafkas() {
         assert_eq!(encode(7), br#"{"version":0,"brokerEpoch":7}"#);
         assert_eq!(decode(&encode(7)), Some(7));
-        assert_eq!(decode(br#"{"brokerEpoch": -1, "version": 0}"#), Some(NO_BROKER_EPOCH));
+        assert_eq!(decode(br#"{"brokerEpoch": -1, "version": 0}"#), Some(-1));
         for broken in ["", "{", "[]", r#"{"version":1,"brokerEpoch":7}"#, r#"{"version":0}"#] {
             assert_eq!(decode(broken.as_bytes()), None, "{broken}");
         }

@@ -1,20 +1,21 @@
-//! `vltava-logs-checkpoint`: what the partitions' directories hold, written at a clean stop, so that the next start reads this one
-//! file instead of them. Kafka ignores it.
+//! `vltava-logs-checkpoint`: what the partitions' directories hold, written at a clean stop, so that the next start only
+//! lists them and opens none of their files. Kafka ignores it.
 //!
 //! ```text
-//! 0
+//! 1
 //! <broker epoch of the clean-shutdown mark> <number of lines> <crc-32c of the lines, hex>
-//! <topic> <partition> <topic id> <log start> <log end> <recovery point> <first open transaction or -1> <last epoch or -1> <base:size,base:size…>
+//! <topic> <partition> <topic id> <log start> <log end> <recovery point> <first open transaction or -1> <last epoch or -1> <base:size,base:size…> <fingerprint, hex>
 //! ```
 //!
-//! It is valid only together with the clean-shutdown mark of the same stop: if Kafka used the directory in between, the mark has
-//! another broker epoch.
+//! It is valid only together with the clean-shutdown mark of the same stop, and each line only while the fingerprint
+//! matches the partition's files. Version 0 has no fingerprints: its lines are used only to detect lost records.
 
 use std::fmt::Write;
 
 use types::{LeaderEpoch, Offset, TopicPartition, Uuid};
 
-const VERSION: &str = "0";
+const VERSION: &str = "1";
+const VERSION_WITHOUT_FINGERPRINTS: &str = "0";
 
 /// What there is to know about a log without opening it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,13 +31,20 @@ pub(crate) struct Summary {
     pub segments: Vec<(Offset, u64)>,
 }
 
-pub(crate) fn encode<'a>(
-    broker_epoch: i64,
-    logs: impl ExactSizeIterator<Item = (&'a TopicPartition, &'a Summary)>,
-) -> Vec<u8> {
+/// One line of the file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ClosedLog {
+    pub partition: TopicPartition,
+    pub summary: Summary,
+    /// Of the partition's files at the stop. `None` in version 0.
+    pub fingerprint: Option<u64>,
+}
+
+/// `logs` must be sorted by partition, and each must have a fingerprint.
+pub(crate) fn encode(broker_epoch: i64, logs: &[ClosedLog]) -> Vec<u8> {
     let count = logs.len();
     let mut lines = String::new();
-    for (partition, log) in logs {
+    for ClosedLog { partition, summary: log, fingerprint } in logs {
         let _ = write!(
             lines,
             "{} {} {} {} {} {} {} {} ",
@@ -52,14 +60,14 @@ pub(crate) fn encode<'a>(
         for (index, (base, size)) in log.segments.iter().enumerate() {
             let _ = write!(lines, "{}{base}:{size}", if index == 0 { "" } else { "," });
         }
-        lines.push('\n');
+        let _ = writeln!(lines, " {:x}", fingerprint.unwrap_or(0));
     }
     let crc = crc_fast::crc32_iscsi(lines.as_bytes());
     format!("{VERSION}\n{broker_epoch} {count} {crc:08x}\n{lines}").into_bytes()
 }
 
 /// The logs, where the file is whole and belongs to this mark.
-pub(crate) fn decode(content: &[u8], broker_epoch: i64) -> Option<Vec<(TopicPartition, Summary)>> {
+pub(crate) fn decode(content: &[u8], broker_epoch: i64) -> Option<Vec<ClosedLog>> {
     let text = std::str::from_utf8(content).ok()?;
     let (version, rest) = text.split_once('\n')?;
     let (head, lines) = rest.split_once('\n')?;
@@ -67,14 +75,18 @@ pub(crate) fn decode(content: &[u8], broker_epoch: i64) -> Option<Vec<(TopicPart
     let epoch: i64 = head.next()?.parse().ok()?;
     let count: usize = head.next()?.parse().ok()?;
     let crc = u32::from_str_radix(head.next()?, 16).ok()?;
-    if version != VERSION || epoch != broker_epoch || crc != crc_fast::crc32_iscsi(lines.as_bytes()) {
+    if ![VERSION, VERSION_WITHOUT_FINGERPRINTS].contains(&version)
+        || epoch != broker_epoch
+        || crc != crc_fast::crc32_iscsi(lines.as_bytes())
+    {
         return None;
     }
     let logs: Vec<_> = lines.lines().map(decode_line).collect::<Option<_>>()?;
-    (logs.len() == count).then_some(logs)
+    let has_its_version = logs.iter().all(|log| log.fingerprint.is_some() == (version == VERSION));
+    (logs.len() == count && has_its_version).then_some(logs)
 }
 
-fn decode_line(line: &str) -> Option<(TopicPartition, Summary)> {
+fn decode_line(line: &str) -> Option<ClosedLog> {
     let mut words = line.split(' ');
     let partition = TopicPartition::new(words.next()?, words.next()?.parse().ok()?);
     let topic_id = words.next()?.parse().ok()?;
@@ -93,7 +105,8 @@ fn decode_line(line: &str) -> Option<(TopicPartition, Summary)> {
         .collect::<Option<Vec<_>>>()?;
     let summary =
         Summary { topic_id, log_start, log_end, recovery_point, first_open_transaction, latest_epoch, segments };
-    is_a_log(&summary).then_some((partition, summary))
+    let fingerprint = words.next().map(|word| u64::from_str_radix(word, 16)).transpose().ok()?;
+    is_a_log(&summary).then_some(ClosedLog { partition, summary, fingerprint })
 }
 
 /// Can there be such a log? Nothing else looks at the offsets before they are worked with.
@@ -111,7 +124,7 @@ fn is_a_log(log: &Summary) -> bool {
 mod tests {
     use super::*;
 
-    fn logs() -> Vec<(TopicPartition, Summary)> {
+    fn logs() -> Vec<ClosedLog> {
         let used = Summary {
             topic_id: Uuid::from_bytes([9; 16]),
             log_start: 3,
@@ -130,13 +143,25 @@ mod tests {
             latest_epoch: None,
             segments: Vec::new(),
         };
-        vec![(TopicPartition::new("used", 0), used), (TopicPartition::new("un-used", 11), unused)]
+        vec![
+            ClosedLog { partition: TopicPartition::new("used", 0), summary: used, fingerprint: Some(u64::MAX) },
+            ClosedLog { partition: TopicPartition::new("un-used", 11), summary: unused, fingerprint: Some(0) },
+        ]
+    }
+
+    #[test]
+    fn version_0_is_read_without_fingerprints() {
+        let lines = "used 0 CQkJCQkJCQkJCQkJCQkJCQ 3 1000 1000 990 4 0:1073741824,700:12345\n\
+                     un-used 11 AAAAAAAAAAAAAAAAAAAAAA 0 0 0 -1 -1 \n";
+        let content = format!("0\n7 2 {:08x}\n{lines}", crc_fast::crc32_iscsi(lines.as_bytes()));
+        let expected = logs().into_iter().map(|log| ClosedLog { fingerprint: None, ..log }).collect();
+        assert_eq!(decode(content.as_bytes(), 7), Some(expected));
     }
 
     #[test]
     fn logs_survive_and_damage_is_noticed() {
         let logs = logs();
-        let content = encode(7, logs.iter().map(|(partition, summary)| (partition, summary)));
+        let content = encode(7, &logs);
         assert_eq!(decode(&content, 7), Some(logs));
         assert_eq!(decode(&content, 8), None, "another stop's mark");
         for place in 0..content.len() {
@@ -161,9 +186,9 @@ mod tests {
             ("recovery point behind the end", |log| log.recovery_point = 1001),
         ];
         for (name, change) in changes {
-            let (partition, mut log) = good.clone();
-            change(&mut log);
-            assert_eq!(decode(&encode(7, [(&partition, &log)].into_iter()), 7), None, "{name}");
+            let mut log = good.clone();
+            change(&mut log.summary);
+            assert_eq!(decode(&encode(7, &[log]), 7), None, "{name}");
         }
     }
 }

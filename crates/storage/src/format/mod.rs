@@ -12,18 +12,17 @@ pub(crate) mod producer_snapshot;
 pub(crate) mod properties;
 pub(crate) mod txn_index;
 
-/// The lines of a checkpoint file: a version, a count, then so many lines.
+/// The lines of a checkpoint file: a version, a count, then so many lines. Kafka creates these files empty, and reads
+/// a file that ends before the count as having no entries.
 pub(crate) fn checkpoint_lines<'a>(content: &'a [u8], version: &str) -> Result<Vec<&'a str>, String> {
     let text = std::str::from_utf8(content).map_err(|_| "it is not text".to_owned())?;
     let mut lines = text.lines();
     match lines.next() {
-        Some(first) if first.trim() == version => {}
-        first => return Err(format!("version {:?} where {version} is expected", first.unwrap_or(""))),
+        Some(first) if first.trim() != version => return Err(format!("version {first:?} where {version} is expected")),
+        _ => {}
     }
-    let count: usize = lines
-        .next()
-        .and_then(|line| line.trim().parse().ok())
-        .ok_or_else(|| "the second line is not the number of entries".to_owned())?;
+    let Some(count) = lines.next() else { return Ok(Vec::new()) };
+    let count: usize = count.trim().parse().map_err(|_| "the second line is not the number of entries".to_owned())?;
     let lines: Vec<&str> = lines.collect();
     if lines.len() != count {
         return Err(format!("{count} entries are announced, {} are there", lines.len()));

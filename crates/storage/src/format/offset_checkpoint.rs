@@ -45,13 +45,15 @@ mod tests {
         let content = encode(offsets.iter().map(|(partition, offset)| (partition, *offset)));
         assert_eq!(content, b"0\n2\na 0 5\nb-c 12 9223372036854775807\n");
         assert_eq!(decode(&content), Ok(offsets));
-        assert_eq!(decode(b"0\n0\n"), Ok(Offsets::new()));
+        for empty in ["0\n0\n", "0\n", ""] {
+            assert_eq!(decode(empty.as_bytes()), Ok(Offsets::new()), "{empty:?}");
+        }
     }
 
     #[test]
     fn broken_files_are_refused() {
         for broken in
-            ["", "1\n0\n", "0\n", "0\n2\na 0 5\n", "0\n1\na 0\n", "0\n1\na x 5\n", "0\n1\na 0 5 6\n", "0\n0\nx 0 1\n"]
+            ["\n", "1\n0\n", "1\n", "0\n2\na 0 5\n", "0\n1\na 0\n", "0\n1\na x 5\n", "0\n1\na 0 5 6\n", "0\n0\nx 0 1\n"]
         {
             assert!(decode(broken.as_bytes()).is_err(), "{broken:?}");
         }

@@ -6,7 +6,7 @@
 use std::io;
 use std::path::Path;
 
-use batch::{BatchView, HEADER_LENGTH};
+use batch::{BatchView, HEADER_LENGTH, Header};
 use bytes::Bytes;
 use runtime::{Disk, File, Open};
 
@@ -103,7 +103,7 @@ impl BatchFile {
         if !whole {
             return Ok(Some(damage("the file got shorter while it was read".to_owned())));
         }
-        match BatchView::parse(&bytes) {
+        match BatchView::parse_stored(&bytes) {
             Ok(_) => Ok(Some(Found::Batch { position, bytes: bytes.into() })),
             Err(error) => Ok(Some(damage(format!("{size} bytes are no batch: {error}")))),
         }
@@ -166,16 +166,14 @@ impl BatchFile {
 
     /// Does an intact batch begin with this header? Its magic and length are looked at before the rest is read.
     fn is_intact(&self, position: u64, header: &[u8]) -> io::Result<bool> {
-        const MAGIC_AT: usize = 16;
-        let Some(length) = header.get(8..12).and_then(|bytes| bytes.first_chunk::<4>()) else { return Ok(false) };
-        let size = u64::from(u32::from_be_bytes(*length)) + 12;
-        let plausible = header[MAGIC_AT] == 2 && header[0] & 0x80 == 0;
-        if !plausible || size < HEADER_LENGTH as u64 || size > self.length - position {
+        let Ok(header) = Header::parse_stored(header) else { return Ok(false) };
+        let size = header.size() as u64;
+        if header.base_offset() < 0 || size > self.length - position {
             return Ok(false);
         }
         let mut bytes = vec![0; size as usize];
         let whole = self.read(position, &mut bytes)? == bytes.len();
-        Ok(whole && BatchView::parse(&bytes).is_ok_and(|batch| batch.crc_is_valid()))
+        Ok(whole && BatchView::parse_stored(&bytes).is_ok_and(|batch| batch.crc_is_valid()))
     }
 
     fn are_zeros(&self, position: u64, count: u64) -> io::Result<bool> {

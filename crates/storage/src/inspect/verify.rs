@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use batch::BatchView;
+use batch::{BatchView, DecompressionLimit};
 use runtime::Disk;
 use types::{Offset, TopicPartition};
 
@@ -48,12 +48,16 @@ pub fn verify_segment(disk: &Disk, log: &Path, mut progress: impl FnMut(u64, u64
                 continue;
             }
         };
-        let Ok(batch) = BatchView::parse(&bytes) else { continue };
+        let Ok(batch) = BatchView::parse_stored(&bytes) else { continue };
         let mut wrong = |reason: String| report.damages.push((log.to_owned(), Damage { position, reason }));
         if let Err(error) = batch.check_crc() {
             wrong(error.to_string());
             continue;
         }
+        // The header of a compressed message of format 0 or 1 has neither the first offset nor the count.
+        let upgraded = batch.upgraded(DecompressionLimit::for_stored(bytes.len())).ok().flatten();
+        let max_timestamp = batch.max_timestamp();
+        let batch = upgraded.as_deref().and_then(|upgraded| BatchView::parse(upgraded).ok()).unwrap_or(batch);
         if batch.base_offset() < next {
             wrong(format!("offset {} comes after {}", batch.base_offset(), next - 1));
             continue;
@@ -63,7 +67,7 @@ pub fn verify_segment(disk: &Disk, log: &Path, mut progress: impl FnMut(u64, u64
         report.offsets = Some((first, batch.last_offset()));
         report.batches += 1;
         report.records += u64::try_from(batch.count()).unwrap_or(0);
-        by_last_offset.insert(batch.last_offset(), Place { position, max_timestamp: batch.max_timestamp() });
+        by_last_offset.insert(batch.last_offset(), Place { position, max_timestamp });
     }
     for kind in [FileKind::OffsetIndex, FileKind::TimeIndex, FileKind::TxnIndex] {
         let extension = match kind {
@@ -173,7 +177,7 @@ pub fn first_damage(disk: &Disk, directory: &Path, from: Offset, to: Offset) -> 
                 Found::Damage(damage) if next >= from => return Ok(Some((path, damage))),
                 Found::Damage(_) => {}
                 Found::Batch { position, bytes } => {
-                    let Ok(batch) = BatchView::parse(&bytes) else { continue };
+                    let Ok(batch) = BatchView::parse_stored(&bytes) else { continue };
                     if batch.last_offset() >= from
                         && let Err(error) = batch.check_crc()
                     {

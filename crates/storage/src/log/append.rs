@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use batch::{BatchError, Batches, HEADER_LENGTH, Header, TimestampType};
+use batch::{BatchError, Batches, Header, TimestampType};
 use bytes::Bytes;
 use types::{LeaderEpoch, NO_TIMESTAMP, Offset};
 
@@ -252,7 +252,7 @@ impl Log {
             let options = self.options.load();
             if self.must_roll(open, &options, &header, group.position) {
                 self.write_group(open, group)?;
-                self.roll_at(open, header.base_offset())?;
+                self.roll_at(open, segment_base_for(&header, self.log_end_offset()))?;
                 group = Group::new(self.log_end_offset(), open);
             }
             if let Err(error) = group.add(open, header, body, origin, &options) {
@@ -284,6 +284,12 @@ fn place(append: &Append, next_offset: Offset) -> Result<Header, StorageError> {
     Ok(header)
 }
 
+/// The base offset of a segment that starts with this replicated batch. The header of a compressed message of format 0
+/// or 1 has only the last offset, so its segment starts at the log end, as in Kafka.
+fn segment_base_for(header: &Header, log_end: Offset) -> Offset {
+    if header.is_legacy() { log_end.max(header.last_offset() - i64::from(i32::MAX)) } else { header.base_offset() }
+}
+
 fn check_epoch(header: &Header, expected: LeaderEpoch) -> Result<(), StorageError> {
     let batch = header.leader_epoch();
     if batch == expected { Ok(()) } else { Err(StorageError::UnexpectedEpoch { batch, expected }) }
@@ -292,7 +298,8 @@ fn check_epoch(header: &Header, expected: LeaderEpoch) -> Result<(), StorageErro
 /// The batches in these bytes, checked one by one and against each other.
 fn check_placed(records: &Bytes, origin: Origin, epoch: LeaderEpoch) -> Result<Vec<(Header, Bytes)>, StorageError> {
     let mut placed: Vec<(Header, Bytes)> = Vec::new();
-    for batch in Batches::new(records) {
+    let batches = if origin == Origin::Replication { Batches::stored(records) } else { Batches::new(records) };
+    for batch in batches {
         let batch = match batch {
             Ok(batch) => batch,
             Err(BatchError::Incomplete { .. }) if origin == Origin::Replication => break,
@@ -310,7 +317,7 @@ fn check_placed(records: &Bytes, origin: Origin, epoch: LeaderEpoch) -> Result<V
             let (first, last) = (batch.base_offset(), batch.last_offset());
             return Err(StorageError::UnexpectedOffset { first, last, log_end });
         }
-        placed.push((*batch.header(), records.slice_ref(&batch.bytes()[HEADER_LENGTH..])));
+        placed.push((*batch.header(), records.slice_ref(batch.body())));
     }
     Ok(placed)
 }

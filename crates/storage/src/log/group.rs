@@ -29,6 +29,13 @@ struct Planned {
     undo: Option<Undo>,
 }
 
+impl Planned {
+    /// The bytes to write. The body of a message of format 0 or 1 is the whole message.
+    fn pieces(&self) -> [&[u8]; 2] {
+        [if self.header.is_legacy() { &[] } else { self.header.as_bytes() }, &self.body]
+    }
+}
+
 /// What became of a write; unknown until it is over.
 pub(super) type Outcome = OnceLock<Result<(), StorageError>>;
 
@@ -112,7 +119,7 @@ impl Group {
 
     /// All of it in one piece.
     fn bytes(&self) -> Bytes {
-        let pieces = self.planned.iter().flat_map(|planned| [planned.header.as_bytes(), &planned.body[..]]);
+        let pieces = self.planned.iter().flat_map(Planned::pieces);
         let mut bytes = BytesMut::with_capacity(pieces.clone().map(<[u8]>::len).sum());
         pieces.for_each(|piece| bytes.extend_from_slice(piece));
         bytes.freeze()
@@ -176,10 +183,7 @@ impl Log {
         let (start, began) = (open.active.size, self.clock.monotonic());
         let zeros = self.make_headroom(&mut open.active, group.position, began)?;
         let mut pieces = Vec::with_capacity(group.planned.len() * 2);
-        for planned in &group.planned {
-            pieces.push(IoSlice::new(planned.header.as_bytes()));
-            pieces.push(IoSlice::new(&planned.body));
-        }
+        pieces.extend(group.planned.iter().flat_map(Planned::pieces).map(IoSlice::new));
         pieces.extend(padding::zeros(zeros));
         if let Err(error) = open.active.file.write_all_at(&pieces, start) {
             drop(pieces);

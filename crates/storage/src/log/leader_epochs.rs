@@ -1,11 +1,14 @@
 //! The leader epochs of a log, and when their file is read and written.
 
+use std::sync::Arc;
+
 use types::{LeaderEpoch, Offset};
 
 use super::{Log, recovery};
 use crate::epochs::{EpochEnd, EpochStart, Epochs};
 use crate::error::StorageError;
 use crate::names;
+use crate::segment::{Headers, Home, Segment, Step};
 
 /// Leader epochs, read from their file when somebody asks.
 #[derive(Debug)]
@@ -20,6 +23,34 @@ pub(super) enum EpochsOnDemand {
         /// The file has them, as long as the machine runs.
         unsynced: bool,
     },
+}
+
+/// Returns the epochs of a log, and those in its file if that is readable. Kafka creates the file empty, and a power
+/// loss can leave it so. The epochs are then taken from the batches, as for a missing file.
+pub(super) fn read_epochs(home: &Home, segments: &[Arc<Segment>]) -> Result<(Epochs, Option<Epochs>), StorageError> {
+    let content = home.read_if_there(names::EPOCHS)?;
+    let in_file = content.as_ref().and_then(|content| {
+        let path = home.file(names::EPOCHS);
+        let warn = |reason: &String| tracing::warn!(path = %path.display(), reason, "leader epochs are unreadable");
+        Epochs::decode(content).inspect_err(warn).ok()
+    });
+    let has_count = content.is_some_and(|content| content.trim_ascii().contains(&b'\n'));
+    match &in_file {
+        Some(epochs) if has_count => Ok((epochs.clone(), in_file)),
+        _ => Ok((epochs_of_batches(segments)?, in_file)),
+    }
+}
+
+/// The epochs that the batches carry.
+fn epochs_of_batches(segments: &[Arc<Segment>]) -> Result<Epochs, StorageError> {
+    let mut epochs = Epochs::default();
+    for segment in segments {
+        let mut headers = Headers::new(segment.file()?, 0, segment.size());
+        while let Step::Batch(_, header) = headers.next().map_err(|error| segment.failed("read", error))? {
+            epochs.assign(header.leader_epoch(), header.base_offset());
+        }
+    }
+    Ok(epochs)
 }
 
 impl Log {

@@ -15,6 +15,7 @@ mod bookmarks;
 mod compaction;
 mod group;
 mod headroom;
+mod index_check;
 mod leader_epochs;
 mod memory;
 mod read;
@@ -52,7 +53,7 @@ pub use sync::Checkpoint;
 pub use timestamps::OffsetAndTimestamp;
 pub use truncate::Truncated;
 
-pub(crate) use recovery::{Hints, load};
+pub(crate) use recovery::{Changes, Hints, load};
 pub(crate) use relocate::Relocation;
 
 use crate::error::StorageError;

@@ -69,7 +69,8 @@ impl Found {
             let behind = (position + header.size() as u64, header.next_offset());
             if behind.0 > last_position {
                 // It ends what fits, also where the index led straight to it.
-                let before = fitting.or(Some((position, header.base_offset())));
+                // The header of a compressed message of format 0 or 1 lacks its first offset.
+                let before = fitting.or((!header.is_legacy()).then_some((position, header.base_offset())));
                 return Ok(if position == self.start { min_one_batch.then_some(behind) } else { before });
             }
             fitting = Some(behind);

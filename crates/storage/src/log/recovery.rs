@@ -3,12 +3,13 @@
 //! After a clean stop the files are as they were left; only the end of the last segment is looked at. Otherwise:
 //!
 //! 1. Reading begins at the newest producer snapshot that is not above the recovery point, which is where the last checkpoint
-//!    took one. Segments before that are left alone, apart from indexes that are missing.
+//!    took one. Segments before that are left alone, apart from indexes that are missing or invalid.
 //! 2. Every batch from there on is read: format, length, CRC, offsets and epochs that never fall. The first one that is not as
 //!    it should be ends the log, and so do a tail of zeros and a gap that a loss of power left between two segments (`seams`); later
 //!    segments are removed.
 //! 3. That end is never before the recovery point, because everything before it was synced: damage there is reported, the
-//!    partition stays out of use, and another replica can repair it. Nothing is cut off.
+//!    partition stays out of use, and another replica can repair it. Nothing is cut off. The exception is a last segment that
+//!    was replaced after a clean stop: a copy taken from a running node may end in an incomplete batch.
 //! 4. Indexes, aborted transactions, leader epochs and producers are rebuilt from what was read.
 //!
 //! Recovering twice, or being interrupted in between, ends in the same state.
@@ -20,6 +21,8 @@ use batch::{BatchView, Header};
 use runtime::Entry;
 use types::{CLUSTER_METADATA, LeaderEpoch, NO_EPOCH, Offset, Uuid, canary};
 
+use super::index_check::repair_indexes;
+use super::leader_epochs::read_epochs;
 use super::replay::{apply, newest_snapshot, snapshot_offsets};
 use super::seams::{self, Seams};
 use super::state::{LogState, Mark, Recent};
@@ -30,10 +33,11 @@ use crate::error::StorageError;
 use crate::format::logs_checkpoint::Summary;
 use crate::format::txn_index::AbortedTransaction;
 use crate::format::{padding, partition_metadata};
+use crate::inspect::{BatchFile, Found};
 use crate::names;
 use crate::options::LogOptions;
 use crate::producers::{Applied, Producers};
-use crate::segment::{Headers, Home, MemoryIndex, Segment, Step, WholeBatches};
+use crate::segment::{Home, Segment, Step, WholeBatches};
 
 /// What the log directory's checkpoints say about a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,25 +48,52 @@ pub(crate) struct Hints {
     pub log_start: Offset,
     /// The last process stopped cleanly.
     pub clean: bool,
+    /// What is known to have changed since a clean stop. A log with changes is not `clean`.
+    pub changes: Changes,
+}
+
+/// How a log's files differ from those of the last clean stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Changes {
+    /// No difference is known.
+    None,
+    /// Files were added, removed or modified, but the last segment has the same base offset and length.
+    OtherFiles,
+    /// The last segment differs, so the recovery point says nothing about it.
+    LastSegment,
 }
 
 /// Brings the directory into order.
-pub(crate) fn load(home: &Arc<Home>, options: &LogOptions, hints: Hints) -> Result<Summary, StorageError> {
+pub(crate) fn load(home: &Arc<Home>, options: &LogOptions, mut hints: Hints) -> Result<Summary, StorageError> {
     let topic_id = read_topic_id(home)?;
     let files = swap::tidy(home)?;
     let (segments, seams) = find_segments(home, &files);
-    // After a crash the last one is scanned, and gets its indexes by that.
-    for segment in segments.iter().rev().skip(usize::from(!hints.clean)) {
-        rebuild_missing_index(home, segment, options)?;
+    for (index, segment) in segments.iter().enumerate() {
+        let next_offset = segments.get(index + 1).map(|next| next.base_offset);
+        // After a crash the last one is scanned, and gets its indexes by that.
+        if next_offset.is_some() || hints.clean || hints.changes == Changes::OtherFiles {
+            repair_indexes(home, &files, segment, next_offset.unwrap_or(Offset::MAX), options)?;
+        }
     }
-    let file_epochs = epochs_of_file(home)?;
-    let epochs = match &file_epochs {
-        Some(epochs) => epochs.clone(),
-        None => epochs_of_batches(&segments)?,
-    };
+    let synced = hints.recovery_point;
+    if hints.changes == Changes::LastSegment {
+        hints.recovery_point = synced.min(segments.last().map_or(0, |last| last.base_offset));
+    }
+    let (epochs, file_epochs) = read_epochs(home, &segments)?;
     let (snapshots, end) = (snapshot_offsets(&files), hints.log_start);
-    let mut recovery =
-        Recovery { home, options, hints, epochs, file_epochs, segments, seams, snapshots, end, epoch: NO_EPOCH };
+    let mut recovery = Recovery {
+        home,
+        options,
+        hints,
+        synced,
+        epochs,
+        file_epochs,
+        segments,
+        seams,
+        snapshots,
+        end,
+        epoch: NO_EPOCH,
+    };
     let scanned = if hints.clean && recovery.clean_end()? { None } else { Some(recovery.scan()?) };
     seams::settle(home, &recovery.segments, &recovery.seams)?;
     recovery.summarize(topic_id, scanned)
@@ -70,35 +101,9 @@ pub(crate) fn load(home: &Arc<Home>, options: &LogOptions, hints: Hints) -> Resu
 
 /// The epochs of a log that is in order.
 pub(super) fn load_epochs(home: &Home, state: &LogState) -> Result<Epochs, StorageError> {
-    let mut epochs = match epochs_of_file(home)? {
-        Some(epochs) => epochs,
-        None => epochs_of_batches(&state.segments)?,
-    };
+    let (mut epochs, _) = read_epochs(home, &state.segments)?;
     epochs.truncate_start(state.log_start);
     epochs.truncate_end(state.end.offset);
-    Ok(epochs)
-}
-
-fn epochs_of_file(home: &Home) -> Result<Option<Epochs>, StorageError> {
-    let Some(content) = home.read_if_there(names::EPOCHS)? else { return Ok(None) };
-    match Epochs::decode(&content) {
-        Ok(epochs) => Ok(Some(epochs)),
-        Err(reason) => {
-            tracing::warn!(path = %home.file(names::EPOCHS).display(), reason, "leader epochs are unreadable");
-            Ok(None)
-        }
-    }
-}
-
-/// The epochs that the batches carry.
-fn epochs_of_batches(segments: &[Arc<Segment>]) -> Result<Epochs, StorageError> {
-    let mut epochs = Epochs::default();
-    for segment in segments {
-        let mut headers = Headers::new(segment.file()?, 0, segment.size());
-        while let Step::Batch(_, header) = headers.next().map_err(|error| segment.failed("read", error))? {
-            epochs.assign(header.leader_epoch(), header.base_offset());
-        }
-    }
     Ok(epochs)
 }
 
@@ -141,27 +146,12 @@ fn find_segments(home: &Arc<Home>, files: &[Entry]) -> (Vec<Arc<Segment>>, Seams
     (segments, seams)
 }
 
-/// A segment without an index file gets one. What cannot be walked is left to the scan.
-fn rebuild_missing_index(home: &Home, segment: &Segment, options: &LogOptions) -> Result<(), StorageError> {
-    let path = home.file(&segment.name(names::OFFSET_INDEX));
-    if home.disk.exists(&path) {
-        return Ok(());
-    }
-    let mut index = MemoryIndex::default();
-    let mut headers = Headers::new(segment.file()?, 0, segment.size());
-    while let Step::Batch(position, header) = headers.next().map_err(|error| segment.failed("read", error))? {
-        if header.base_offset() < segment.base_offset {
-            break;
-        }
-        index.add(segment.base_offset, position, &header, options.index_interval_bytes);
-    }
-    segment.replace_index(index)
-}
-
 struct Recovery<'a> {
     home: &'a Arc<Home>,
     options: &'a LogOptions,
     hints: Hints,
+    /// The recovery point in the checkpoint file. Above the one in `hints` if the last segment was replaced.
+    synced: Offset,
     epochs: Epochs,
     /// What the file holds; `None` where it cannot be read.
     file_epochs: Option<Epochs>,
@@ -356,7 +346,8 @@ impl Recovery<'_> {
     fn cut(&mut self, index: usize, position: u64, reason: String) -> Result<(), StorageError> {
         let segment = self.segments[index].clone();
         // What lies before the log's start is deleted, and may be damaged.
-        if self.end < self.hints.recovery_point && self.hints.log_start < self.hints.recovery_point {
+        let is_below = |point: Offset| self.end < point && self.hints.log_start < point;
+        if is_below(self.hints.recovery_point) || (is_below(self.synced) && self.has_batch_from(&segment, position)?) {
             return Err(segment.damaged(position, reason));
         }
         let partition = &self.home.partition;
@@ -373,6 +364,21 @@ impl Recovery<'_> {
         segment.set_size(position);
         // Before another segment begins at this end: then nobody looks at this one any more.
         segment.sync()
+    }
+
+    /// Returns true if an intact batch follows this position: the bytes there are then corrupt, not an incomplete end.
+    fn has_batch_from(&self, segment: &Segment, position: u64) -> Result<bool, StorageError> {
+        let failed = |error| segment.failed("read", error);
+        let mut file = BatchFile::open(&self.home.disk, &self.home.file(&segment.name(names::LOG))).map_err(failed)?;
+        file.seek(position);
+        while let Some(found) = file.next_found().map_err(failed)? {
+            if let Found::Batch { bytes, .. } = found
+                && BatchView::parse_stored(&bytes).is_ok_and(|batch| batch.crc_is_valid())
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Writes what was rebuilt, and says what the directory holds.
@@ -481,7 +487,8 @@ fn check(batch: &BatchView<'_>, base_offset: Offset, expected: Offset, epoch: Le
     if batch.last_offset() - base_offset > i64::from(i32::MAX) {
         return Err(format!("offset {} is too far from the segment's first", batch.last_offset()));
     }
-    if batch.leader_epoch() < epoch {
+    // Record formats 0 and 1 have no epoch, and neither have the batches that compaction makes of them.
+    if batch.leader_epoch() < epoch && batch.leader_epoch() != NO_EPOCH {
         return Err(format!("leader epoch {} comes after {epoch}", batch.leader_epoch()));
     }
     Ok(())

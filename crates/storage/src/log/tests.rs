@@ -5,6 +5,7 @@ mod beside;
 mod changes;
 mod concurrent;
 pub(super) mod moves;
+mod old_formats;
 mod padding;
 mod reads;
 mod recovery;

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use batch::{DecompressionLimit, walk_records};
+use batch::{BatchView, DecompressionLimit, walk_records};
 use types::{LeaderEpoch, Offset, TimestampMs};
 
 use super::Log;
@@ -114,6 +114,8 @@ fn search_batch(
     };
     let mut found = None;
     let limit = DecompressionLimit::for_stored(batch.body().len()).min(DecompressionLimit::bytes(max_unpacked_bytes));
+    let upgraded = batch.upgraded(limit)?;
+    let batch = upgraded.as_deref().map_or(Ok(batch), BatchView::parse)?;
     walk_records(&batch, limit, |_, record, _| {
         let offset = batch.base_offset() + i64::from(record.offset_delta);
         let time = record.timestamp(&batch);

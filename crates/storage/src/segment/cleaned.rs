@@ -3,7 +3,7 @@
 use std::io::IoSlice;
 use std::sync::Arc;
 
-use batch::{HEADER_LENGTH, Header};
+use batch::Header;
 use runtime::{File, Open};
 use types::Offset;
 
@@ -56,8 +56,8 @@ impl CleanedSegment {
 
     /// Adds a batch; writes when so many bytes have come together.
     pub(crate) fn add(&mut self, batch: &[u8], at_once: usize) -> Result<(), StorageError> {
-        if let Some(header) = batch.first_chunk::<HEADER_LENGTH>() {
-            self.index.add(self.base_offset, self.size, &Header::from_bytes(*header), self.interval);
+        if let Ok(header) = Header::parse_stored(batch) {
+            self.index.add(self.base_offset, self.size, &header, self.interval);
         }
         // A large batch goes straight from the buffer of its reader.
         if batch.len() >= at_once {

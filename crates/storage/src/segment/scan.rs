@@ -1,11 +1,12 @@
 //! Walks over the batches of a segment's file: by header only, or whole.
 //!
 //! A walk ends at the end of the valid bytes, or at the first thing that cannot be a batch (zeros, a torn length, a batch that
-//! reaches beyond the end). It never allocates more than the file has bytes.
+//! reaches beyond the end). It never allocates more than the file has bytes. Messages of record formats 0 and 1 count as
+//! batches: see [`Header::parse_stored`].
 
 use std::io;
 
-use batch::{BatchView, HEADER_LENGTH, Header, LOG_OVERHEAD, MAGIC};
+use batch::{BatchView, HEADER_LENGTH, Header};
 use runtime::File;
 
 /// Bytes read at once while only headers matter: a few small batches, or one header of a large one.
@@ -55,17 +56,7 @@ impl Window {
 
 /// Looks at the header of the batch at `position` in a file whose valid bytes end at `end`.
 fn check_header(bytes: &[u8], position: u64, end: u64) -> Result<Header, String> {
-    let Some(header) = bytes.first_chunk::<HEADER_LENGTH>() else {
-        return Err(format!("{} bytes are too few for a batch", bytes.len()));
-    };
-    let header = Header::from_bytes(*header);
-    if header.magic() != MAGIC {
-        return Err(format!("record format {} is not known", header.magic()));
-    }
-    let length = header.length();
-    if length < (HEADER_LENGTH - LOG_OVERHEAD) as i32 {
-        return Err(format!("the batch length {length} is impossible"));
-    }
+    let header = Header::parse_stored(bytes).map_err(|error| error.to_string())?;
     if position + header.size() as u64 > end {
         return Err(format!("the batch of {} bytes reaches beyond the end", header.size()));
     }
@@ -135,7 +126,7 @@ impl WholeBatches {
             Ok(header) => header.size(),
             Err(reason) => return Ok(Step::Broken(position, reason)),
         };
-        match BatchView::parse(self.window.at(position, size)?) {
+        match BatchView::parse_stored(self.window.at(position, size)?) {
             Ok(view) => {
                 self.position += size as u64;
                 Ok(Step::Batch(position, view))

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use batch::{BatchError, BatchView, DecompressionLimit, walk_keys};
+use bytes::Bytes;
 use types::{Offset, TimestampMs};
 
 use super::super::state::LogState;
@@ -187,6 +188,8 @@ impl Run<'_> {
                 map.covers(if batch.last_offset() >= start { batch.last_offset() } else { -1 });
                 continue;
             }
+            let upgraded = upgrade(&batch)?;
+            let batch = upgraded.as_deref().map_or(Ok(batch), BatchView::parse)?;
             let records = scratch.unpacked.of(&batch, DecompressionLimit::for_stored(batch.bytes().len()))?;
             scratch.probes.clear();
             walk_keys(&batch, records, |record, _| {
@@ -293,10 +296,12 @@ impl Run<'_> {
                 };
                 check(segment, position, &batch)?;
                 self.stats.bytes_read += batch.size() as u64;
-                self.stats.records_read += batch.count().max(0) as u64;
-                match rules.apply(&batch, transactions, &mut scratch)? {
+                let upgraded = upgrade(&batch)?;
+                let current = upgraded.as_deref().map_or(Ok(batch), BatchView::parse)?;
+                self.stats.records_read += current.count().max(0) as u64;
+                match rules.apply(&current, transactions, &mut scratch)? {
                     Kept::Untouched => {
-                        self.stats.records_written += batch.count().max(0) as u64;
+                        self.stats.records_written += current.count().max(0) as u64;
                         output.add(batch.bytes(), self.options.io_bytes)?;
                     }
                     Kept::Rewritten(count) => {
@@ -323,6 +328,11 @@ impl Run<'_> {
 /// A batch that is not what was written must not be copied, and the one that is must not go for it.
 fn check(segment: &Segment, position: u64, batch: &BatchView<'_>) -> Result<(), StorageError> {
     batch.check_crc().map_err(|error| segment.damaged(position, error.to_string()))
+}
+
+/// Compaction examines a message of format 0 or 1 as a batch of format 2, and writes it as one if it changes it.
+fn upgrade(batch: &BatchView<'_>) -> Result<Option<Bytes>, BatchError> {
+    batch.upgraded(DecompressionLimit::for_stored(batch.size()))
 }
 
 /// The aborted transactions that end at or after this offset, by first offset.

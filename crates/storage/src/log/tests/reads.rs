@@ -144,7 +144,9 @@ fn damaged_offsets_never_lead_a_reader_back() {
     }
     let size = bench.log().size() as u32 / 4;
     bench.stop();
-    bench.tamper("00000000000000000000.log", |bytes| bytes[..8].copy_from_slice(&(1i64 << 40).to_be_bytes()));
+    // In place, as bit rot is: the start does not see a changed file.
+    let file = bench.disk.open(&bench.path("00000000000000000000.log"), Open::ReadWrite).unwrap();
+    file.write_all_at(&[IoSlice::new(&(1i64 << 40).to_be_bytes())], 0).unwrap();
     bench.open();
     let read = bench.log().read(2, 2 * size, true, Isolation::LogEnd).unwrap();
     assert_eq!(read.next_offset, 4, "the second batch is whole");

@@ -65,23 +65,19 @@ fn every_kind_of_restart_gives_the_same_log() {
 }
 
 #[test]
-fn clean_start_reads_one_file() {
+fn clean_start_reads_no_file_of_an_unchanged_partition() {
     let mut bench = used();
     let end = bench.log().log_end_offset();
     bench.stop();
-    let (there, away) = (Path::new("/logs/orders-3"), Path::new("/away"));
-    bench.disk.rename(there, away).unwrap();
-    bench.disk.create_dir_all(there).unwrap();
-    bench.open();
+    // A disk in memory has no modification times, so the start sees this only if it reads the files.
+    for entry in bench.disk.list(&bench.path("")).unwrap() {
+        let file = bench.disk.open(&bench.path(&entry.name), Open::ReadWrite).unwrap();
+        file.write_all_at(&[IoSlice::new(&vec![0xab; entry.length as usize])], 0).unwrap();
+    }
+    assert!(bench.open().is_empty());
     assert_eq!(bench.log().log_end_offset(), end);
     assert_eq!(bench.log().latest_epoch(), Some(2));
-    assert!(
-        !bench.disk.exists(Path::new("/logs/.kafka_cleanshutdown")),
-        "the mark is gone before anything else happens"
-    );
-    bench.disk.remove_dir_all(there).unwrap();
-    bench.disk.rename(away, there).unwrap();
-    fill(&bench, 30..31);
+    assert!(!bench.disk.exists(Path::new("/logs/.kafka_cleanshutdown")), "the start removes the mark");
 }
 
 #[test]

@@ -1,0 +1,82 @@
+//! Detects what happened to a partition's files between a clean stop and the next start.
+//!
+//! An operator, a backup tool or Apache Kafka may change a stopped node's directory. The summary of the clean stop is
+//! therefore only a cache. It has a fingerprint of each partition directory: the name, length, inode number and
+//! modification time of every file. The start lists the directory, which opens no file, and uses the summary only if
+//! the fingerprint is the same.
+
+use std::io;
+use std::path::Path;
+
+use runtime::Disk;
+use types::Offset;
+
+use crate::format::logs_checkpoint::{ClosedLog, Summary};
+use crate::log::Changes;
+use crate::names;
+
+/// The files of a partition directory.
+pub(super) struct Listing {
+    pub(super) fingerprint: u64,
+    /// Base offset and length of each segment, in order.
+    segments: Vec<(Offset, u64)>,
+}
+
+impl Listing {
+    /// Lists a partition directory. A directory that does not exist has no files.
+    pub(super) fn of(disk: &Disk, path: &Path) -> io::Result<Listing> {
+        let entries = match disk.list_with_stamps(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            listed => listed?,
+        };
+        let (mut described, mut segments) = (Vec::new(), Vec::new());
+        for (entry, stamp) in entries.iter().filter(|(entry, _)| !entry.is_dir) {
+            described.extend_from_slice(entry.name.as_bytes());
+            described.push(0);
+            described.extend([entry.length, stamp.id, stamp.modified_ns as u64].map(u64::to_be_bytes).as_flattened());
+            if let Some((base_offset, names::LOG)) = names::parse_file_name(&entry.name) {
+                segments.push((base_offset, entry.length));
+            }
+        }
+        segments.sort_unstable();
+        Ok(Listing { fingerprint: crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, &described), segments })
+    }
+
+    /// Compares the files with the clean stop. The segments are compared separately, because a fingerprint taken at the
+    /// stop does not reveal files that were changed while the node ran.
+    pub(super) fn changes_since(&self, closed: &ClosedLog) -> Changes {
+        let before = &closed.summary.segments;
+        if self.segments.last() != before.last() {
+            Changes::LastSegment
+        } else if self.segments != *before || closed.fingerprint.is_some_and(|before| before != self.fingerprint) {
+            Changes::OtherFiles
+        } else {
+            Changes::None
+        }
+    }
+
+    /// Returns true if segments from before the log start are back, and the log start was at a segment boundary. Kafka
+    /// does not checkpoint such a log start, so it serves the restored records.
+    pub(super) fn restores_deleted_segments(&self, before: &Summary) -> bool {
+        before.segments.first().is_some_and(|&(base_offset, _)| base_offset == before.log_start)
+            && self.segments.first().is_some_and(|&(base_offset, _)| base_offset < before.log_start)
+    }
+}
+
+/// Returns true if the log lacks records that it had at the clean stop. Removing the oldest segments does not count:
+/// retention does the same.
+pub(super) fn has_lost_records(before: &Summary, now: &Summary) -> bool {
+    let length_now = |base_offset: Offset| {
+        now.segments.binary_search_by_key(&base_offset, |&(base, _)| base).map_or(0, |index| now.segments[index].1)
+    };
+    let mut retained = before.segments.iter().filter(|&&(base_offset, _)| base_offset >= first_offset(now));
+    now.log_end < before.log_end
+        || now.latest_epoch < before.latest_epoch && now.log_start < now.log_end
+        || now.topic_id != before.topic_id && !now.topic_id.is_zero() && before.log_end > 0
+        || retained.any(|&(base_offset, length)| length_now(base_offset) < length)
+}
+
+/// The base offset of the first segment, or 0 if there is none.
+pub(super) fn first_offset(log: &Summary) -> Offset {
+    log.segments.first().map_or(0, |&(base_offset, _)| base_offset)
+}

@@ -1,0 +1,83 @@
+//! Finds missing and invalid index files while a log is loaded, and rebuilds them from the batches.
+//!
+//! Retention takes the last entry of a time index as the age of the segment. An index that ends in zeros, as Kafka's
+//! preallocated ones do until it trims them, would date the segment to 1970. The check reads only the end of the time
+//! index, so that it stays cheap for a log with many segments.
+
+use runtime::{Entry, Open};
+use types::{NO_TIMESTAMP, Offset};
+
+use super::writer::first_timestamp;
+use crate::error::StorageError;
+use crate::format::index::{IndexEntry, OffsetEntry, TimeEntry};
+use crate::names;
+use crate::options::LogOptions;
+use crate::segment::{Headers, Home, MemoryIndex, Segment, Step};
+
+/// No batch of any record format is smaller, so an offset index has at most one entry for this many bytes.
+const SMALLEST_BATCH: u64 = 26;
+
+/// Rebuilds both indexes of a segment unless their files look valid. `files` is the directory's listing, sorted by name,
+/// and `next_offset` is the base offset of the next segment.
+pub(super) fn repair_indexes(
+    home: &Home,
+    files: &[Entry],
+    segment: &Segment,
+    next_offset: Offset,
+    options: &LogOptions,
+) -> Result<(), StorageError> {
+    let length = |kind: &str| {
+        let name = segment.name(kind);
+        files.binary_search_by(|file| file.name.cmp(&name)).ok().map(|index| files[index].length)
+    };
+    let (Some(offsets), Some(times)) = (length(names::OFFSET_INDEX), length(names::TIME_INDEX)) else {
+        return rebuild(segment, options);
+    };
+    let entry_length = OffsetEntry::LENGTH as u64;
+    let offsets_fit = offsets.is_multiple_of(entry_length) && offsets / entry_length <= segment.size() / SMALLEST_BATCH;
+    if offsets_fit && time_index_is_valid(home, segment, times, next_offset)? {
+        return Ok(());
+    }
+    tracing::warn!(partition = %home.partition, segment = segment.base_offset, "rebuilding an invalid index");
+    rebuild(segment, options)
+}
+
+fn time_index_is_valid(home: &Home, segment: &Segment, length: u64, next_offset: Offset) -> Result<bool, StorageError> {
+    if length == 0 {
+        // Only batches without timestamps leave the index empty.
+        return Ok(segment.size() == 0 || first_timestamp(segment, &segment.file()?, segment.size())?.is_none());
+    }
+    if !length.is_multiple_of(TimeEntry::LENGTH as u64) {
+        return Ok(false);
+    }
+    let name = segment.name(names::TIME_INDEX);
+    let mut tail = vec![0; length.min(2 * TimeEntry::LENGTH as u64) as usize];
+    let position = length - tail.len() as u64;
+    let read = home.open(&name, Open::Read)?.read_exact_at(&mut tail, position);
+    read.map_err(|error| home.failed("read", &home.file(&name), error))?;
+    let entries: Vec<_> = tail.chunks_exact(TimeEntry::LENGTH).map(TimeEntry::decode).collect();
+    let is_possible = |entry: &TimeEntry| {
+        entry.timestamp > NO_TIMESTAMP && i64::from(entry.relative_offset) < next_offset - segment.base_offset
+    };
+    if !entries.iter().all(is_possible) || !entries.is_sorted_by(|before, after| after.follows(*before)) {
+        return Ok(false);
+    }
+    // An entry of zeros is valid only if the first batch really has timestamp 0.
+    let ends_in_zeros = entries.last() == Some(&TimeEntry { timestamp: 0, relative_offset: 0 });
+    Ok(!ends_in_zeros || first_timestamp(segment, &segment.file()?, segment.size())? == Some(0))
+}
+
+/// Indexes the batches up to the first corrupt one, which is left to the recovery scan.
+fn rebuild(segment: &Segment, options: &LogOptions) -> Result<(), StorageError> {
+    let mut index = MemoryIndex::default();
+    let mut headers = Headers::new(segment.file()?, 0, segment.size());
+    while let Step::Batch(position, header) = headers.next().map_err(|error| segment.failed("read", error))? {
+        if header.base_offset() < segment.base_offset {
+            break;
+        }
+        index.add(segment.base_offset, position, &header, options.index_interval_bytes);
+    }
+    segment.replace_index(index)?;
+    // No checkpoint returns to a segment below the recovery point.
+    segment.sync_beside()
+}
