@@ -1,12 +1,14 @@
 //! Which cluster a verb talks to, and how it answers: the flags that all verbs of the cluster share.
 
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
 use config::{Properties, is_about_providers};
 use runtime::Disk;
+use tokio::runtime::Builder;
 use vltava_client::{Admin, AdminConfig, ConfigError};
 
 use crate::config_file::look_up;
@@ -134,17 +136,21 @@ pub(crate) fn default(pairs: &mut Vec<(String, String)>, key: &str, value: &str)
 
 /// Runs a future on a runtime of this thread alone.
 pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let outcome = runtime.block_on(work);
-    // A host name that is still being looked up must not keep the program.
-    runtime.shutdown_background();
-    outcome
+    run_on(&mut Builder::new_current_thread(), Box::pin(work))
 }
 
 /// Runs a future where tasks go on while it waits for a pipe or a terminal: producers and consumers have some.
 pub(crate) fn block_on_workers<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+    run_on(Builder::new_multi_thread().worker_threads(1), Box::pin(work))
+}
+
+/// A subcommand's future. It is boxed so that tokio's scheduler is compiled once per result type, not per subcommand.
+type Work<'a, T> = Pin<Box<dyn Future<Output = Result<T, Failure>> + 'a>>;
+
+fn run_on<T>(builder: &mut Builder, work: Work<'_, T>) -> Result<T, Failure> {
+    let runtime = builder.enable_all().build()?;
     let outcome = runtime.block_on(work);
+    // A host name that is still being looked up must not keep the program.
     runtime.shutdown_background();
     outcome
 }

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{Args, Command, CommandFactory, FromArgMatches};
+use clap::{ArgMatches, Args, Command, CommandFactory, FromArgMatches};
 
 use super::deprecated;
 use crate::connect::Connect;
@@ -82,17 +82,28 @@ pub(crate) fn read<T: CommandFactory + FromArgMatches>(
     name: &'static str,
     arguments: Vec<OsString>,
 ) -> Result<T, ExitCode> {
+    let mut tool = None;
+    parse(name, command::<T>(name), arguments, &mut |matches| T::from_arg_matches(matches).map(|it| tool = Some(it)))?;
+    tool.ok_or(ExitCode::FAILURE)
+}
+
+/// The part of [`read`] that is the same for all tools. `take` converts the matches into the tool's type.
+fn parse(
+    name: &'static str,
+    mut command: Command,
+    arguments: Vec<OsString>,
+    take: &mut dyn FnMut(&ArgMatches) -> Result<(), clap::Error>,
+) -> Result<(), ExitCode> {
     if arguments.iter().any(|word| word == "--version") {
         terminal::print(&format!("{KAFKA_VERSION}\n")).map_err(|error| Failure::from(error).report())?;
         return Err(ExitCode::SUCCESS);
     }
-    let mut command = command::<T>(name);
     command.build();
     let arguments = with_two_hyphens(&command, arguments);
     let renamed = deprecated::warnings(name, &arguments);
     let words = std::iter::once(OsString::from(name)).chain(arguments);
-    let parsed = command.try_get_matches_from_mut(words).and_then(|matches| T::from_arg_matches(&matches));
-    let tool = parsed.map_err(|error| {
+    let parsed = command.try_get_matches_from_mut(words).and_then(|matches| take(&matches));
+    parsed.map_err(|error| {
         let code = if error.use_stderr() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
         // Nobody listens: there is nobody to tell either.
         let _ = error.print();
@@ -101,7 +112,7 @@ pub(crate) fn read<T: CommandFactory + FromArgMatches>(
     for line in renamed {
         terminal::print(&format!("{line}\n")).map_err(|error| Failure::from(error).report())?;
     }
-    Ok(tool)
+    Ok(())
 }
 
 /// `-topic` is `--topic`, as long as the tool has such a flag.

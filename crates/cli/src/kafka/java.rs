@@ -34,16 +34,24 @@ pub(crate) fn partition_hash(key: &TopicPartition) -> i32 {
 }
 
 /// The items as a hash map gives them back that took them in this order. `size` is what the map was made for.
-pub(crate) fn in_hash_order<T>(mut items: Vec<T>, size: usize, hash: impl Fn(&T) -> i32) -> Vec<T> {
+pub(crate) fn in_hash_order<T>(items: Vec<T>, size: usize, hash: impl Fn(&T) -> i32) -> Vec<T> {
+    let order = bucket_order(items.iter().map(hash).collect(), size);
+    let mut items: Vec<Option<T>> = items.into_iter().map(Some).collect();
+    order.into_iter().filter_map(|index| items[index].take()).collect()
+}
+
+/// The indices of the hashes, ordered by bucket. It is not generic, so that the sort is compiled once.
+fn bucket_order(hashes: Vec<i32>, size: usize) -> Vec<usize> {
     let mut table = size.next_power_of_two();
-    while items.len() > table * 3 / 4 {
+    while hashes.len() > table * 3 / 4 {
         table *= 2;
     }
-    items.sort_by_key(|item| {
-        let hash = hash(item) as u32;
+    let mut order: Vec<usize> = (0..hashes.len()).collect();
+    order.sort_by_key(|&index| {
+        let hash = hashes[index] as u32;
         (hash ^ (hash >> 16)) as usize & (table - 1)
     });
-    items
+    order
 }
 
 /// The items as the copy of a hash map gives them back: a copy is made for a third more than it takes.

@@ -7,6 +7,7 @@ use wire::alter_client_quotas_request::{Entity, Entry, Op};
 use wire::describe_client_quotas_request::Component;
 use wire::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
 
+use super::collect::CollectMap;
 use super::rounds::{Call, Route, answer, controller_moves};
 use super::{Admin, AdminError, Each, Execution, only};
 use crate::cluster::refusal_of;
@@ -112,7 +113,7 @@ impl Admin {
                 let values = entry.values.into_iter().map(|value| (value.key.into(), value.value));
                 Some((QuotaEntity(parts.collect::<Option<_>>()?), values.collect()))
             });
-            vec![((), Ok(found.collect()))]
+            vec![((), Ok(found.collect_map()))]
         });
         only(CALL, outcome.await)
     }
@@ -123,7 +124,7 @@ impl Admin {
         changes: impl IntoIterator<Item = (QuotaEntity, Vec<(String, Option<f64>)>)>,
         execution: Execution,
     ) -> Each<QuotaEntity, ()> {
-        let changes: BTreeMap<QuotaEntity, Vec<(String, Option<f64>)>> = changes.into_iter().collect();
+        let changes: BTreeMap<QuotaEntity, Vec<(String, Option<f64>)>> = changes.into_iter().collect_map();
         let build = |entities: &[QuotaEntity], _| {
             let entries = entities.iter().map(|entity| Entry {
                 entity: entity.0.iter().map(|(kind, name)| part(*kind, name.as_deref())).collect(),

@@ -7,6 +7,7 @@ use types::NodeId;
 use wire::update_features_request::FeatureUpdate as UpdatedFeature;
 use wire::{ApiKey, DescribeClusterRequest, UnregisterBrokerRequest, UpdateFeaturesRequest};
 
+use super::collect::CollectMap;
 use super::rounds::{Call, Route, answer, controller_moves};
 use super::{Admin, AdminError, Each, Execution, only};
 use crate::cluster::{Node, Purpose, refusal_of};
@@ -135,7 +136,7 @@ impl Admin {
             })
         });
         let answers = crate::together::together(asked.collect()).await;
-        Ok(nodes.iter().map(|node| node.id).zip(answers).collect())
+        Ok(nodes.iter().map(|node| node.id).zip(answers).collect_map())
     }
 
     /// The features of the cluster, as one node tells them: `None` asks any.
@@ -186,7 +187,7 @@ impl Admin {
         self.rounds(call, Route::Controller, updates.keys().cloned(), build, |names, response| {
             // From version 2 on there is one outcome for all of them.
             let all = answer(response.error_code, response.error_message.as_ref(), ());
-            let mut outcomes: BTreeMap<String, _> = names.iter().map(|name| (name.clone(), all.clone())).collect();
+            let mut outcomes: BTreeMap<String, _> = names.iter().map(|name| (name.clone(), all.clone())).collect_map();
             if all.is_ok() {
                 outcomes.extend(
                     response
@@ -220,7 +221,7 @@ impl Admin {
 fn spoken(connection: &Connection) -> NodeApiVersions {
     NodeApiVersions {
         address: connection.peer().address.clone(),
-        versions: connection.versions().all().collect(),
+        versions: connection.versions().all().collect_map(),
         features: connection.versions().features().clone(),
     }
 }

@@ -8,6 +8,7 @@ use wire::describe_configs_response::Config as DescribedConfig;
 use wire::incremental_alter_configs_request::{Config as AlteredConfig, Resource as AlteredResource};
 use wire::{DescribeConfigsRequest, IncrementalAlterConfigsRequest, ListConfigResourcesRequest};
 
+use super::collect::CollectMap;
 use super::rounds::{Call, Route, answer, controller_moves};
 use super::{Admin, AdminError, Each, Execution, only};
 
@@ -264,6 +265,14 @@ impl Admin {
         resources: impl IntoIterator<Item = ConfigResource>,
         options: DescribeConfigs,
     ) -> Each<ConfigResource, Vec<ConfigEntry>> {
+        self.describe_configs_of(resources.into_iter().collect(), options).await
+    }
+
+    async fn describe_configs_of(
+        &self,
+        resources: Vec<ConfigResource>,
+        options: DescribeConfigs,
+    ) -> Each<ConfigResource, Vec<ConfigEntry>> {
         let build = |resources: &[ConfigResource], _| {
             let resources = resources.iter().map(|resource| Resource {
                 resource_type: resource.kind as i8,
@@ -297,7 +306,7 @@ impl Admin {
         changes: impl IntoIterator<Item = (ConfigResource, Vec<ConfigChange>)>,
         execution: Execution,
     ) -> Each<ConfigResource, ()> {
-        let changes: BTreeMap<ConfigResource, Vec<ConfigChange>> = changes.into_iter().collect();
+        let changes: BTreeMap<ConfigResource, Vec<ConfigChange>> = changes.into_iter().collect_map();
         let build = |resources: &[ConfigResource], _| {
             let resources = resources.iter().map(|resource| AlteredResource {
                 resource_type: resource.kind as i8,

@@ -6,6 +6,7 @@ use types::{LeaderEpoch, NO_EPOCH, NO_NODE, Offset, TopicPartition};
 use wire::OffsetForLeaderEpochRequest;
 use wire::offset_for_leader_epoch_request::{Partition, Topic};
 
+use super::collect::CollectMap;
 use super::rounds::{Call, Route, answer, by_topic, key, whatever_passes};
 use super::{Admin, Each};
 
@@ -24,7 +25,7 @@ impl Admin {
         &self,
         epochs: impl IntoIterator<Item = (TopicPartition, LeaderEpoch)>,
     ) -> Each<TopicPartition, Option<EpochEnd>> {
-        let epochs: BTreeMap<TopicPartition, LeaderEpoch> = epochs.into_iter().collect();
+        let epochs: BTreeMap<TopicPartition, LeaderEpoch> = epochs.into_iter().collect_map();
         let build = |keys: &[TopicPartition], _| {
             let metadata = self.cluster().metadata();
             let leader_epoch = |topic: &str, partition| metadata.leader(topic, partition).map(|(_, epoch)| epoch);

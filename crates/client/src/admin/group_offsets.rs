@@ -8,6 +8,7 @@ use wire::offset_delete_request::{Partition as DeletePartition, Topic as DeleteT
 use wire::offset_fetch_request::{Group, GroupTopic, OffsetFetchRequestTopic};
 use wire::{OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest};
 
+use super::collect::CollectMap;
 use super::rounds::{Call, Route, answer, by_topic, coordinator_moves, key};
 use super::{Admin, AdminError, Each};
 use crate::cluster::{CoordinatorKind, refusal_of};
@@ -97,7 +98,7 @@ impl Admin {
         group: &str,
         offsets: impl IntoIterator<Item = (TopicPartition, CommittedOffset)>,
     ) -> Result<Each<TopicPartition, ()>, AdminError> {
-        let offsets: BTreeMap<TopicPartition, CommittedOffset> = offsets.into_iter().collect();
+        let offsets: BTreeMap<TopicPartition, CommittedOffset> = offsets.into_iter().collect_map();
         let call = Call::new("alter_group_offsets", coordinator_moves).at_most(NAMES_UNTIL).keys_per_request(1);
         let build = |groups: &[String], _| {
             let topics = by_topic(offsets.keys()).into_iter().map(|(name, partitions)| {
@@ -136,7 +137,7 @@ impl Admin {
                     (key(&topic.name, it.partition_index), outcome)
                 })
             });
-            Ok(outcomes.collect())
+            Ok(outcomes.collect_map())
         })
         .await
     }
@@ -168,7 +169,7 @@ impl Admin {
                     (key(&topic.name, it.partition_index), outcome)
                 })
             });
-            Ok(outcomes.collect())
+            Ok(outcomes.collect_map())
         })
         .await
     }

@@ -9,6 +9,7 @@ use types::{ErrorCode, TimestampMs, TopicPartition};
 use wire::WriteTxnMarkersRequest;
 use wire::write_txn_markers_request::{Marker, Topic};
 
+use super::collect::CollectMap;
 use super::rounds::{Call, Route, answer, key, whatever_passes};
 use super::{ActiveProducer, Admin, AdminError, Each, TransactionFilter, only};
 
@@ -117,6 +118,6 @@ impl Admin {
                 told.collect()
             })
             .await;
-        only(CALL, outcomes.into_values().map(|outcome| ((), outcome)).collect())
+        only(CALL, outcomes.into_values().map(|outcome| ((), outcome)).collect_map())
     }
 }

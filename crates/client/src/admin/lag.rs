@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use types::{Offset, TimestampMs, TopicPartition};
 
+use super::collect::CollectMap;
 use super::{Admin, AdminError, Each, GroupDescription, ListedOffset, OffsetSpec};
 use crate::{CommittedOffset, IsolationLevel};
 
@@ -59,7 +60,7 @@ impl Admin {
         let mut committed = self.list_group_offsets(&group.group_id, None).await?;
         let owners = group.members.iter().enumerate();
         let owners = owners.flat_map(|(place, member)| member.assignment.iter().map(move |it| (it.clone(), place)));
-        let owners: BTreeMap<TopicPartition, usize> = owners.collect();
+        let owners: BTreeMap<TopicPartition, usize> = owners.collect_map();
         let keys: BTreeSet<TopicPartition> = committed.keys().chain(owners.keys()).cloned().collect();
         let asked = keys.iter().map(|key| (key.clone(), OffsetSpec::Latest));
         let mut ends = self.list_offsets(asked, IsolationLevel::ReadUncommitted).await;
@@ -130,6 +131,6 @@ impl Admin {
             let offset = wanted.clamp(first, end.max(first));
             Ok(PlannedOffset { offset, wanted: Some(wanted).filter(|wanted| *wanted != offset), no_record })
         };
-        Ok(targets.iter().map(|(key, target)| (key.clone(), plan(key, *target))).collect())
+        Ok(targets.iter().map(|(key, target)| (key.clone(), plan(key, *target))).collect_map())
     }
 }

@@ -6,6 +6,7 @@ use types::{NodeId, Str, TopicPartition};
 use wire::alter_replica_log_dirs_request::{Dir, Topic as MovedTopic};
 use wire::{AlterReplicaLogDirsRequest, DescribeLogDirsRequest};
 
+use super::collect::CollectMap;
 use super::rounds::{Answer, Call, Route, answer, by_topic, key};
 use super::{Admin, AdminError, Each};
 use crate::cluster::refusal_of;
@@ -55,7 +56,7 @@ impl Admin {
             let refused = refusal_of(response.error_code, None);
             let outcome: Answer<Each<String, LogDir>> = match refused {
                 Some(refusal) => Err(refusal),
-                None => Ok(response.results.into_iter().map(directory).collect()),
+                None => Ok(response.results.into_iter().map(directory).collect_map()),
             };
             nodes.iter().map(|node| (*node, outcome.clone())).collect()
         })
@@ -67,7 +68,7 @@ impl Admin {
         &self,
         moves: impl IntoIterator<Item = (TopicPartitionReplica, String)>,
     ) -> Each<TopicPartitionReplica, ()> {
-        let moves: BTreeMap<TopicPartitionReplica, String> = moves.into_iter().collect();
+        let moves: BTreeMap<TopicPartitionReplica, String> = moves.into_iter().collect_map();
         let build = |replicas: &[TopicPartitionReplica], _| {
             let mut by_path: BTreeMap<&str, Vec<&TopicPartition>> = BTreeMap::new();
             for replica in replicas {
@@ -109,7 +110,7 @@ fn directory(result: wire::describe_log_dirs_response::Result) -> (String, Resul
         })
     });
     let directory = LogDir {
-        replicas: replicas.collect(),
+        replicas: replicas.collect_map(),
         total_bytes: bytes(result.total_bytes),
         usable_bytes: bytes(result.usable_bytes),
         is_cordoned: result.is_cordoned,

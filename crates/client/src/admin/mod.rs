@@ -6,6 +6,7 @@
 mod acls;
 mod client_quotas;
 mod cluster;
+mod collect;
 mod configs;
 mod epochs;
 mod error;

@@ -8,6 +8,7 @@ use wire::elect_leaders_request::TopicPartition as ElectedTopic;
 use wire::list_partition_reassignments_request::Topic as ListedTopic;
 use wire::{AlterPartitionReassignmentsRequest, ElectLeadersRequest, ListPartitionReassignmentsRequest};
 
+use super::collect::CollectMap;
 use super::rounds::{Call, Route, answer, by_topic, controller_moves, key};
 use super::{Admin, AdminError, Each, only};
 use crate::cluster::refusal_of;
@@ -39,7 +40,7 @@ impl Admin {
         &self,
         targets: impl IntoIterator<Item = (TopicPartition, Option<Vec<NodeId>>)>,
     ) -> Each<TopicPartition, ()> {
-        let targets: BTreeMap<TopicPartition, Option<Vec<NodeId>>> = targets.into_iter().collect();
+        let targets: BTreeMap<TopicPartition, Option<Vec<NodeId>>> = targets.into_iter().collect_map();
         let timeout_ms = self.broker_timeout_ms();
         let build = |keys: &[TopicPartition], _| {
             let topics = by_topic(keys).into_iter().map(|(name, partitions)| {
@@ -97,7 +98,7 @@ impl Admin {
                     (key(&topic.name, it.partition_index), reassignment)
                 })
             });
-            vec![((), answer(response.error_code, response.error_message.as_ref(), moving.collect()))]
+            vec![((), answer(response.error_code, response.error_message.as_ref(), moving.collect_map()))]
         });
         only(CALL, outcome.await)
     }
@@ -133,7 +134,7 @@ impl Admin {
                     (key(&topic.topic, it.partition_id), outcome)
                 })
             });
-            vec![((), answer(response.error_code, None, elected.collect()))]
+            vec![((), answer(response.error_code, None, elected.collect_map()))]
         });
         only(CALL, outcome.await)
     }

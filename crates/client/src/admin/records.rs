@@ -7,6 +7,7 @@ use wire::delete_records_request::{Partition as DeletedPartition, Topic as Delet
 use wire::list_offsets_request::{Partition, Topic};
 use wire::{DeleteRecordsRequest, ListOffsetsRequest};
 
+use super::collect::CollectMap;
 use super::rounds::{Call, Route, answer, by_topic, key, whatever_passes};
 use super::{Admin, AdminError, Each};
 use crate::IsolationLevel;
@@ -74,7 +75,14 @@ impl Admin {
         partitions: impl IntoIterator<Item = (TopicPartition, OffsetSpec)>,
         isolation: IsolationLevel,
     ) -> Each<TopicPartition, ListedOffset> {
-        let specs: BTreeMap<TopicPartition, OffsetSpec> = partitions.into_iter().collect();
+        self.list_offsets_of(partitions.into_iter().collect_map(), isolation).await
+    }
+
+    async fn list_offsets_of(
+        &self,
+        specs: BTreeMap<TopicPartition, OffsetSpec>,
+        isolation: IsolationLevel,
+    ) -> Each<TopicPartition, ListedOffset> {
         let timeout_ms = self.broker_timeout_ms();
         let spec = |topic: &str, partition| specs.get(&TopicPartition::new(topic, partition)).copied();
         let build = |keys: &[TopicPartition], version: i16| {
@@ -128,7 +136,7 @@ impl Admin {
         &self,
         before: impl IntoIterator<Item = (TopicPartition, Offset)>,
     ) -> Each<TopicPartition, Offset> {
-        let before: BTreeMap<TopicPartition, Offset> = before.into_iter().collect();
+        let before: BTreeMap<TopicPartition, Offset> = before.into_iter().collect_map();
         let timeout_ms = self.broker_timeout_ms();
         let build = |keys: &[TopicPartition], _| {
             let topics = by_topic(keys).into_iter().map(|(name, partitions)| DeletedTopic {

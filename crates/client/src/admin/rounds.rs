@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use types::{ErrorCode, Str, TopicPartition};
 use wire::Request;
@@ -18,7 +19,7 @@ use wire::Request;
 use super::error::AdminError;
 use super::{Admin, Each};
 use crate::cluster::{Broker, CoordinatorKind, Metadata, Purpose, refusal_of};
-use crate::connection::RequestError;
+use crate::connection::{Connection, RequestError};
 use crate::together::{Boxed, together};
 
 /// A topic that is missing may have been created a moment ago on another broker: so often it is looked for.
@@ -107,6 +108,38 @@ impl From<RequestError> for Trouble {
     }
 }
 
+/// A [`Route`] applied to the keys of a call. The vectors have one entry per key.
+enum Targets {
+    Any,
+    Controller,
+    Node(Vec<Option<i32>>),
+    Leader(Vec<TopicPartition>),
+    Coordinator(CoordinatorKind, Vec<String>),
+}
+
+impl<K> Route<K> {
+    fn targets(&self, keys: &[K]) -> Targets {
+        match *self {
+            Route::Any => Targets::Any,
+            Route::Controller => Targets::Controller,
+            Route::Node(node) => Targets::Node(keys.iter().map(node).collect()),
+            Route::Leader(partition) => Targets::Leader(keys.iter().map(partition).collect()),
+            Route::Coordinator(kind, name) => Targets::Coordinator(kind, keys.iter().map(name).collect()),
+        }
+    }
+}
+
+/// What the response reports for each key of a request: `None` if it omits the key.
+type Statuses = Vec<Option<Answer<()>>>;
+
+/// Sends one request for the keys with these ascending indices, with a timeout, and stores the successful results.
+///
+/// This is the only part of a call that depends on its types. The retry loop works on indices and is compiled once.
+type Exchange<'a> = dyn Fn(Connection, Vec<usize>, Duration) -> Boxed<'a, Result<Statuses, Trouble>> + Sync + 'a;
+
+/// Keys that failed, by index.
+type Failures<E> = Vec<(usize, E)>;
+
 impl Admin {
     /// Carries a call out for all keys. `build` gets the keys of one broker and the version; `read` gives an answer for each of
     /// them.
@@ -123,40 +156,67 @@ impl Admin {
         V: Send,
         R: Request,
     {
-        let deadline = Instant::now() + self.timeout();
-        let mut done: Each<K, V> = BTreeMap::new();
-        let mut pending: Vec<K> = keys.into_iter().collect();
-        pending.sort();
-        pending.dedup();
-        let mut rounds = 0;
-        while !pending.is_empty() {
-            let mut retried: Vec<(K, AdminError)> = Vec::new();
-            let mut settle = |key: K, outcome: Result<V, Trouble>| match outcome {
-                Ok(value) => drop(done.insert(key, Ok(value))),
-                Err(Trouble::Lasting(error)) => drop(done.insert(key, Err(error))),
-                Err(Trouble::Passing(error)) => retried.push((key, error)),
+        let keys = sorted(keys.into_iter().collect());
+        let done: Mutex<Each<K, V>> = Mutex::new(BTreeMap::new());
+        let failures = {
+            let (keys, done, build, read) = (&keys, &done, &build, &read);
+            let exchange = move |connection: Connection, indices: Vec<usize>, timeout| -> Boxed<'_, _> {
+                Box::pin(async move {
+                    let keys = select(keys, &indices);
+                    let version = connection.version::<R>(call.at_most)?;
+                    let request = build(&keys, version).map_err(Trouble::Lasting)?;
+                    let response = connection.ask_version(version, &request, timeout).await?;
+                    let answers = read(&keys, response);
+                    Ok(store(&keys, answers, &mut done.lock()))
+                })
             };
-            let places = self.places(&route, &pending, rounds, deadline).await;
-            let (groups, lost) = group(pending, places, call.keys_per_request);
-            lost.into_iter().for_each(|(key, trouble)| settle(key, Err(trouble)));
-            let attempts = groups.into_iter().map(|(broker, keys)| -> Boxed<'_, Vec<(K, Result<V, Trouble>)>> {
-                Box::pin(self.attempt(call, broker, keys, deadline, &build, &read))
-            });
-            let outcomes = together(attempts.collect()).await;
-            outcomes.into_iter().flatten().for_each(|(key, outcome)| settle(key, outcome));
+            self.retry(call, route.targets(keys), keys.len(), &exchange).await
+        };
+        with_failures(done.into_inner(), &keys, failures)
+    }
 
-            rounds += 1;
-            let next = Instant::now() + self.cluster().retry_pause(rounds);
-            if next >= deadline || rounds as usize > self.config().retries {
-                done.extend(retried.into_iter().map(|(key, last)| (key, Err(self.timed_out(call.name, last)))));
-                break;
+    /// Runs rounds until each of `count` keys has succeeded or has failed for good. The future is boxed so that it is
+    /// compiled in this crate, not in each crate that calls it.
+    fn retry<'a>(
+        &'a self,
+        call: Call,
+        targets: Targets,
+        count: usize,
+        exchange: &'a Exchange<'a>,
+    ) -> Boxed<'a, Failures<AdminError>> {
+        Box::pin(async move {
+            let deadline = Instant::now() + self.timeout();
+            let mut failed = Vec::new();
+            let mut pending: Vec<usize> = (0..count).collect();
+            let mut rounds = 0;
+            while !pending.is_empty() {
+                let places = self.places(&targets, &pending, rounds, deadline).await;
+                let (groups, lost) = group(pending, places, call.keys_per_request);
+                let attempts = groups.into_iter().map(|(broker, keys)| -> Boxed<'_, Failures<Trouble>> {
+                    Box::pin(self.attempt(call, broker, keys, deadline, exchange))
+                });
+                let troubles = together(attempts.collect()).await;
+                let mut retried = Vec::new();
+                for (key, trouble) in lost.into_iter().chain(troubles.into_iter().flatten()) {
+                    match trouble {
+                        Trouble::Lasting(error) => failed.push((key, error)),
+                        Trouble::Passing(error) => retried.push((key, error)),
+                    }
+                }
+
+                rounds += 1;
+                let next = Instant::now() + self.cluster().retry_pause(rounds);
+                if next >= deadline || rounds as usize > self.config().retries {
+                    failed.extend(retried.into_iter().map(|(key, last)| (key, self.timed_out(call.name, last))));
+                    break;
+                }
+                pending = sorted(retried.into_iter().map(|(key, _)| key).collect());
+                if !pending.is_empty() {
+                    tokio::time::sleep_until(next).await;
+                }
             }
-            pending = retried.into_iter().map(|(key, _)| key).collect();
-            if !pending.is_empty() {
-                tokio::time::sleep_until(next).await;
-            }
-        }
-        done
+            failed
+        })
     }
 
     fn timed_out(&self, call: &'static str, last: AdminError) -> AdminError {
@@ -164,68 +224,61 @@ impl Admin {
     }
 
     /// One request to one broker.
-    async fn attempt<K: Clone + Ord + Send + Sync, V, R: Request>(
+    async fn attempt(
         &self,
         call: Call,
         broker: Broker,
-        keys: Vec<K>,
+        keys: Vec<usize>,
         deadline: Instant,
-        build: &(impl Fn(&[K], i16) -> Result<R, AdminError> + Sync),
-        read: &(impl Fn(&[K], R::Response) -> Vec<(K, Answer<V>)> + Sync),
-    ) -> Vec<(K, Result<V, Trouble>)> {
+        exchange: &Exchange<'_>,
+    ) -> Failures<Trouble> {
         let asked = async {
             let connection = self.cluster().connect(&broker, deadline).await?;
-            let version = connection.version::<R>(call.at_most)?;
-            let request = build(&keys, version).map_err(Trouble::Lasting)?;
             let left = deadline.saturating_duration_since(Instant::now());
-            let timeout = left.min(self.cluster().config().request_timeout);
-            Ok(connection.ask_version(version, &request, timeout).await?)
+            exchange(connection, keys.clone(), left.min(self.cluster().config().request_timeout)).await
         };
-        let response = match asked.await {
-            Ok(response) => response,
-            Err(trouble) => return keys.into_iter().map(|key| (key, Err(Trouble::clone(&trouble)))).collect(),
+        let statuses = match asked.await {
+            Ok(statuses) => statuses,
+            Err(trouble) => return keys.into_iter().map(|key| (key, trouble.clone())).collect(),
         };
-        let mut answers: BTreeMap<K, Answer<V>> = read(&keys, response).into_iter().collect();
-        let judged = keys.into_iter().map(|key| {
-            let outcome = match answers.remove(&key) {
-                None => Err(Trouble::Lasting(AdminError::Unanswered(call.name))),
-                Some(Ok(value)) => Ok(value),
+        let failures = keys.into_iter().zip(statuses).filter_map(|(key, status)| {
+            let trouble = match status {
+                None => Trouble::Lasting(AdminError::Unanswered(call.name)),
+                Some(Ok(())) => return None,
                 Some(Err((code, message))) => {
                     let error = AdminError::Refused { code, message };
-                    Err(if (call.retries)(code) { Trouble::Passing(error) } else { Trouble::Lasting(error) })
+                    if (call.retries)(code) { Trouble::Passing(error) } else { Trouble::Lasting(error) }
                 }
             };
-            (key, outcome)
+            Some((key, trouble))
         });
-        judged.collect()
+        failures.collect()
     }
 
     /// Where each key belongs; after a failed round that is asked anew.
-    async fn places<K>(&self, route: &Route<K>, keys: &[K], rounds: u32, deadline: Instant) -> Vec<Place> {
+    async fn places(&self, targets: &Targets, keys: &[usize], rounds: u32, deadline: Instant) -> Vec<Place> {
         let cluster = self.cluster();
-        if let Route::Leader(partition) = route {
-            let partitions: Vec<TopicPartition> = keys.iter().map(partition).collect();
-            return self.at_leaders(&partitions, rounds, deadline).await;
+        if let Targets::Leader(partitions) = targets {
+            return self.at_leaders(&select(partitions, keys), rounds, deadline).await;
         }
         let metadata = match self.metadata(rounds, deadline).await {
             Ok(metadata) => metadata,
             Err(error) => return vec![Err(without_metadata(error)); keys.len()],
         };
-        match route {
-            Route::Any => vec![Ok(cluster.any_broker()); keys.len()],
-            Route::Controller => {
+        match targets {
+            Targets::Any => vec![Ok(cluster.any_broker()); keys.len()],
+            Targets::Controller => {
                 let controller = cluster.broker(metadata.controller, Purpose::Data);
                 vec![Ok(controller.unwrap_or_else(|_| cluster.any_broker())); keys.len()]
             }
-            Route::Node(node) => keys.iter().map(|key| self.at_node(node(key))).collect(),
-            Route::Coordinator(kind, name) => {
-                let found = keys.iter().map(|key| -> Boxed<'_, Place> {
-                    let name = name(key);
-                    Box::pin(async move { self.coordinator(*kind, &name, rounds, deadline).await })
+            Targets::Node(nodes) => keys.iter().map(|&key| self.at_node(nodes[key])).collect(),
+            Targets::Coordinator(kind, names) => {
+                let found = keys.iter().map(|&key| -> Boxed<'_, Place> {
+                    Box::pin(self.coordinator(*kind, &names[key], rounds, deadline))
                 });
                 together(found.collect()).await
             }
-            Route::Leader(_) => Vec::new(),
+            Targets::Leader(_) => Vec::new(),
         }
     }
 
@@ -301,9 +354,8 @@ fn without_metadata(error: RequestError) -> Trouble {
 }
 
 /// Keys by the broker they belong to, no more than so many together; and those that belong nowhere.
-#[expect(clippy::type_complexity, reason = "two lists of pairs, used once")]
-fn group<K>(keys: Vec<K>, places: Vec<Place>, most: usize) -> (Vec<(Broker, Vec<K>)>, Vec<(K, Trouble)>) {
-    let mut groups: Vec<(Broker, Vec<K>)> = Vec::new();
+fn group(keys: Vec<usize>, places: Vec<Place>, most: usize) -> (Vec<(Broker, Vec<usize>)>, Failures<Trouble>) {
+    let mut groups: Vec<(Broker, Vec<usize>)> = Vec::new();
     let mut lost = Vec::new();
     for (key, place) in keys.into_iter().zip(places) {
         match place {
@@ -315,6 +367,40 @@ fn group<K>(keys: Vec<K>, places: Vec<Place>, most: usize) -> (Vec<(Broker, Vec<
         }
     }
     (groups, lost)
+}
+
+/// The keys in ascending order, each once.
+fn sorted<K: Ord>(mut keys: Vec<K>) -> Vec<K> {
+    keys.sort();
+    keys.dedup();
+    keys
+}
+
+/// The keys with these indices.
+fn select<K: Clone>(keys: &[K], indices: &[usize]) -> Vec<K> {
+    indices.iter().map(|&index| keys[index].clone()).collect()
+}
+
+/// Moves the successful results for the sorted `keys` into `done`. Results for other keys are ignored. If the response
+/// has a key twice, the last result counts.
+fn store<K: Clone + Ord, V>(keys: &[K], answers: Vec<(K, Answer<V>)>, done: &mut Each<K, V>) -> Statuses {
+    let mut statuses: Statuses = vec![None; keys.len()];
+    for (key, answer) in answers.into_iter().rev() {
+        if let Ok(index) = keys.binary_search(&key)
+            && statuses[index].is_none()
+        {
+            statuses[index] = Some(answer.map(|value| drop(done.insert(keys[index].clone(), Ok(value)))));
+        }
+    }
+    statuses
+}
+
+/// Adds the errors to the successful results.
+fn with_failures<K: Clone + Ord, V>(mut done: Each<K, V>, keys: &[K], failures: Failures<AdminError>) -> Each<K, V> {
+    for (index, error) in failures {
+        done.insert(keys[index].clone(), Err(error));
+    }
+    done
 }
 
 /// Partitions by their topics.
@@ -337,4 +423,20 @@ pub(super) fn answer<V>(code: i16, message: Option<&Str>, value: V) -> Answer<V>
 /// A partition's key from an answer.
 pub(super) fn key(topic: &Str, partition: i32) -> TopicPartition {
     TopicPartition::new(topic.as_str(), partition)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn store_takes_the_last_result_of_each_requested_key() {
+        let rejected = (ErrorCode::NotController, None);
+        let answers =
+            vec![(3, Ok("first")), (9, Ok("other")), (1, Ok("first")), (1, Err(rejected.clone())), (3, Ok("last"))];
+        let mut done = BTreeMap::new();
+        let statuses = store(&[1, 2, 3], answers, &mut done);
+        assert_eq!(statuses, [Some(Err(rejected)), None, Some(Ok(()))]);
+        assert_eq!(done, BTreeMap::from([(3, Ok("last"))]));
+    }
 }

@@ -9,6 +9,7 @@ use wire::alter_user_scram_credentials_request::{Deletion, Upsertion};
 use wire::describe_user_scram_credentials_request::User;
 use wire::{AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest};
 
+use super::collect::CollectMap;
 use super::rounds::{Call, Route, answer, controller_moves};
 use super::{Admin, AdminError, Each, only};
 use crate::cluster::refusal_of;
@@ -87,14 +88,14 @@ impl Admin {
                     let mechanism = ScramMechanism::ALL.into_iter().find(|mechanism| mechanism.hash() == hash)?;
                     Some((mechanism, u32::try_from(info.iterations).ok()?))
                 });
-                let credentials = credentials.collect();
+                let credentials = credentials.collect_map();
                 let outcome = match refusal_of(result.error_code, result.error_message.as_ref()) {
                     Some((code, message)) => Err(AdminError::Refused { code, message }),
                     None => Ok(credentials),
                 };
                 (String::from(result.user), outcome)
             });
-            vec![((), Ok(described.collect()))]
+            vec![((), Ok(described.collect_map()))]
         });
         only(CALL, outcome.await)
     }
@@ -106,11 +107,11 @@ impl Admin {
     ) -> Each<String, ()> {
         let mut left: BTreeMap<String, Vec<ScramChange>> = BTreeMap::new();
         changes.into_iter().for_each(|(user, change)| left.entry(user).or_default().push(change));
-        let mut outcomes: Each<String, ()> = left.keys().map(|user| (user.clone(), Ok(()))).collect();
+        let mut outcomes: Each<String, ()> = left.keys().map(|user| (user.clone(), Ok(()))).collect_map();
         // A request takes one change of a user.
         while !left.is_empty() {
             let round: BTreeMap<String, ScramChange> =
-                left.iter_mut().filter_map(|(user, changes)| Some((user.clone(), changes.pop()?))).collect();
+                left.iter_mut().filter_map(|(user, changes)| Some((user.clone(), changes.pop()?))).collect_map();
             for (user, outcome) in self.alter_one_each(&round).await {
                 if outcome.is_err() {
                     left.remove(&user);

@@ -14,6 +14,7 @@ use wire::{
     CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, DescribeTopicPartitionsRequest, MetadataRequest,
 };
 
+use super::collect::CollectMap;
 use super::rounds::{Answer, Call, Route, answer, controller_moves};
 use super::{Admin, AdminError, Each, Execution, only};
 use crate::cluster::Node;
@@ -143,7 +144,8 @@ impl Admin {
         topics: impl IntoIterator<Item = NewTopic>,
         execution: Execution,
     ) -> Each<String, CreatedTopic> {
-        let topics: BTreeMap<String, NewTopic> = topics.into_iter().map(|topic| (topic.name.clone(), topic)).collect();
+        let topics: BTreeMap<String, NewTopic> =
+            topics.into_iter().map(|topic| (topic.name.clone(), topic)).collect_map();
         let timeout_ms = self.broker_timeout_ms();
         let build = |names: &[String], _| {
             Ok(CreateTopicsRequest {
@@ -157,7 +159,7 @@ impl Admin {
         self.rounds(call, Route::Controller, topics.keys().cloned(), build, |_, response| {
             let created = response.topics.into_iter().map(|topic| {
                 let configs = topic.configs.map(|configs| {
-                    configs.into_iter().map(|entry| (entry.name.into(), entry.value.map(Into::into))).collect()
+                    configs.into_iter().map(|entry| (entry.name.into(), entry.value.map(Into::into))).collect_map()
                 });
                 let created = CreatedTopic {
                     id: topic.topic_id,
@@ -269,7 +271,10 @@ impl Admin {
         &self,
         names: impl IntoIterator<Item = N>,
     ) -> Each<String, TopicDescription> {
-        let mut names: Vec<String> = names.into_iter().map(Into::into).collect();
+        self.describe_named_topics(names.into_iter().map(Into::into).collect()).await
+    }
+
+    async fn describe_named_topics(&self, mut names: Vec<String>) -> Each<String, TopicDescription> {
         names.sort();
         names.dedup();
         let mut found = BTreeMap::new();
