@@ -31,8 +31,9 @@ pub struct Metered<A>(pub A);
 
 #[inline]
 fn count(taken: usize, given_back: usize) {
-    ALLOCATED.set(ALLOCATED.get().wrapping_add(taken));
-    FREED.set(FREED.get().wrapping_add(given_back));
+    // This code is compiled in the binary's crate, which is optimized for size. There `LocalKey::set` is not inlined.
+    ALLOCATED.with(|bytes| bytes.set(bytes.get().wrapping_add(taken)));
+    FREED.with(|bytes| bytes.set(bytes.get().wrapping_add(given_back)));
 }
 
 #[inline]
