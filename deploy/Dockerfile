@@ -7,7 +7,8 @@ RUN apk add --no-cache musl-dev make cmake perl clang ca-certificates
 WORKDIR /source
 COPY . .
 # The image has the toolchain already; the file would fetch it again.
-RUN rm -f rust-toolchain.toml && cargo build --release --locked --package vltava --config profile.release.strip=true && install -D -m 0755 target/release/vltava /out/vltava \
+RUN rm -f rust-toolchain.toml && cargo build --profile dist --locked --package vltava --config profile.dist.strip=true --config profile.dist.debug=false \
+ && install -D -m 0755 target/dist/vltava /out/vltava \
  && install -d -o 65532 -g 65532 /out/data
 
 FROM scratch

@@ -26,7 +26,7 @@ BOOTSTRAP = os.environ["BOOTSTRAP"]
 THEIRS, OURS = "librdkafka", "vltava-client"
 PROGRAMS = {
     THEIRS: HERE.parent / ".cache/rust/release/throughput",
-    OURS: ROOT / "target/release/examples/throughput",
+    OURS: ROOT / "target/dist/examples/throughput",
 }
 ROUNDS = 5
 # Bytes of a record, and how many make half a gigabyte.

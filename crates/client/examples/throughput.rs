@@ -1,8 +1,8 @@
 //! Writes records as fast as this client can, or reads them, and says how long it took.
 //!
 //! ```text
-//! cargo run --release -p vltava-client --example throughput -- write localhost:9092 orders 1000000 100 [key=value …]
-//! cargo run --release -p vltava-client --example throughput -- read localhost:9092 orders 1000000 100 [key=value …]
+//! cargo run --profile dist -p vltava-client --example throughput -- write localhost:9092 orders 1000000 100 [key=value …]
+//! cargo run --profile dist -p vltava-client --example throughput -- read localhost:9092 orders 1000000 100 [key=value …]
 //! ```
 //!
 //! The topic must be there; its partition 0 is read, from the beginning. What follows the number of records and the bytes of each are
