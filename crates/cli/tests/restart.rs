@@ -138,8 +138,8 @@ async fn a_damaged_metadata_log_is_named_with_its_place() {
     let check = check.expect("the program runs");
     assert!(!check.status.success());
     for told in [String::from_utf8_lossy(&check.stderr).into_owned(), process.fail_to_start()] {
-        let place = format!("{} at byte 0", log.display());
-        assert!(told.contains(&place) && told.contains("restore its directory"), "{told}");
+        let parts = [&log.display().to_string(), " at byte 0: ", "restore its directory"];
+        assert!(parts.iter().all(|part| told.contains(part)), "{told}");
     }
 }
 
