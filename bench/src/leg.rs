@@ -96,6 +96,8 @@ pub struct Measurement {
     pub recovery_seconds: f64,
     /// A group of consumers.
     pub group: Rebalances,
+    /// The longest waits for an acknowledgement during a failover.
+    pub longest_waits: LongestWaits,
     /// How long the machine's disk takes to sync a write, in microseconds.
     pub sync_us: f64,
     /// The median latency of a thread behind a socket that makes the system calls of this load, and does nothing else.
@@ -113,6 +115,15 @@ pub struct Rebalances {
     pub grown_seconds: f64,
     /// One goes.
     pub shrunk_seconds: f64,
+}
+
+/// The longest time from sending a record to its acknowledgement, for each client.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct LongestWaits {
+    /// librdkafka's producer.
+    pub librdkafka: Duration,
+    /// Apache Kafka's Java producer.
+    pub java: Duration,
 }
 
 /// Quantiles in microseconds.

@@ -1,5 +1,6 @@
 //! The loads. Each prepares, works between two looks at the meter, verifies what it did, and leaves nothing behind.
 
+pub mod cluster;
 pub mod compaction;
 pub mod connections;
 pub mod consume;

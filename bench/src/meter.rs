@@ -18,7 +18,7 @@ const QUIET: Duration = Duration::from_secs(5);
 
 /// A running measurement.
 pub struct Meter {
-    broker: u32,
+    brokers: Vec<u32>,
     bystander: Option<u32>,
     at_start: Look,
 }
@@ -48,12 +48,17 @@ struct Look {
 impl Meter {
     /// Begins to measure a broker; the bystander is the server whose turn it is not.
     pub fn start(broker: u32, bystander: Option<u32>) -> Result<Meter, Failure> {
-        Ok(Meter { broker, bystander, at_start: look(broker, bystander)? })
+        Meter::start_all(vec![broker], bystander)
+    }
+
+    /// Begins to measure the sum of several nodes.
+    pub fn start_all(brokers: Vec<u32>, bystander: Option<u32>) -> Result<Meter, Failure> {
+        Ok(Meter { at_start: look(&brokers, bystander)?, brokers, bystander })
     }
 
     /// Ends the measurement.
     pub fn stop(self) -> Result<Usage, Failure> {
-        let end = look(self.broker, self.bystander)?;
+        let end = look(&self.brokers, self.bystander)?;
         let start = self.at_start;
         let apart = end.client - start.client + end.bystander - start.bystander;
         let broker_cpu_seconds = end.broker - start.broker;
@@ -69,8 +74,8 @@ impl Meter {
 }
 
 /// The share of the machine, 0 to 1, that anything but this harness and its servers takes right now. Takes half a second.
-pub fn share_of_others(broker: u32, bystander: Option<u32>) -> Result<f64, Failure> {
-    let meter = Meter::start(broker, bystander)?;
+pub fn share_of_others(brokers: Vec<u32>, bystander: Option<u32>) -> Result<f64, Failure> {
+    let meter = Meter::start_all(brokers, bystander)?;
     thread::sleep(GUARD);
     let usage = meter.stop()?;
     let share = (usage.system_cpu_seconds - usage.broker_cpu_seconds) / (usage.seconds * machine::cpus() as f64);
@@ -79,17 +84,26 @@ pub fn share_of_others(broker: u32, bystander: Option<u32>) -> Result<f64, Failu
 
 /// CPU time that a broker uses in a second in which nobody asks it anything. Takes six seconds.
 pub fn idle_cpu_seconds(broker: u32) -> Result<f64, Failure> {
-    thread::sleep(SETTLING);
-    let begin = Instant::now();
-    let before = machine::process_cpu_seconds(broker)?;
-    thread::sleep(QUIET);
-    Ok((machine::process_cpu_seconds(broker)? - before) / begin.elapsed().as_secs_f64())
+    idle_cpu_seconds_of_all(&[broker])
 }
 
-fn look(broker: u32, bystander: Option<u32>) -> Result<Look, Failure> {
+/// The same for the sum of several nodes.
+pub fn idle_cpu_seconds_of_all(brokers: &[u32]) -> Result<f64, Failure> {
+    thread::sleep(SETTLING);
+    let begin = Instant::now();
+    let before = cpu_seconds(brokers)?;
+    thread::sleep(QUIET);
+    Ok((cpu_seconds(brokers)? - before) / begin.elapsed().as_secs_f64())
+}
+
+fn cpu_seconds(pids: &[u32]) -> Result<f64, Failure> {
+    pids.iter().map(|&pid| machine::process_cpu_seconds(pid)).sum()
+}
+
+fn look(brokers: &[u32], bystander: Option<u32>) -> Result<Look, Failure> {
     Ok(Look {
         time: Instant::now(),
-        broker: machine::process_cpu_seconds(broker)?,
+        broker: cpu_seconds(brokers)?,
         bystander: bystander.map_or(Ok(0.0), machine::process_cpu_seconds)?,
         client: machine::process_cpu_seconds(std::process::id())?,
         machine: machine::busy_cpu_seconds()?,

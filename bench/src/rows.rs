@@ -10,12 +10,13 @@ use crate::loads::compaction::Content;
 use crate::loads::consume::Readers;
 use crate::loads::produce::Shape;
 use crate::loads::{
-    compaction, connections, consume, durable, encrypted, flood, latency, partitions, produce, rebalance, start,
-    topics, transactions,
+    cluster, compaction, connections, consume, durable, encrypted, flood, latency, partitions, produce, rebalance,
+    start, topics, transactions,
 };
 use crate::raw::member::Protocol;
 
-pub use self::table::ROWS;
+/// `--rows` accepts this name for all rows on three nodes.
+const CLUSTER_ROWS: &str = "cluster";
 
 /// One thing that is measured.
 pub struct Row {
@@ -82,15 +83,30 @@ enum Load {
     Compaction(Content),
     Encrypted(&'static Load),
     Flood { records_per_second: u64, value_bytes: usize },
+    Cluster(cluster::Load),
 }
 
 impl Row {
+    /// All rows, in the order in which they are run and reported.
+    pub fn all() -> impl Iterator<Item = &'static Row> {
+        table::ROWS.iter().chain(table::cluster::ROWS)
+    }
+
     /// The rows that are named, in the table's order; all where none is.
     pub fn select(names: &[String]) -> Result<Vec<&'static Row>, Failure> {
-        if let Some(unknown) = names.iter().find(|name| ROWS.iter().all(|row| row.name != **name)) {
+        if let Some(unknown) = names.iter().find(|name| !Row::all().any(|row| row.is_selected_by(name))) {
             return Err(Failure::new(format!("there is no row '{unknown}'; `bench list` says which there are")));
         }
-        Ok(ROWS.iter().filter(|row| names.is_empty() || names.iter().any(|name| name == row.name)).collect())
+        Ok(Row::all().filter(|row| names.is_empty() || names.iter().any(|name| row.is_selected_by(name))).collect())
+    }
+
+    fn is_selected_by(&self, name: &str) -> bool {
+        name == self.name || name == CLUSTER_ROWS && self.cluster_load().is_some()
+    }
+
+    /// Its load, if it runs on three nodes.
+    pub fn cluster_load(&self) -> Option<cluster::Load> {
+        if let Load::Cluster(load) = self.load { Some(load) } else { None }
     }
 
     /// Makes one leg.
@@ -147,6 +163,7 @@ impl Load {
             Load::Compaction(content) => compaction::run(leg, content),
             Load::Flood { records_per_second, value_bytes } => flood::run(leg, *records_per_second, *value_bytes),
             Load::Encrypted(load) => encrypted::run(leg, |leg| load.measure(leg)),
+            Load::Cluster(_) => Err(Failure::new("this load needs a cluster, not a single node")),
         }
     }
 }
@@ -160,7 +177,14 @@ mod tests {
         let names = ["start", "produce-16kb"].map(str::to_owned);
         let selected: Vec<_> = Row::select(&names).unwrap().iter().map(|row| row.name).collect();
         assert_eq!(selected, ["produce-16kb", "start"]);
-        assert_eq!(Row::select(&[]).unwrap().len(), ROWS.len());
+        assert_eq!(Row::select(&[]).unwrap().len(), Row::all().count());
         assert!(Row::select(&["strat".to_owned()]).is_err());
+    }
+
+    #[test]
+    fn cluster_selects_exactly_the_rows_on_three_nodes() {
+        let selected = Row::select(&["cluster".to_owned()]).unwrap();
+        assert_eq!(selected.len(), table::cluster::ROWS.len());
+        assert!(selected.iter().all(|row| row.name.starts_with("cluster-")));
     }
 }

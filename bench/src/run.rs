@@ -1,4 +1,6 @@
-//! A run: both servers started once, warmed up, then leg after leg in turn, row by row.
+//! A run: both servers started once, warmed up, then leg after leg in turn, row by row. The rows on three nodes follow.
+
+mod cluster;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -33,7 +35,7 @@ const QUICK_ROUNDS: u32 = 2;
 /// What is measured, and against what.
 #[derive(Args, Debug)]
 pub struct Options {
-    /// Only these rows, separated by commas; all without it.
+    /// Only these rows, separated by commas; all without it. `cluster` selects the rows on three nodes.
     #[arg(long, value_delimiter = ',')]
     rows: Vec<String>,
     /// How often each server has its turn in each row [default: 5, with --quick 2; fewer in rows that take minutes].
@@ -45,9 +47,12 @@ pub struct Options {
     /// Short legs after a short warm-up: for a first look, not for publication.
     #[arg(long)]
     quick: bool,
-    /// The Vltava to measure.
-    #[arg(long, default_value = "target/release/vltava")]
-    vltava: PathBuf,
+    /// The Vltava binary to measure; without this, the `dist` profile is built.
+    #[arg(long)]
+    vltava: Option<PathBuf>,
+    /// A Python that has confluent-kafka, for the failover rows; without this, one is installed into bench/.cache.
+    #[arg(long)]
+    python: Option<PathBuf>,
     /// The jars of Apache Kafka; without this they are fetched from Maven Central (about 127 MB), once.
     #[arg(long, default_value = jars::DEFAULT_DIRECTORY)]
     kafka_libs: PathBuf,
@@ -98,13 +103,19 @@ impl Options {
     fn warm_up(&self) -> Duration {
         if self.quick { QUICK_WARM_UP } else { WARM_UP }
     }
+
+    fn kafka(&self) -> Result<Kafka, Failure> {
+        if self.kafka_libs == Path::new(jars::DEFAULT_DIRECTORY) && !Kafka::is_in(&self.kafka_libs) {
+            jars::fetch(&self.kafka_libs)?;
+        }
+        Kafka::find(&self.kafka_libs)
+    }
 }
 
-/// A program with its server that runs all the time.
+/// A program with its name in the report.
 struct Contestant {
     label: String,
     program: Program,
-    server: Server,
 }
 
 /// Measures and reports.
@@ -112,29 +123,29 @@ pub fn run(options: &Options) -> Result<(), Failure> {
     let rows = Row::select(&options.rows)?;
     let duration = options.leg_duration()?;
     let programs = programs(options)?;
+    let plan = cluster::Plan::new(options, &rows)?;
     machine::raise_open_files_limit();
     let scratch = Scratch::create(&options.data, options.port, options.pin.then_some(BROKER_CPU))?;
     if options.pin {
         pin()?;
     }
     let certificate = Certificate::create(scratch.directory())?;
-    let contestants = start(programs, &scratch, &certificate)?;
-    let mut run = Run { contestants, certificate, scratch, warnings: Vec::new(), legs: 0 };
+    let contestants = label(programs);
+    let rows: Vec<_> = rows.into_iter().filter(|row| row.cluster_load().is_none()).collect();
+    let servers = if rows.is_empty() { Vec::new() } else { start(&contestants, &scratch, &certificate)? };
+    let mut run = Run { contestants, servers, certificate, scratch, warnings: Vec::new(), legs: 0 };
     run.warm_up(&rows, options.warm_up());
-    let results = rows.iter().map(|row| run.row(row, options.rounds_of(row), duration)).collect();
+    let mut results: Vec<_> = rows.iter().map(|row| run.row(row, options.rounds_of(row), duration)).collect();
+    run.servers.clear();
+    results.extend(run.cluster_rows(&plan));
     let report = run.report(options, results, duration);
     publish(&report, options)
 }
 
 /// The reference comes first, the program that is judged last.
 fn programs(options: &Options) -> Result<Vec<Program>, Failure> {
-    let kafka = || {
-        if options.kafka_libs == Path::new(jars::DEFAULT_DIRECTORY) && !Kafka::is_in(&options.kafka_libs) {
-            jars::fetch(&options.kafka_libs)?;
-        }
-        Kafka::find(&options.kafka_libs).map(Program::Kafka)
-    };
-    let vltava = || Vltava::find(&options.vltava).map(Program::Vltava);
+    let kafka = || options.kafka().map(Program::Kafka);
+    let vltava = || options.vltava.as_deref().map_or_else(Vltava::build, Vltava::find).map(Program::Vltava);
     match options.twice {
         Some(Which::Kafka) => kafka().map(|program| vec![program.clone(), program]),
         Some(Which::Vltava) => vltava().map(|program| vec![program.clone(), program]),
@@ -153,24 +164,29 @@ fn pin() -> Result<(), Failure> {
     machine::pin_this_thread(CLIENT_CPU)
 }
 
-fn start(programs: Vec<Program>, scratch: &Scratch, certificate: &Certificate) -> Result<Vec<Contestant>, Failure> {
+fn label(programs: Vec<Program>) -> Vec<Contestant> {
     let same = programs.len() == 2 && programs[0].name() == programs[1].name();
-    let mut contestants = Vec::with_capacity(programs.len());
-    for program in programs {
-        let number = contestants.len() + 1;
+    let contestant = |(number, program): (u32, Program)| {
         let label = if same { format!("{} ({number})", program.name()) } else { program.name().to_owned() };
+        Contestant { label, program }
+    };
+    (1..).zip(programs).map(contestant).collect()
+}
+
+fn start(contestants: &[Contestant], scratch: &Scratch, certificate: &Certificate) -> Result<Vec<Server>, Failure> {
+    let start = |Contestant { label, program }: &Contestant| {
         eprintln!("starting {label}: {}", program.description());
         let place = scratch.place("server")?;
         let settings = more_listeners(&place, &[("SSL", place.tls_port)]) + &certificate.settings();
-        let server = Server::start_with(&program, place, &settings)?;
-        contestants.push(Contestant { label, program, server });
-    }
-    Ok(contestants)
+        Server::start_with(program, place, &settings)
+    };
+    contestants.iter().map(start).collect()
 }
 
 struct Run {
-    // Before the scratch directory, so that the servers are gone when it is removed.
     contestants: Vec<Contestant>,
+    // One for each contestant during the rows on one node. Before the scratch directory, so that they are dropped first.
+    servers: Vec<Server>,
     certificate: Certificate,
     scratch: Scratch,
     warnings: Vec<String>,
@@ -222,8 +238,14 @@ impl Run {
         written: u64,
     ) -> Result<Measurement, Failure> {
         pages::back(self.scratch.directory(), written)?;
-        let (server, bystander) = self.pids(index);
-        let noise = meter::share_of_others(server, bystander)?;
+        let noise = meter::share_of_others(vec![self.servers[index].pid()], self.bystander(index).map(Server::pid))?;
+        self.warn_of_noise(row, index, noise);
+        let measurement = self.leg(row, index, duration)?;
+        self.warn_of_host(row, index, &measurement);
+        Ok(measurement)
+    }
+
+    fn warn_of_noise(&mut self, row: &Row, index: usize, noise: f64) {
         if noise > NOISE_LIMIT {
             let label = &self.contestants[index].label;
             self.warn(format!(
@@ -232,21 +254,21 @@ impl Run {
                 noise * 100.0
             ));
         }
-        let measurement = self.leg(row, index, duration)?;
+    }
+
+    fn warn_of_host(&mut self, row: &Row, index: usize, measurement: &Measurement) {
         if measurement.is_disturbed() {
             let (label, stolen) = (&self.contestants[index].label, measurement.stolen_share * 100.0);
             self.warn(format!("{}, {label}: during a leg, the host took {stolen:.0} % of the machine", row.name));
         }
-        Ok(measurement)
     }
 
     fn leg(&mut self, row: &Row, index: usize, duration: Duration) -> Result<Measurement, Failure> {
         self.legs += 1;
-        let contestant = &self.contestants[index];
         row.measure(&Leg {
-            program: &contestant.program,
-            server: &contestant.server,
-            bystander: self.bystander(index).map(|bystander| &bystander.server),
+            program: &self.contestants[index].program,
+            server: &self.servers[index],
+            bystander: self.bystander(index),
             door: Door::Plain,
             certificate: &self.certificate,
             scratch: &self.scratch,
@@ -255,13 +277,8 @@ impl Run {
         })
     }
 
-    fn bystander(&self, index: usize) -> Option<&Contestant> {
-        self.contestants.iter().enumerate().find(|(other, _)| *other != index).map(|(_, contestant)| contestant)
-    }
-
-    fn pids(&self, index: usize) -> (u32, Option<u32>) {
-        let bystander = self.bystander(index).map(|bystander| bystander.server.pid());
-        (self.contestants[index].server.pid(), bystander)
+    fn bystander(&self, index: usize) -> Option<&Server> {
+        self.servers.iter().enumerate().find(|(other, _)| *other != index).map(|(_, server)| server)
     }
 
     fn progress(&self, row: &Row, number: u32, rounds: u32, index: usize, outcome: &Result<Measurement, Failure>) {

@@ -5,6 +5,7 @@
 //! groups do not wait for further members before they assign, which would hide what the rest of a rebalance takes.
 
 pub mod certificate;
+pub mod cluster;
 pub mod kafka;
 mod process;
 pub mod vltava;
@@ -19,8 +20,8 @@ use std::time::{Duration, Instant};
 use types::Uuid;
 
 use self::kafka::Kafka;
-pub use self::process::find_program;
-use self::process::{Process, run_to_end};
+use self::process::Process;
+pub use self::process::{find_program, last_lines, run_to_end};
 use self::vltava::Vltava;
 use crate::failure::{Failure, Within};
 use crate::raw::connection::Connection;
@@ -109,27 +110,39 @@ impl Server {
 
     /// The same with settings that go before those of the program.
     pub fn start_with(program: &Program, place: Place, more: &str) -> Result<Server, Failure> {
-        let properties = properties_of(&place);
-        fs::write(&properties, settings(&place) + program.own_settings() + more).within(properties.display())?;
-        let what = format!("formatting for {}", program.name());
-        run_to_end(program.format_command(&place, &properties, &CLUSTER_ID.to_string())?, &what)?;
+        format(program, &place, &(settings(&place) + program.own_settings() + more))?;
         let begun = Instant::now();
-        let process = launch(program, &place)?;
-        let mut server = Server { program: program.clone(), process, place, started_in: Duration::ZERO };
+        let mut server = Server::spawn(program, place)?;
         server.await_first_answer(begun)?;
         Ok(server)
     }
 
     /// Ends it and starts it again on the same files; the moment of the start.
     pub fn restart(&mut self, ending: Ending) -> Result<Instant, Failure> {
+        self.end(ending)?;
+        let begun = Instant::now();
+        self.relaunch()?;
+        self.await_first_answer(begun)?;
+        Ok(begun)
+    }
+
+    /// Starts the program on a formatted directory, without waiting for it.
+    fn spawn(program: &Program, place: Place) -> Result<Server, Failure> {
+        let process = launch(program, &place)?;
+        Ok(Server { program: program.clone(), process, place, started_in: Duration::ZERO })
+    }
+
+    fn end(&mut self, ending: Ending) -> Result<(), Failure> {
         match ending {
             Ending::Clean => self.process.stop(STOP_LIMIT).within(format!("stopping {}", self.program.name()))?,
             Ending::Killed => self.process.kill(),
         }
-        let begun = Instant::now();
+        Ok(())
+    }
+
+    fn relaunch(&mut self) -> Result<(), Failure> {
         self.process = launch(&self.program, &self.place)?;
-        self.await_first_answer(begun)?;
-        Ok(begun)
+        Ok(())
     }
 
     /// The process.
@@ -203,6 +216,14 @@ pub fn more_listeners(place: &Place, more: &[(&str, u16)]) -> String {
 
 fn properties_of(place: &Place) -> PathBuf {
     place.directory.join("server.properties")
+}
+
+/// Writes `server.properties` and formats the data directory.
+fn format(program: &Program, place: &Place, settings: &str) -> Result<(), Failure> {
+    let properties = properties_of(place);
+    fs::write(&properties, settings).within(properties.display())?;
+    let what = format!("formatting for {}", program.name());
+    run_to_end(program.format_command(place, &properties, &CLUSTER_ID.to_string())?, &what)
 }
 
 fn launch(program: &Program, place: &Place) -> Result<Process, Failure> {

@@ -1,6 +1,9 @@
 //! Nothing is reported that was not read back: count of records, checksum of every batch, dense offsets.
 
-use batch::BatchView;
+use std::collections::HashSet;
+
+use batch::{BatchView, Records};
+use bytes::Bytes;
 
 use crate::failure::Failure;
 use crate::raw::connection::Connection;
@@ -28,6 +31,25 @@ pub fn partition(connection: &mut Connection, topic: &str, partition: i32, recor
         )));
     }
     Ok(())
+}
+
+/// Reads partition 0 up to its high watermark, with the same checks, and returns the values of its records.
+pub fn values(connection: &mut Connection, topic: &str) -> Result<HashSet<Vec<u8>>, Failure> {
+    let mut fetch = FetchFrame::new(topic, 0, FETCH_BYTES)?;
+    let (mut values, mut next) = (HashSet::new(), 0);
+    loop {
+        let fetched = fetch.ask(connection, next)?;
+        let behind = check(&fetched, next)?;
+        for batch in fetched.batches() {
+            for record in Records::new(&Bytes::copy_from_slice(batch?.bytes()))? {
+                values.extend(record?.value.map(Vec::from));
+            }
+        }
+        if behind == next || behind >= fetched.high_watermark {
+            return Ok(values);
+        }
+        next = behind;
+    }
 }
 
 fn check(fetched: &Fetched<'_>, next: i64) -> Result<i64, Failure> {

@@ -77,10 +77,12 @@ export const eventually = async (what, ask, fits) => {
   }
 }
 
+const replicationFactor = Number(process.env.REPLICATION_FACTOR ?? 1)
+
 export const topic = async (numPartitions = 1) => {
   const name = fresh('topic')
   await using(kafka.admin(), (admin) =>
-    admin.createTopics({ topics: [{ topic: name, numPartitions, replicationFactor: 1 }], waitForLeaders: true }),
+    admin.createTopics({ topics: [{ topic: name, numPartitions, replicationFactor }], waitForLeaders: true }),
   )
   return name
 }

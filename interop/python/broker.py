@@ -8,6 +8,7 @@ import sys
 import time
 
 BOOTSTRAP = os.environ.get("BOOTSTRAP") or sys.exit("BOOTSTRAP must name the broker, for example 127.0.0.1:9092")
+REPLICATION_FACTOR = int(os.environ.get("REPLICATION_FACTOR", "1"))
 PATIENCE = 30.0
 SESSION_TIMEOUT_MS = 6_000
 HEARTBEAT_MS = 500

@@ -9,7 +9,7 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.admin import AIOKafkaAdminClient, NewPartitions, NewTopic, RecordsToDelete
 from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
 
-from broker import BOOTSTRAP, HEARTBEAT_MS, PATIENCE, SESSION_TIMEOUT_MS, doomed_member, fresh
+from broker import BOOTSTRAP, HEARTBEAT_MS, PATIENCE, REPLICATION_FACTOR, SESSION_TIMEOUT_MS, doomed_member, fresh
 
 
 def with_admin(test):
@@ -63,7 +63,7 @@ async def leaders(admin, topic):
 
 async def new_topic(admin, partitions=1):
     name = fresh("topic")
-    ok(await admin.create_topics([NewTopic(name, partitions, 1)]))
+    ok(await admin.create_topics([NewTopic(name, partitions, REPLICATION_FACTOR)]))
     await eventually("leaders", lambda: leaders(admin, name), lambda n: n == partitions)
     return name
 

@@ -24,7 +24,7 @@ from confluent_kafka.admin import (
     OffsetSpec,
 )
 
-from broker import BOOTSTRAP, HEARTBEAT_MS, PATIENCE, SESSION_TIMEOUT_MS, doomed_member, eventually, fresh
+from broker import BOOTSTRAP, HEARTBEAT_MS, PATIENCE, REPLICATION_FACTOR, SESSION_TIMEOUT_MS, doomed_member, eventually, fresh
 
 
 def consumer(group=None):
@@ -50,7 +50,7 @@ def leaders(admin, topic):
 
 def new_topic(admin, partitions=1):
     name = fresh("topic")
-    admin.create_topics([NewTopic(name, partitions, 1)])[name].result(PATIENCE)
+    admin.create_topics([NewTopic(name, partitions, REPLICATION_FACTOR)])[name].result(PATIENCE)
     eventually("leaders", lambda: leaders(admin, name), lambda n: n == partitions)
     return name
 

@@ -8,7 +8,7 @@ from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, OffsetAndMetad
 from kafka.admin import AlterConfigOp, ConfigResource, ConfigResourceType, OffsetSpec
 from kafka.errors import TopicAlreadyExistsError
 
-from broker import BOOTSTRAP, HEARTBEAT_MS, PATIENCE, SESSION_TIMEOUT_MS, doomed_member, eventually, fresh
+from broker import BOOTSTRAP, HEARTBEAT_MS, PATIENCE, REPLICATION_FACTOR, SESSION_TIMEOUT_MS, doomed_member, eventually, fresh
 
 
 def consumer(group=None):
@@ -45,7 +45,7 @@ def admin():
 
 def new_topic(admin, partitions=1):
     name = fresh("topic")
-    admin.create_topics({name: {"num_partitions": partitions, "replication_factor": 1}}, wait_for_metadata=True)
+    admin.create_topics({name: {"num_partitions": partitions, "replication_factor": REPLICATION_FACTOR}}, wait_for_metadata=True)
     return name
 
 

@@ -16,7 +16,9 @@ import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
+import org.apache.kafka.clients.consumer.ConsumerGroupMetadata;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.TopicPartition;
@@ -78,6 +80,7 @@ public class Tools {
             case "join" -> join(rest[0], rest[1], rest[2]);
             case "leave" -> member.close();
             case "open" -> open(rest[0], rest[1], rest[2], Arrays.copyOfRange(rest, 3, rest.length));
+            case "transact" -> transact(rest[0], rest[1], rest[2], rest[3]);
             default -> tool(words[0], rest);
         }
     }
@@ -124,6 +127,29 @@ public class Tools {
         member.subscribe(List.of(topic));
         while (member.assignment().isEmpty()) {
             member.poll(Duration.ofMillis(100));
+        }
+    }
+
+    /** On partitions 0 and 1: aborts a record with the group's offset 99, then commits "java" with offset 2. */
+    @SuppressWarnings("removal")
+    static void transact(String servers, String id, String topic, String group) throws Exception {
+        Map<String, Object> settings = Map.of("bootstrap.servers", servers, "transactional.id", id);
+        try (var producer = new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer())) {
+            producer.initTransactions();
+            for (boolean commits : List.of(false, true)) {
+                producer.beginTransaction();
+                for (int partition = 0; partition < 2; partition++) {
+                    producer.send(new ProducerRecord<>(topic, partition, null, commits ? "java" : "aborted")).get();
+                }
+                var offset = new OffsetAndMetadata(commits ? 2 : 99);
+                var offsets = Map.of(new TopicPartition(topic, 0), offset, new TopicPartition(topic, 1), offset);
+                producer.sendOffsetsToTransaction(offsets, new ConsumerGroupMetadata(group));
+                if (commits) {
+                    producer.commitTransaction();
+                } else {
+                    producer.abortTransaction();
+                }
+            }
         }
     }
 

@@ -6,7 +6,7 @@ use super::now_ms;
 use crate::failure::{Failure, Within};
 use crate::leg::{Leg, Measurement};
 use crate::raw::connection::Connection;
-use crate::raw::produce::{ProduceFrames, batch};
+use crate::raw::produce::{Acks, ProduceFrames, batch};
 use crate::verify;
 use crate::{machine, pages};
 
@@ -80,27 +80,43 @@ pub struct Load {
     depth: usize,
     request_bytes: u64,
     records_per_batch: u64,
+    replicas: u64,
     ballast: Option<pages::Ballast>,
 }
 
 impl Load {
     /// Encodes the request.
     pub fn prepare(topic: &str, shape: &Shape) -> Result<Load, Failure> {
+        Load::new(topic, shape, Acks::Leader, 1)
+    }
+
+    /// Encodes the request with `acks=all`, for a topic with this many replicas.
+    pub fn replicated(topic: &str, shape: &Shape, replicas: u64) -> Result<Load, Failure> {
+        Load::new(topic, shape, Acks::All, replicas)
+    }
+
+    fn new(topic: &str, shape: &Shape, acks: Acks, replicas: u64) -> Result<Load, Failure> {
         let batch = batch(shape.value_bytes, shape.batch_bytes, now_ms())?;
         let records = batch::BatchView::parse(&batch)?.count();
         Ok(Load {
-            frames: ProduceFrames::new(topic, shape.partitions, &batch, shape.depth)?,
+            frames: ProduceFrames::to(topic, 0..shape.partitions, &batch, acks, shape.depth)?,
             depth: shape.depth,
             request_bytes: (batch.len() * shape.partitions as usize) as u64,
             records_per_batch: records as u64,
+            replicas,
             ballast: None,
         })
     }
 
     /// Keeps the pages backed that the server will need up to this limit.
     pub fn hold_pages(&mut self, leg: &Leg<'_>, limit: Limit) -> Result<(), Failure> {
-        self.ballast = Some(leg.ballast(limit.bytes)?);
+        self.use_ballast(leg.ballast(limit.bytes)?);
         Ok(())
+    }
+
+    /// Frees these pages as the replicas write.
+    pub fn use_ballast(&mut self, ballast: pages::Ballast) {
+        self.ballast = Some(ballast);
     }
 
     /// Fills the pipe twice, so that the topic's files are made and mapped before the clock runs: a leg lasts seconds, a
@@ -119,7 +135,7 @@ impl Load {
             if sent < most && Instant::now() < deadline {
                 let room = (self.depth as u64 - (sent - answered)).min(most - sent);
                 if let Some(ballast) = &self.ballast {
-                    ballast.make_room_for(room * self.request_bytes).within("freeing pages")?;
+                    ballast.make_room_for(room * self.request_bytes * self.replicas).within("freeing pages")?;
                 }
                 self.frames.send(connection, room as usize)?;
                 sent += room;

@@ -33,6 +33,16 @@ pub fn batch(value_bytes: usize, batch_bytes: usize, timestamp_ms: i64) -> Resul
     Ok(builder.build()?)
 }
 
+/// A batch of exactly this many records.
+pub fn batch_of(records: usize, value_bytes: usize, timestamp_ms: i64) -> Result<Bytes, Failure> {
+    let value = incompressible(value_bytes);
+    let mut builder = BatchBuilder::new(0);
+    for _ in 0..records {
+        builder.append(timestamp_ms, None, Some(&value), &[]);
+    }
+    Ok(builder.build()?)
+}
+
 /// Bytes without a pattern, the same in every run.
 fn incompressible(length: usize) -> Vec<u8> {
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;

@@ -39,18 +39,40 @@ pub fn order(
     partitions: i32,
     settings: &[(&str, &str)],
 ) -> Result<(), Failure> {
+    let topic =
+        create_topics_request::Topic { num_partitions: partitions, replication_factor: 1, ..topic(name, settings) };
+    submit(connection, topic)
+}
+
+/// Creates a topic with one partition on these replicas and waits until it can be read. `connection` must go to the
+/// first replica, which becomes the leader.
+pub fn create_replicated(
+    connection: &mut Connection,
+    name: &str,
+    replicas: &[i32],
+    settings: &[(&str, &str)],
+) -> Result<(), Failure> {
+    let assignments = vec![create_topics_request::Assignment { broker_ids: replicas.to_vec(), ..Default::default() }];
+    submit(connection, create_topics_request::Topic { assignments, ..topic(name, settings) })?;
+    await_leaders(connection, name, 1)
+}
+
+fn topic(name: &str, settings: &[(&str, &str)]) -> create_topics_request::Topic {
     let setting = |(name, value): &(&str, &str)| create_topics_request::Config {
         name: (*name).into(),
         value: Some((*value).into()),
         ..Default::default()
     };
-    let topic = create_topics_request::Topic {
+    create_topics_request::Topic {
         name: name.into(),
-        num_partitions: partitions,
-        replication_factor: 1,
+        num_partitions: -1,
+        replication_factor: -1,
         configs: settings.iter().map(setting).collect(),
         ..Default::default()
-    };
+    }
+}
+
+fn submit(connection: &mut Connection, topic: create_topics_request::Topic) -> Result<(), Failure> {
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS, ..Default::default() };
     let code = until_settled(|| {
         let response = connection.call(CREATE_VERSION, &request)?;
@@ -87,6 +109,12 @@ pub fn set(connection: &mut Connection, topic: &str, name: &str, value: &str) ->
 
 /// Deletes topics and waits until their directories are gone.
 pub fn delete(connection: &mut Connection, names: &[String], data: &Path) -> Result<(), Failure> {
+    request_deletion(connection, names)?;
+    await_removal(names, data)
+}
+
+/// Deletes topics without waiting for their files.
+pub fn request_deletion(connection: &mut Connection, names: &[String]) -> Result<(), Failure> {
     let topic_names = names.iter().map(|name| name.as_str().into()).collect();
     let request = DeleteTopicsRequest { topic_names, timeout_ms: TIMEOUT_MS, ..Default::default() };
     let response = connection.call(DELETE_VERSION, &request)?;
@@ -94,6 +122,11 @@ pub fn delete(connection: &mut Connection, names: &[String], data: &Path) -> Res
     if let Some(code) = codes.into_iter().find(|code| *code != ErrorCode::None) {
         return Err(Failure::new(format!("DeleteTopics is answered with {code}")));
     }
+    Ok(())
+}
+
+/// Waits until a data directory has no partition of these topics.
+pub fn await_removal(names: &[String], data: &Path) -> Result<(), Failure> {
     let deadline = Instant::now() + LIMIT;
     while has_partition_of(data, names)? {
         if Instant::now() > deadline {

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use super::{Comparison, Report, RowResult, Spread, Verdict};
 use crate::failure::Failure;
 use crate::leg::Measurement;
-use crate::rows::{Figure, Must, ROWS, Row};
+use crate::rows::{Figure, Must, Row};
 
 /// The whole page; `plot` is the file name of the plot beside it.
 pub fn page(report: &Report, plot: Option<&str>) -> String {
@@ -38,7 +38,7 @@ offsets. `bench/README.md` has the method.\n";
 /// Every row, what it does, and what it must reach.
 pub fn row_list() -> String {
     let mut list = String::new();
-    for row in ROWS {
+    for row in Row::all() {
         put(&mut list, format_args!("{}\n    {}\n", row.name, row.what));
         for Figure { name, unit, must, .. } in row.figures {
             let goal = match must {
@@ -192,7 +192,7 @@ mod tests {
             facts: vec!["Machine: small.".to_owned()],
             warnings: Vec::new(),
             rows: vec![RowResult {
-                row: &ROWS[0],
+                row: Row::all().next().unwrap(),
                 rounds: vec![
                     Round { reference: Some(good()), subject: good() },
                     Round { reference: Some(good()), subject: Err(Failure::new("a batch is corrupt")) },
@@ -209,7 +209,7 @@ mod tests {
     #[test]
     fn list_names_every_row_and_its_goal() {
         let list = row_list();
-        assert!(ROWS.iter().all(|row| list.contains(row.name)));
+        assert!(Row::all().all(|row| list.contains(row.name)));
         assert!(list.contains("throughput in requests/s, must be 10.0 times better than Kafka"));
     }
 }

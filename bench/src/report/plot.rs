@@ -140,7 +140,7 @@ mod tests {
     use super::*;
     use crate::leg::Measurement;
     use crate::report::Round;
-    use crate::rows::ROWS;
+    use crate::rows::Row;
 
     fn report(reference: Option<u64>, subject: u64) -> Report {
         let leg = |bytes| Ok(Measurement { seconds: 1.0, bytes, ..Measurement::default() });
@@ -150,7 +150,7 @@ mod tests {
             subject: "Vltava".to_owned(),
             facts: Vec::new(),
             warnings: Vec::new(),
-            rows: vec![RowResult { row: &ROWS[0], rounds: vec![round] }],
+            rows: vec![RowResult { row: Row::all().next().unwrap(), rounds: vec![round] }],
         }
     }
 

@@ -1,5 +1,7 @@
 //! The table of everything that is measured.
 
+pub mod cluster;
+
 use super::Must::{AtMost, Nothing, Times};
 use super::{Better, Figure, Load, Must, Row};
 use crate::leg::Measurement;
@@ -19,7 +21,7 @@ const USUAL_BATCH: usize = 16_384;
 /// What no server can answer sooner than.
 const LATENESS: Figure = lower("p99 until the sender is let run", "µs", Nothing, |leg| leg.lateness.p99_us);
 
-/// All rows, in the order in which they are run and reported.
+/// The rows on one node, in the order in which they are run and reported.
 pub const ROWS: &[Row] = &[
     Row {
         name: "produce-1mb",
@@ -111,8 +113,9 @@ pub const ROWS: &[Row] = &[
         name: "end-to-end",
         what: "2,000 records of 1 KiB a second, open loop: from the intended moment of sending to a waiting consumer",
         figures: &[
-            lower("p50", "µs", Times(3.0), |leg| leg.latency.p50_us),
+            lower("p50", "µs", Nothing, |leg| leg.latency.p50_us),
             lower("p50 of a bare relay", "µs", Nothing, |leg| leg.bare_server_us),
+            lower("p50 relative to the relay", "times", AtMost(1.25), |leg| leg.latency.p50_us / leg.bare_server_us),
             lower("p99", "µs", Nothing, |leg| leg.latency.p99_us),
             lower("p99.9", "µs", Times(5.0), |leg| leg.latency.p999_us),
             lower("broker CPU", "µs/record", Nothing, broker_cpu_per_record),

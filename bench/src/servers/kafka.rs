@@ -90,6 +90,13 @@ impl Kafka {
         command
     }
 
+    /// A JVM with the jars on its class path, for a client program. The client logs nothing.
+    pub fn client_command(&self) -> Command {
+        let mut command = Command::new(&self.java);
+        command.args(["-Xmx256m", "-XX:TieredStopAtLevel=1", "-Dlog4j2.level=OFF", "-cp"]).arg(self.libs.join("*"));
+        command
+    }
+
     fn class_path(&self, command: &mut Command, place: &Place) {
         command.arg(format!("-Dlog4j2.configurationFile={}", log4j_file(place).display()));
         command.arg("-cp").arg(self.libs.join("*"));

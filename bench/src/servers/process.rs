@@ -113,7 +113,8 @@ fn pinned(command: &Command, cpu: Option<usize>) -> Command {
     outer
 }
 
-fn last_lines(text: &str) -> String {
+/// The end of a program's output, in one line.
+pub fn last_lines(text: &str) -> String {
     let lines: Vec<&str> = text.lines().filter(|line| !line.trim().is_empty()).collect();
     lines[lines.len().saturating_sub(LAST_LINES)..].join(" | ")
 }

@@ -19,9 +19,21 @@ pub struct Vltava {
 impl Vltava {
     /// The binary at this path.
     pub fn find(binary: &Path) -> Result<Vltava, Failure> {
-        let what = format!("no Vltava at {} (`cargo build --release` makes it)", binary.display());
+        let what = format!("no Vltava at {} (without --vltava, bench builds one)", binary.display());
         let binary = fs::canonicalize(binary).within(what)?;
         Ok(Vltava { binary })
+    }
+
+    /// Builds the `dist` profile of this workspace into its `target` directory.
+    pub fn build() -> Result<Vltava, Failure> {
+        let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let mut cargo = Command::new("cargo");
+        cargo.args(["build", "--locked", "--profile", "dist", "-p", "vltava", "--target-dir", "target"]);
+        let status = cargo.current_dir(&workspace).status().within("cannot run cargo; name a binary with --vltava")?;
+        if !status.success() {
+            return Err(Failure::new(format!("building Vltava ended with {status}")));
+        }
+        Vltava::find(&workspace.join("target/dist/vltava"))
     }
 
     /// What the binary says of itself.

@@ -3,11 +3,13 @@
 package check
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
 	"os"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -24,6 +26,14 @@ var (
 	run    = fmt.Sprintf("%x", time.Now().UnixMilli())
 	serial atomic.Int64
 )
+
+// ReplicationFactor is the number of replicas that the tests' topics have.
+func ReplicationFactor(t *testing.T) int16 {
+	t.Helper()
+	factor, err := strconv.ParseInt(cmp.Or(os.Getenv("REPLICATION_FACTOR"), "1"), 10, 16)
+	OK(t, err)
+	return int16(factor)
+}
 
 // Bootstrap is the broker under test.
 func Bootstrap(t *testing.T) string {

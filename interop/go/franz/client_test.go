@@ -29,7 +29,7 @@ func topic(ctx context.Context, t *testing.T, partitions int32) string {
 	t.Helper()
 	name := check.Fresh("topic")
 	it := admin(t)
-	_, err := it.CreateTopic(ctx, partitions, 1, nil, name)
+	_, err := it.CreateTopic(ctx, partitions, check.ReplicationFactor(t), nil, name)
 	check.OK(t, err)
 	awaitLeaders(ctx, t, it, name, int(partitions))
 	return name

@@ -48,7 +48,7 @@ func topic(t *testing.T, partitions int32) string {
 	t.Helper()
 	name := check.Fresh("topic")
 	it := admin(t)
-	check.OK(t, it.CreateTopic(name, &sarama.TopicDetail{NumPartitions: partitions, ReplicationFactor: 1}, false))
+	check.OK(t, it.CreateTopic(name, &sarama.TopicDetail{NumPartitions: partitions, ReplicationFactor: check.ReplicationFactor(t)}, false))
 	awaitLeaders(t, it, name, int(partitions))
 	return name
 }

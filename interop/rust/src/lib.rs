@@ -93,7 +93,8 @@ pub fn consumer(group: &str) -> BaseConsumer {
 pub fn topic(partitions: i32) -> String {
     let name = fresh("topic");
     let admin = admin();
-    let wanted = NewTopic::new(&name, partitions, TopicReplication::Fixed(1));
+    let replicas = std::env::var("REPLICATION_FACTOR").map_or(1, |text| text.parse().unwrap());
+    let wanted = NewTopic::new(&name, partitions, TopicReplication::Fixed(replicas));
     assert_eq!(wait(admin.create_topics([&wanted], &options())).unwrap(), [Ok(name.clone())]);
     eventually("leaders", || leaders(&admin, &name), |led| *led == partitions as usize);
     name

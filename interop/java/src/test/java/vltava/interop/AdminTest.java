@@ -114,7 +114,9 @@ class AdminTest {
     @Test
     void quorum_is_described() throws Exception {
         var quorum = get(admin.describeMetadataQuorum().quorumInfo());
-        assertEquals(List.of(quorum.leaderId()), quorum.voters().stream().map(voter -> voter.replicaId()).toList());
+        var voters = quorum.voters().stream().map(voter -> voter.replicaId()).sorted().toList();
+        assertEquals(get(admin.describeCluster().nodes()).stream().map(node -> node.id()).sorted().toList(), voters);
+        assertTrue(voters.contains(quorum.leaderId()));
         assertTrue(quorum.highWatermark() > 0);
     }
 

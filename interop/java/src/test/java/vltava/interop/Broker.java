@@ -25,6 +25,7 @@ import org.apache.kafka.common.serialization.StringSerializer;
 /** The broker under test: its clients, fresh names, and waiting for what becomes true after a while. */
 final class Broker {
     static final String BOOTSTRAP = bootstrap();
+    static final short REPLICATION_FACTOR = Short.parseShort(System.getenv().getOrDefault("REPLICATION_FACTOR", "1"));
     static final int SECONDS = 30;
 
     private static final String RUN = Long.toString(System.currentTimeMillis(), 36);
@@ -53,7 +54,7 @@ final class Broker {
     static String topic(int partitions) throws Exception {
         String name = fresh("topic");
         try (Admin admin = admin()) {
-            admin.createTopics(List.of(new NewTopic(name, partitions, (short) 1))).all().get(SECONDS, TimeUnit.SECONDS);
+            admin.createTopics(List.of(new NewTopic(name, partitions, REPLICATION_FACTOR))).all().get(SECONDS, TimeUnit.SECONDS);
             eventually("topic " + name + " has leaders", () -> partitionsWithLeader(admin, name), n -> n == partitions);
         }
         return name;

@@ -1,0 +1,140 @@
+//! The loads on three nodes. Each uses a new topic with one partition, three replicas and `min.insync.replicas=2`, and
+//! produces with `acks=all`.
+
+pub mod failover;
+mod latency;
+pub mod producers;
+
+use std::time::Duration;
+
+use self::failover::Fault;
+use self::producers::Producers;
+use super::produce::{self, Limit, Shape};
+use crate::failure::{Failure, Within};
+use crate::leg::Measurement;
+use crate::meter::{self, Meter};
+use crate::pages::{self, Ballast};
+use crate::raw::cluster::{self as requests, wait_until};
+use crate::raw::topics;
+use crate::scratch::Scratch;
+use crate::servers::Server;
+use crate::servers::cluster::{Cluster, NODE_IDS};
+use crate::{machine, verify};
+
+const REPLICAS: u64 = NODE_IDS.len() as u64;
+const TOPIC_SETTINGS: [(&str, &str); 1] = [("min.insync.replicas", "2")];
+
+/// What a benchmark does with a cluster.
+#[derive(Clone, Copy, Debug)]
+pub enum Load {
+    /// Sends no request.
+    Idle,
+    /// Produces as fast as the cluster acknowledges.
+    Produce(Shape),
+    /// Produces at a fixed rate and times the acknowledgements.
+    Latency {
+        /// The rate.
+        records_per_second: u32,
+    },
+    /// Ends a node while two producers write.
+    Failover(Fault),
+}
+
+/// One timed run of a load against a cluster.
+pub struct Leg<'a> {
+    /// The cluster under test.
+    pub cluster: &'a mut Cluster,
+    /// The producer programs, if the run has a failover benchmark.
+    pub producers: Option<&'a Producers>,
+    /// The directory of the run.
+    pub scratch: &'a Scratch,
+    /// How long the load runs.
+    pub duration: Duration,
+    /// A topic name that no other leg uses.
+    pub topic: String,
+}
+
+impl Load {
+    /// Runs the load once.
+    pub fn measure(self, leg: &mut Leg<'_>) -> Result<Measurement, Failure> {
+        match self {
+            Load::Idle => idle(leg.cluster),
+            Load::Produce(shape) => leg.with_topic(NODE_IDS, |leg| throughput(leg, &shape)),
+            Load::Latency { records_per_second } => {
+                leg.with_topic(NODE_IDS, |leg| latency::run(leg, records_per_second))
+            }
+            Load::Failover(fault) => failover::run(leg, fault),
+        }
+    }
+}
+
+impl Leg<'_> {
+    /// Creates the topic with `replicas[0]` as its leader, runs the load, and deletes the topic.
+    fn with_topic(
+        &mut self,
+        replicas: [i32; 3],
+        load: impl FnOnce(&mut Self) -> Result<Measurement, Failure>,
+    ) -> Result<Measurement, Failure> {
+        let mut leader = self.cluster.connect(replicas[0])?;
+        topics::create_replicated(&mut leader, &self.topic, &replicas, &TOPIC_SETTINGS)
+            .within(format!("creating {}", self.topic))?;
+        self.await_full_isr()?;
+        let result = load(self);
+        // Apache Kafka removes no file for 30 s after a start. A small topic is not worth that wait.
+        let is_large = result.as_ref().is_ok_and(|measurement| measurement.written_bytes > 0);
+        let deleted = self.delete_topic(is_large).within(format!("deleting {}", self.topic));
+        result.and_then(|measurement| deleted.map(|()| measurement))
+    }
+
+    fn delete_topic(&self, await_files: bool) -> Result<(), Failure> {
+        let names = std::slice::from_ref(&self.topic);
+        topics::request_deletion(&mut self.cluster.connect(NODE_IDS[0])?, names)?;
+        if await_files {
+            self.cluster.nodes().iter().try_for_each(|node| topics::await_removal(names, &node.data()))?;
+        }
+        Ok(())
+    }
+
+    fn await_full_isr(&self) -> Result<(), Failure> {
+        NODE_IDS.into_iter().try_for_each(|id| {
+            let mut connection = self.cluster.connect(id)?;
+            wait_until("the ISR has all replicas", || {
+                Ok(requests::partition(&mut connection, &self.topic)?.is_some_and(|it| it.isr.len() == NODE_IDS.len()))
+            })
+        })
+    }
+
+    fn meter(&self) -> Result<Meter, Failure> {
+        Meter::start_all(self.cluster.nodes().iter().map(Server::pid).collect(), None)
+    }
+}
+
+/// Reports the node with the most memory, and the mean CPU time of a node.
+fn idle(cluster: &Cluster) -> Result<Measurement, Failure> {
+    let pids: Vec<_> = cluster.nodes().iter().map(Server::pid).collect();
+    let idle_cpu_seconds = meter::idle_cpu_seconds_of_all(&pids)? / pids.len() as f64;
+    let resident_bytes = pids.iter().try_fold(0, |most, &pid| machine::resident_bytes(pid).map(|it| it.max(most)))?;
+    Ok(Measurement { idle_cpu_seconds, resident_bytes, ..Measurement::default() })
+}
+
+fn throughput(leg: &Leg<'_>, shape: &Shape) -> Result<Measurement, Failure> {
+    let mut connection = leg.cluster.connect(NODE_IDS[0])?;
+    let mut load = produce::Load::replicated(&leg.topic, shape, REPLICAS)?;
+    let primed = load.prime(&mut connection)?;
+    load.use_ballast(Ballast::take_on(leg.scratch.directory(), pages::MOST).within("holding pages")?);
+    let meter = leg.meter()?;
+    let sent = load.run(&mut connection, Limit { duration: leg.duration, bytes: pages::MOST / REPLICAS })?;
+    let usage = meter.stop()?;
+    let records = primed.records_per_partition + sent.records_per_partition;
+    verify::partition(&mut connection, &leg.topic, 0, records).within("verification")?;
+    if requests::partition(&mut connection, &leg.topic)?.is_none_or(|it| it.isr.len() < NODE_IDS.len()) {
+        return Err(Failure::new("a follower left the ISR during the load"));
+    }
+    Ok(Measurement {
+        requests: sent.requests,
+        records: sent.records_per_partition,
+        bytes: sent.bytes,
+        written_bytes: (primed.bytes + sent.bytes) * REPLICAS,
+        ..Measurement::of(usage)
+    })
+}

@@ -1,0 +1,98 @@
+//! The benchmarks on three nodes, in the order in which one cluster serves them.
+
+use super::super::Must::{Nothing, Times};
+use super::super::{Figure, Load, Row};
+use super::{LARGE_BATCH, USUAL_BATCH, higher, lower};
+use super::{broker_cpu_per_gigabyte, broker_cpu_per_record, megabytes_of_memory, megabytes_per_second};
+use crate::loads::cluster;
+use crate::loads::cluster::failover::{Fault, Victim};
+use crate::loads::produce::Shape;
+use crate::servers::Ending;
+
+/// A round takes minutes.
+const ROUNDS: u32 = 3;
+
+/// The rows. Their names begin with `cluster-`.
+pub const ROWS: &[Row] = &[
+    row(
+        "cluster-idle",
+        "Three nodes that were just started and get no request for five seconds",
+        &[
+            lower("memory of the largest node", "MB", Times(15.0), megabytes_of_memory),
+            lower("CPU of a node", "ms/s", Nothing, |leg| leg.idle_cpu_seconds * 1e3),
+        ],
+        cluster::Load::Idle,
+    ),
+    row(
+        "cluster-1mb",
+        "Three replicas, acks=all, 1 MB batches of 1 KiB records, 5 requests in flight, one connection",
+        &throughput(1.5, 2.0),
+        produce(LARGE_BATCH),
+    ),
+    row("cluster-16kb", "The same with 16 KB batches", &throughput(3.0, 4.0), produce(USUAL_BATCH)),
+    row(
+        "cluster-latency",
+        "Three replicas, acks=all, 500 records of 1 KiB a second: from the time a record is due to its acknowledgement",
+        &[
+            lower("acknowledgement p50", "µs", Times(2.0), |leg| leg.latency.p50_us),
+            lower("acknowledgement p99", "µs", Nothing, |leg| leg.latency.p99_us),
+            lower("CPU of all nodes", "µs/record", Nothing, broker_cpu_per_record),
+        ],
+        cluster::Load::Latency { records_per_second: 500 },
+    ),
+    row(
+        "cluster-kill-leader",
+        "kill -9 of the leader while default librdkafka and Java producers each send 200 records a second",
+        AFTER_KILL,
+        fault(Victim::Leader, Ending::Killed),
+    ),
+    row("cluster-kill-follower", "The same for a follower", AFTER_KILL, fault(Victim::Follower, Ending::Killed)),
+    row(
+        "cluster-kill-controller",
+        "The same for the active controller, which also leads the partition",
+        AFTER_KILL,
+        fault(Victim::Controller, Ending::Killed),
+    ),
+    row(
+        "cluster-stop-leader",
+        "SIGTERM to the leader, with the same producers",
+        AFTER_SIGTERM,
+        fault(Victim::Leader, Ending::Clean),
+    ),
+    row("cluster-stop-follower", "The same for a follower", AFTER_SIGTERM, fault(Victim::Follower, Ending::Clean)),
+    row(
+        "cluster-stop-controller",
+        "The same for the active controller, which also leads the partition",
+        AFTER_SIGTERM,
+        fault(Victim::Controller, Ending::Clean),
+    ),
+];
+
+const AFTER_KILL: &[Figure] = &longest_waits(10.0);
+const AFTER_SIGTERM: &[Figure] = &longest_waits(1.0);
+
+const fn row(name: &'static str, what: &'static str, figures: &'static [Figure], load: cluster::Load) -> Row {
+    Row { name, what, figures, most_rounds: ROUNDS, load: Load::Cluster(load) }
+}
+
+const fn produce(batch_bytes: usize) -> cluster::Load {
+    cluster::Load::Produce(Shape { value_bytes: 1024, batch_bytes, partitions: 1, depth: 5 })
+}
+
+const fn fault(victim: Victim, ending: Ending) -> cluster::Load {
+    cluster::Load::Failover(Fault { victim, ending })
+}
+
+const fn throughput(times_faster: f64, times_cheaper: f64) -> [Figure; 2] {
+    [
+        higher("throughput", "MB/s", Times(times_faster), megabytes_per_second),
+        lower("CPU of all nodes", "s/GB", Times(times_cheaper), broker_cpu_per_gigabyte),
+    ]
+}
+
+const fn longest_waits(times: f64) -> [Figure; 2] {
+    [
+        lower("longest wait of librdkafka", "ms", Times(times), |leg| leg.longest_waits.librdkafka.as_secs_f64() * 1e3),
+        lower("longest wait of Java", "ms", Times(times), |leg| leg.longest_waits.java.as_secs_f64() * 1e3),
+    ]
+}

@@ -1,0 +1,97 @@
+//! Three combined nodes of one program on this machine.
+//!
+//! The settings are the defaults, Vltava's durability included, with two exceptions. Deleted topics leave the disk after
+//! one second, and Vltava has no metrics listener, because the nodes would compete for its port.
+
+use std::net::SocketAddr;
+use std::time::Instant;
+
+use super::{Ending, Program, Server};
+use crate::failure::Failure;
+use crate::raw::cluster::{self as requests, wait_until};
+use crate::raw::connection::Connection;
+use crate::scratch::{Place, Scratch};
+
+/// The node ids. Every node is a broker and a voter.
+pub const NODE_IDS: [i32; 3] = [1, 2, 3];
+
+/// A running cluster. Dropping it kills the nodes and removes their files.
+pub struct Cluster {
+    nodes: Vec<Server>,
+}
+
+impl Cluster {
+    /// Formats and starts the nodes, then waits until each of them lists all brokers.
+    pub fn start(program: &Program, scratch: &Scratch) -> Result<Cluster, Failure> {
+        let places = NODE_IDS.iter().map(|_| scratch.place("node")).collect::<Result<Vec<_>, _>>()?;
+        for (id, place) in NODE_IDS.into_iter().zip(&places) {
+            super::format(program, place, &settings(id, place, &places))?;
+        }
+        let nodes = places.into_iter().map(|place| Server::spawn(program, place)).collect::<Result<_, _>>()?;
+        let mut cluster = Cluster { nodes };
+        cluster.await_brokers()?;
+        Ok(cluster)
+    }
+
+    /// The node with this id, one of [`NODE_IDS`].
+    pub fn node(&self, id: i32) -> &Server {
+        &self.nodes[index_of(id)]
+    }
+
+    /// All nodes.
+    pub fn nodes(&self) -> &[Server] {
+        &self.nodes
+    }
+
+    /// The value of `bootstrap.servers`.
+    pub fn bootstrap_servers(&self) -> String {
+        let addresses = self.nodes.iter().map(Server::address);
+        addresses.map(|address: SocketAddr| address.to_string()).collect::<Vec<_>>().join(",")
+    }
+
+    /// Opens a connection to a node.
+    pub fn connect(&self, id: i32) -> Result<Connection, Failure> {
+        Connection::open(self.node(id).address())
+    }
+
+    /// Ends a node and waits for its exit.
+    pub fn end(&mut self, id: i32, ending: Ending) -> Result<(), Failure> {
+        self.nodes[index_of(id)].end(ending)
+    }
+
+    /// Starts an ended node again and waits until each node lists all brokers.
+    pub fn restart(&mut self, id: i32) -> Result<(), Failure> {
+        self.nodes[index_of(id)].relaunch()?;
+        self.await_brokers()
+    }
+
+    fn await_brokers(&mut self) -> Result<(), Failure> {
+        for node in &mut self.nodes {
+            node.await_first_answer(Instant::now())?;
+            let mut connection = Connection::open(node.address())?;
+            wait_until("all brokers are unfenced", || Ok(requests::broker_count(&mut connection)? == NODE_IDS.len()))?;
+        }
+        Ok(())
+    }
+}
+
+fn index_of(id: i32) -> usize {
+    (id - NODE_IDS[0]) as usize
+}
+
+fn settings(id: i32, place: &Place, places: &[Place]) -> String {
+    let voter = |(id, place): (&i32, &Place)| format!("{id}@127.0.0.1:{}", place.controller_port);
+    let voters = NODE_IDS.iter().zip(places).map(voter).collect::<Vec<_>>().join(",");
+    let Place { port, controller_port, .. } = place;
+    format!(
+        "process.roles=broker,controller\n\
+         node.id={id}\n\
+         listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller_port}\n\
+         controller.listener.names=CONTROLLER\n\
+         controller.quorum.voters={voters}\n\
+         log.dirs={}\n\
+         log.segment.delete.delay.ms=1000\n\
+         vltava.metrics.listener=\n",
+        place.data().display()
+    )
+}

@@ -1,0 +1,291 @@
+"""What every mixed cluster must do. Each has one Apache Kafka broker and one Vltava broker."""
+
+import contextlib
+import itertools
+import time
+from collections.abc import Iterator
+from functools import partial
+
+from confluent_kafka import TopicPartition
+
+import protocol
+from clients import Writer, committed_offsets, consumer, expect_records, value_of
+from nodes import METADATA_PARTITION, TIMEOUT_SECONDS, Node, Tools, eventually, expect
+from protocol import Partition
+
+# Longer than replica.fetch.wait.max.ms, so the leader has responded to the last fetch of a paused follower.
+LAST_FETCH_SECONDS = 0.5
+INTERNAL_TOPICS = {protocol.GROUP: "__consumer_offsets", protocol.TRANSACTION: "__transaction_state"}
+
+
+def numbered(prefix: str, count: int = 100) -> list[str]:
+    return [f"{prefix}-{number}" for number in range(count)]
+
+
+class Steps:
+    """The checks on one cluster. Each prints one line that begins with `right`, or raises CheckError."""
+
+    def __init__(self, name: str, tools: Tools, controllers: list[Node], kafka: Node, vltava: Node) -> None:
+        self.name, self.tools, self.controllers = name, tools, controllers
+        self.kafka, self.vltava = kafka, vltava
+        self.brokers = [kafka, vltava]
+        self.current = "the cluster starts"
+        self.serial = itertools.count()
+        self.offsets: dict[tuple[str, str], list[int]] = {}
+
+    @contextlib.contextmanager
+    def step(self, what: str) -> Iterator[None]:
+        self.current, began = what, time.monotonic()
+        yield
+        print(f"right {self.name}: {what} ({time.monotonic() - began:.1f} s)", flush=True)
+
+    def other(self, broker: Node) -> Node:
+        return self.vltava if broker is self.kafka else self.kafka
+
+    def await_brokers(self, *brokers: Node) -> None:
+        for broker in brokers:
+            eventually(f"the brokers that {broker} lists", partial(protocol.brokers, broker.port),
+                       {one.id for one in brokers})
+
+    def await_partitions(self, seen_by: list[Node], topic: str, wanted: list[Partition] | None) -> None:
+        for broker in seen_by:
+            eventually(f"{topic} as {broker} sees it", partial(protocol.partitions, broker.port, topic), wanted)
+
+    def await_full_isr(self, topic: str, *leaders: Node) -> None:
+        isr = {broker.id for broker in self.brokers}
+        self.await_partitions(self.brokers, topic, [Partition(leader.id, isr) for leader in leaders])
+
+    def await_equal_replicas(self, partition: str) -> None:
+        eventually(f"both replicas of {partition} have the same bytes",
+                   lambda: self.kafka.batches(partition) == self.vltava.batches(partition) != [], True)
+
+    def active_controller(self, broker: Node) -> Node:
+        found = {}
+
+        def is_known() -> bool:
+            found["id"] = protocol.quorum_leader(broker.port)
+            return found["id"] >= 0
+
+        eventually(f"{broker} describes the quorum", is_known, True)
+        return next(controller for controller in self.controllers if controller.id == found["id"])
+
+    def topic(self, prefix: str, *leaders: Node) -> str:
+        """Creates a topic with one partition for each leader. The other broker follows."""
+        name = f"{prefix}-{next(self.serial)}"
+        assignments = [[leader.id, self.other(leader).id] for leader in leaders]
+        expect(f"creating {name}", protocol.create_topic(leaders[0].port, name, assignments), protocol.NONE)
+        self.await_full_isr(name, *leaders)
+        return name
+
+    def key_on(self, coordinator: Node, key_type: int) -> str:
+        """Returns a new group id or transactional id that this broker coordinates."""
+        tried = []
+
+        def next_coordinator() -> int:
+            tried.append(f"id-{next(self.serial)}")
+            return protocol.find_coordinator(self.other(coordinator).port, key_type, tried[-1])
+
+        eventually(f"{coordinator} leads a partition of {INTERNAL_TOPICS[key_type]}", next_coordinator, coordinator.id)
+        return tried[-1]
+
+    def write_snapshot(self, broker: Node, controllers: list[Node]) -> None:
+        """Writes metadata until the controllers have a snapshot. It holds the topic `early`."""
+        self.await_brokers(broker)
+        expect("creating early", protocol.create_topic(broker.port, "early", [[broker.id]]), protocol.NONE)
+
+        def have_snapshots() -> bool:
+            protocol.create_topic(broker.port, f"filler-{next(self.serial):0200}", [[broker.id]])
+            return all(controller.has_snapshot() for controller in controllers)
+
+        eventually("the controllers have snapshots", have_snapshots, True)
+
+    def downloads_snapshot(self, node: Node, leader: Node) -> None:
+        """The node has just been started with an empty metadata log."""
+        with self.step(f"{node} downloads a snapshot from {leader}"):
+            self.await_brokers(*self.brokers)
+
+            def continues_after_snapshot() -> bool:
+                protocol.set_config(self.vltava.port, "early", "retention.bytes", str(10**9 + next(self.serial)))
+                return node.running() is not None and node.started_from_snapshot()
+
+            eventually(f"the metadata log of {node} begins at a snapshot", continues_after_snapshot, True)
+            for broker in self.brokers:
+                expect(f"{broker} knows the topic early", "early" in protocol.metadata(broker.port)[1], True)
+
+    def forwarding(self, broker: Node) -> None:
+        port, witness, topic = broker.port, self.other(broker), f"forwarded-{next(self.serial)}"
+        with self.step(f"{broker} forwards admin requests to {self.active_controller(broker)}"):
+            expect("CreateTopics", protocol.create_topic(port, topic, [[broker.id, witness.id]]), protocol.NONE)
+            expect("CreateTopics again", protocol.create_topic(port, topic, [[broker.id]]),
+                   protocol.TOPIC_ALREADY_EXISTS)
+            self.await_full_isr(topic, broker)
+            expect("IncrementalAlterConfigs", protocol.set_config(port, topic, "retention.ms", "86400001"),
+                   protocol.NONE)
+            eventually("retention.ms", lambda: protocol.config(witness.port, topic, "retention.ms"), "86400001")
+            expect("CreatePartitions", protocol.create_partitions(port, topic, 3), protocol.NONE)
+            eventually("the partition count", lambda: len(protocol.metadata(witness.port)[1][topic]), 3)
+            expect("DeleteTopics", protocol.delete_topic(port, topic), protocol.NONE)
+            self.await_partitions(self.brokers, topic, None)
+
+    def transactions(self) -> None:
+        """librdkafka adds partitions itself and the leaders verify that. For the Java client the leaders add them."""
+        for coordinator in self.brokers:
+            with self.step(f"{coordinator} coordinates transactions on partitions and a group of both brokers"):
+                topic = self.topic("transactions", *self.brokers)
+                group = self.key_on(self.other(coordinator), protocol.GROUP)
+                self.transact(self.key_on(coordinator, protocol.TRANSACTION), topic, group)
+                expect("the offsets after librdkafka", committed_offsets(self.brokers, group, topic), [1, 1])
+                self.tools.run("transact", coordinator.address, self.key_on(coordinator, protocol.TRANSACTION), topic,
+                               group)
+                expect("the offsets after the Java client", committed_offsets(self.brokers, group, topic), [2, 2])
+                self.offsets[group, topic] = [2, 2]
+                for partition in range(2):
+                    Writer(self.brokers).write(topic, partition, ["last"])
+                    expect_records(self.brokers, topic, partition, ["librdkafka", "java", "last"])
+                    self.await_equal_replicas(f"{topic}-{partition}")
+
+    def transact(self, transactional_id: str, topic: str, group: str) -> None:
+        """Commits one transaction with offset 1 and aborts one with offset 99."""
+        writer = Writer(self.brokers, {"transactional.id": transactional_id})
+        producer = writer.producer
+        producer.init_transactions(TIMEOUT_SECONDS)
+        rounds = [("librdkafka", 1, producer.commit_transaction), ("aborted", 99, producer.abort_transaction)]
+        with consumer(self.brokers, group) as member:
+            for value, offset, end in rounds:
+                producer.begin_transaction()
+                for partition in range(2):
+                    writer.write(topic, partition, [value])
+                offsets = [TopicPartition(topic, partition, offset) for partition in range(2)]
+                producer.send_offsets_to_transaction(offsets, member.consumer_group_metadata(), TIMEOUT_SECONDS)
+                end(TIMEOUT_SECONDS)
+
+    def groups(self) -> None:
+        topic, values = self.topic("groups", *self.brokers), numbered("group")
+        writer = Writer(self.brokers)
+        writer.write(topic, 0, values[:50])
+        writer.write(topic, 1, values[50:])
+        for coordinator in self.brokers:
+            with self.step(f"{coordinator} coordinates groups of both protocols that read from both brokers"):
+                for settings in [{"heartbeat.interval.ms": "200"}, {"group.protocol": "consumer"}]:
+                    self.consume_in_pair(self.key_on(coordinator, protocol.GROUP), settings, topic, values)
+
+    def consume_in_pair(self, group: str, settings: dict[str, str], topic: str, values: list[str]) -> None:
+        """Two members get one partition each, read all values between them and commit."""
+        seen: set[str] = set()
+        with consumer(self.brokers, group, settings) as first, consumer(self.brokers, group, settings) as second:
+            members = [first, second]
+
+            def progress() -> tuple[list[int], set[str]]:
+                seen.update(value_of(message) for member in members for message in member.consume(1000, 0.02))
+                return [len(member.assignment()) for member in members], set(values) - seen
+
+            for member in members:
+                member.subscribe([topic])
+            eventually("the members' partition counts and the unread values", progress, ([1, 1], set()))
+            for member in members:
+                offset = TopicPartition(topic, member.assignment()[0].partition, 50)
+                member.commit(offsets=[offset], asynchronous=False)
+        self.offsets[group, topic] = [50, 50]
+        expect("the committed offsets", committed_offsets(self.brokers, group, topic), [50, 50])
+
+    def replication(self, leader: Node) -> None:
+        follower, topic = self.other(leader), self.topic("replicated", leader)
+        writer = Writer([leader])
+        with self.step(f"{follower} replicates acks=all records from {leader}"):
+            writer.write(topic, 0, numbered("first"))
+            # The follower has appended a record before the leader acknowledges it.
+            expect("the follower's batches", follower.batches(f"{topic}-0"), leader.batches(f"{topic}-0"))
+        with self.step(f"{leader} removes a paused follower from the ISR and adds it again"):
+            follower.pause()
+            writer.write(topic, 0, numbered("second"))
+            self.await_partitions([leader], topic, [Partition(leader.id, {leader.id})])
+            follower.resume()
+            self.await_full_isr(topic, leader)
+            self.await_equal_replicas(f"{topic}-0")
+            expect_records(self.brokers, topic, 0, numbered("first") + numbered("second"))
+            self.rebalance()
+
+    def divergence(self, old: Node) -> None:
+        """Kills a leader that has records which its follower lacks."""
+        new, topic = self.other(old), self.topic("diverging", old)
+        partition = f"{topic}-0"
+        with self.step(f"{new} takes over from {old}, which is killed with unreplicated records"):
+            Writer(self.brokers).write(topic, 0, numbered("before"))
+            unsafe = Writer([old], {"acks": 1})
+            unsafe.write(topic, 0, ["connected"])
+            self.await_equal_replicas(partition)
+            new.pause()
+            time.sleep(LAST_FETCH_SECONDS)
+            unsafe.write(topic, 0, numbered("lost"))
+            old.kill()
+            new.resume()
+            self.await_partitions([new], topic, [Partition(new.id, {new.id})])
+            Writer([new]).write(topic, 0, numbered("after", 150))
+            wanted = [*numbered("before"), "connected", *numbered("after", 150)]
+            expect_records([new], topic, 0, wanted)
+            self.offsets_survive(new)
+        with self.step(f"{old} truncates its diverging records and joins the ISR"):
+            expect("the old leader has diverging records", b"lost-99" in b"".join(old.batches(partition)), True)
+            old.start()
+            self.await_full_isr(topic, new)
+            self.await_equal_replicas(partition)
+            self.rebalance()
+            self.await_full_isr(topic, old)
+            expect_records(self.brokers, topic, 0, wanted)
+
+    def offsets_survive(self, broker: Node) -> None:
+        """The only running broker has loaded the offsets that either coordinator wrote."""
+        for (group, topic), wanted in self.offsets.items():
+            expect(f"the offsets of {group} on {broker}", committed_offsets([broker], group, topic), wanted)
+
+    def rebalance(self) -> None:
+        """Waits until every replicated partition has both brokers in its ISR, then elects the preferred leaders."""
+
+        def lagging() -> list[str]:
+            topics = protocol.metadata(self.vltava.port)[1]
+            replicated = {name: topic for name, topic in topics.items() if not name.startswith(("early", "filler"))}
+            return [name for name, topic in replicated.items() if any(len(partition.isr) < 2 for partition in topic)]
+
+        self.await_brokers(*self.brokers)
+        eventually("the under-replicated topics", lagging, [])
+        expect("ElectLeaders", protocol.elect_preferred_leaders(self.vltava.port), protocol.NONE)
+
+    def controlled_shutdown(self, leader: Node) -> None:
+        """Leaves the broker stopped."""
+        follower, topic = self.other(leader), self.topic("handed-over", leader)
+        controller = self.active_controller(follower)
+        with self.step(f"{leader} completes a controlled shutdown with {controller}"):
+            writer = Writer(self.brokers)
+            writer.write(topic, 0, numbered("before"))
+            leader.stop()
+            # A fenced broker loses its partitions too. Only this record shows that the broker asked first.
+            wanted = f'"brokerId":{leader.id},'
+            changes = [line for line in self.dump_metadata(controller) if wanted in line]
+            expect("the metadata log has the controlled shutdown",
+                   any('"inControlledShutdown":1' in line for line in changes), True)
+            self.await_partitions([follower], topic, [Partition(follower.id, {follower.id})])
+            writer.write(topic, 0, numbered("after"))
+            expect_records([follower], topic, 0, numbered("before") + numbered("after"))
+
+    def dump_metadata(self, controller: Node) -> list[str]:
+        files = ",".join(map(str, controller.segments(METADATA_PARTITION)))
+        tool = "org.apache.kafka.tools.DumpLogSegments"
+        return self.tools.run(tool, "--cluster-metadata-decoder", "--files", files).splitlines()
+
+    def controlled_shutdowns(self) -> None:
+        """The last step: it leaves the Apache Kafka broker stopped."""
+        self.controlled_shutdown(self.vltava)
+        self.vltava.start()
+        self.rebalance()
+        self.controlled_shutdown(self.kafka)
+
+    def clients(self) -> None:
+        """The steps without a fault."""
+        for broker in self.brokers:
+            self.forwarding(broker)
+        self.transactions()
+        self.groups()
+
+    def faults(self, leader: Node) -> None:
+        self.replication(leader)
+        self.divergence(leader)
