@@ -3,6 +3,7 @@
 
     interop/run mixed
     MIXED=vltava-quorum interop/run mixed      one cluster only
+    interop/run --against kafka mixed          Apache Kafka as every node, which checks the suite itself
 
 Each step prints a line that begins with `right` or `WRONG`. A failed step ends its cluster, and the next cluster
 starts. The output of the nodes is in interop/.cache/logs/mixed.

@@ -102,7 +102,8 @@ class Node:
     """A broker or a controller."""
 
     def __init__(self, folder: Path, node_id: int, kind: Kind, role: str) -> None:
-        self.id, self.kind, self.role = node_id, kind, role
+        self.id, self.role = node_id, role
+        self.kind = Kind.KAFKA if os.environ.get("AGAINST") == "kafka" else kind
         self.data = folder / f"data-{node_id}"
         self.properties = folder / f"{node_id}.properties"
         self.output = LOGS / f"{folder.name}-{node_id}.log"
