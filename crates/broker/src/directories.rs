@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use runtime::Space;
 use storage::{Log, LogDirectories, LogDirectory, LogOptions, Removal, StorageError};
 use types::{CLUSTER_METADATA, TimestampMs, TopicPartition, Uuid};
 
-use crate::partition::{Partition, SyncTurns};
+use crate::partition::Partition;
 use crate::tasks;
 
 /// The node's log directories.
@@ -26,7 +27,8 @@ pub(crate) struct Directories {
     deleted_topics: Mutex<HashSet<Uuid>>,
     /// Files that wait for their removal.
     removals: Arc<Mutex<Removals>>,
-    sync_turns: Arc<SyncTurns<Arc<Partition>>>,
+    /// The metadata has said which of the loaded logs are in use.
+    are_claimed: AtomicBool,
 }
 
 /// Where the log of a replica should be.
@@ -90,10 +92,9 @@ impl Directories {
         damaged: HashMap<TopicPartition, usize>,
         loaded: HashMap<TopicPartition, (Arc<Log>, usize)>,
     ) -> Directories {
-        let sync_turns = Arc::new(SyncTurns::new(all.all().len()));
         let (damaged, loaded, removals) = (Mutex::new(damaged), Mutex::new(loaded), Arc::default());
         let deleted_topics = Mutex::default();
-        Directories { all, metadata, damaged, loaded, deleted_topics, removals, sync_turns }
+        Directories { all, metadata, damaged, loaded, deleted_topics, removals, are_claimed: AtomicBool::new(false) }
     }
 
     /// These topics were deleted, perhaps a moment before an earlier process ended: what is left of them goes.
@@ -101,9 +102,9 @@ impl Directories {
         self.deleted_topics.lock().extend(topics);
     }
 
-    /// How many logs of a directory are synced at once.
-    pub(crate) fn sync_turns(&self) -> Arc<SyncTurns<Arc<Partition>>> {
-        self.sync_turns.clone()
+    /// Has the metadata said which of the logs that the start found are in use?
+    pub(crate) fn are_claimed(&self) -> bool {
+        self.are_claimed.load(Ordering::Acquire)
     }
 
     /// Every directory, in the order of `log.dirs`.
@@ -226,8 +227,9 @@ impl Directories {
         }
     }
 
-    /// Logs that no topic claims.
-    pub(crate) fn remove_strays(&self) {
+    /// Removes the logs that no partition has claimed. `is_reassigned` says whether a partition lives on other brokers.
+    pub(crate) fn remove_strays(&self, is_reassigned: impl Fn(&TopicPartition, Uuid) -> bool) {
+        self.are_claimed.store(true, Ordering::Release);
         let mut gone: BTreeMap<usize, Vec<TopicPartition>> = BTreeMap::new();
         // In their order, so that a simulation repeats it.
         let strays: BTreeMap<_, _> = std::mem::take(&mut *self.loaded.lock()).into_iter().collect();
@@ -242,7 +244,11 @@ impl Directories {
                 self.loaded.lock().insert(name, (log, index));
                 continue;
             }
-            if &*name.topic != CLUSTER_METADATA {
+            if is_reassigned(&name, log.topic_id()) {
+                tracing::info!(partition = %name, "deleting a replica that was reassigned to other brokers");
+                self.remove(&log);
+                gone.entry(index).or_default().push(name);
+            } else if &*name.topic != CLUSTER_METADATA {
                 self.put_away(&log);
                 gone.entry(index).or_default().push(name);
             }
@@ -337,6 +343,9 @@ impl Directories {
             if let Some((_, logs)) = grouped.get_mut(partition.directory()) {
                 logs.push(partition.log().clone());
             }
+        }
+        if !self.are_claimed() {
+            self.loaded.lock().values().for_each(|(log, index)| grouped[*index].1.push(log.clone()));
         }
         let (directory, log) = &self.metadata;
         match grouped.iter_mut().find(|(other, _)| Arc::ptr_eq(other, directory)) {

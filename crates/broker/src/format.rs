@@ -20,7 +20,7 @@ use runtime::{Clock, Disk};
 use storage::{DirectoryError, LogDirectory};
 use types::{CLUSTER_METADATA, Str, TimestampMs, Uuid};
 
-use crate::cluster::checkpoint::{BOOTSTRAP, Checkpoint};
+use crate::kraft::checkpoint::{BOOTSTRAP, Checkpoint};
 
 /// How directories are to be formatted.
 #[derive(Clone, Default)]
@@ -236,9 +236,21 @@ pub(crate) fn controller_endpoints(settings: &Settings) -> Endpoints {
         if listeners.advertised_controllers.is_empty() { &listeners.all } else { &listeners.advertised_controllers };
     let own = told.iter().filter(|listener| listeners.is_controller(&listener.name));
     Endpoints::new(own.map(|listener| {
-        let host = if listener.host.is_empty() { "localhost" } else { &listener.host };
+        let is_wildcard =
+            listener.host.is_empty() || listener.host.parse::<std::net::IpAddr>().is_ok_and(|it| it.is_unspecified());
+        let host = if is_wildcard { reachable_host(settings) } else { listener.host.clone() };
         quorum::Endpoint::new(listener.name.as_str(), host, listener.port)
     }))
+}
+
+/// The name under which other controllers reach a listener that binds all interfaces: this node's entry in the static
+/// voter list, or the machine's name if the quorum spans machines.
+fn reachable_host(settings: &Settings) -> String {
+    let own_entry = settings.quorum_voters().into_iter().find(|voter| voter.id == settings.node_id());
+    let is_local = |server: &String| ["localhost:", "127.", "[::1]"].iter().any(|local| server.starts_with(local));
+    let spans_machines = !settings.get_list("controller.quorum.bootstrap.servers").iter().all(is_local);
+    let machine = || runtime::host_name().filter(|_| spans_machines);
+    own_entry.map(|voter| voter.host).or_else(machine).unwrap_or_else(|| "localhost".to_owned())
 }
 
 /// `id@host:port:directory-id`.

@@ -3,34 +3,42 @@
 //! ```text
 //!  socket ─▶ net::Connection ─▶ router ─▶ api/<family>/<api> ─▶ partition ─▶ storage::Log
 //!                                              │                coordinator ─▶ groups (ledger) ─▶ partition
-//!                                              └──────────────▶ cluster ─▶ metadata (ledger) ─▶ metadata log
+//!                                              └──────────────▶ kraft ─▶ metadata (ledger) ─▶ metadata log
 //! ```
 //!
 //! [`Server::start`] brings a node up in the order that `lifecycle` describes, [`Server::stop`] takes it down cleanly.
 
 mod api;
-mod audit;
 mod authentication;
 mod authorization;
 mod cluster;
 mod compaction;
+mod controller_link;
 mod coordinator;
 mod directories;
+mod fetch_sessions;
+mod fetchers;
 mod format;
 mod format_scram;
+mod gauges;
 mod http;
+mod isr;
+mod kraft;
 mod lifecycle;
 mod live_config;
+mod log_manager;
 mod memory;
 mod metrics;
 mod moves;
 mod node;
 mod pace;
 mod partition;
+mod peers;
 mod producer_ids;
+mod publish;
 mod quotas;
+mod request;
 mod router;
-mod session;
 #[cfg(test)]
 mod simulation;
 mod tasks;

@@ -103,7 +103,7 @@ pub use config::{
     Acks, AdminConfig, AssignmentStrategy, ClientConfig, CompressionType, ConfigError, ConsumerConfig, GroupProtocol,
     KeyWarning, OffsetReset, Partitioner, ProducerConfig, RecoveryStrategy, Secret, SecurityProtocol,
 };
-pub use connection::{ConnectError, ConnectFailure, Features, RequestError};
+pub use connection::{ConnectError, ConnectFailure, Features, RequestError, raw};
 pub use consumer::*;
 pub use group::{CommittedOffset, ConsumerGroupMetadata};
 pub use isolation::IsolationLevel;

@@ -93,9 +93,15 @@ pub struct Listeners {
     pub controller_names: Vec<String>,
     /// Name of the listener over which brokers talk to each other.
     pub inter_broker_name: String,
+    protocols: BTreeMap<String, SecurityProtocol>,
 }
 
 impl Listeners {
+    /// The security protocol of a listener name, also of one that this node connects to and does not listen on.
+    pub fn protocol_of(&self, name: &str) -> Option<SecurityProtocol> {
+        self.protocols.get(name).copied()
+    }
+
     /// Whether a listener of this name serves controllers.
     pub fn is_controller(&self, name: &str) -> bool {
         self.controller_names.iter().any(|controller| controller == name)
@@ -129,7 +135,8 @@ pub(crate) fn resolve(texts: &ListenerTexts<'_>) -> Result<Listeners, Vec<Config
     let (advertised_controllers, advertised): (Vec<Listener>, Vec<Listener>) =
         told.into_iter().partition(|listener| controller_names.contains(&listener.name));
     let inter_broker_name = inter_broker_name(texts).map_err(|error| vec![error])?;
-    let listeners = Listeners { all, advertised, advertised_controllers, controller_names, inter_broker_name };
+    let listeners =
+        Listeners { all, advertised, advertised_controllers, controller_names, inter_broker_name, protocols };
 
     let mut errors = Vec::new();
     check_bound(&listeners, texts.listeners, &mut errors);

@@ -129,6 +129,9 @@ impl<'h, S: Service> Connection<'h, S> {
             self.poll_serve(context)
         })
         .await;
+        if matches!(end, End::Io(_)) && self.ending.is_none() {
+            self.service.closed(&self.session);
+        }
         if !matches!(end, End::Io(_)) {
             tokio::select! {
                 biased;
@@ -177,6 +180,9 @@ impl<'h, S: Service> Connection<'h, S> {
                 // Nobody is there any more to hear an answer.
                 Poll::Ready(Err(end @ End::Io(_))) => return Poll::Ready(end),
                 Poll::Ready(Err(end)) => {
+                    if matches!(end, End::Peer) {
+                        self.service.closed(&self.session);
+                    }
                     self.ending = Some(end);
                     self.last_heard = Instant::now();
                     self.alarm.as_mut().reset(self.last_heard + FAREWELL);

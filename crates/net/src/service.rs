@@ -146,4 +146,7 @@ pub trait Service: Send + Sync + 'static {
 
     /// Nothing more is read from this connection: what is held until something else arrives can be answered.
     fn stopping(&self, session: &Arc<Self::Session>);
+
+    /// The peer closed or reset the connection. Called at most once, as soon as that is read, even if requests wait.
+    fn closed(&self, _session: &Arc<Self::Session>) {}
 }

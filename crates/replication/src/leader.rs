@@ -1,144 +1,236 @@
-//! The leader's view of a partition.
+//! The leader's state of a partition: the progress of each follower, and the high watermark.
 
 use std::time::Duration;
 
-use types::{LeaderEpoch, NodeId, Offset};
+use types::{LeaderEpoch, NO_OFFSET, NodeId, Offset};
 
-/// What the leader knows of another replica.
+use crate::isr::{IsrChange, Standing};
+
+/// What the leader knows about another replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Follower {
-    /// The node that holds the replica.
+    /// The broker that holds the replica.
     pub node: NodeId,
-    /// Everything before this offset is in its log.
+    /// The follower has every record before this offset; -1 before its first fetch.
     pub log_end: Offset,
-    /// The last moment at which it had everything.
+    /// The follower's log start offset; -1 before its first fetch.
+    pub log_start: Offset,
+    /// The last time at which the follower had all records of the leader.
     pub caught_up: Duration,
-    /// The session of the node whose fetches count (KIP-903).
+    /// The broker epoch of its last fetch (KIP-903).
     pub broker_epoch: i64,
+    /// The connection of its last fetch.
+    pub(crate) connection: Option<u64>,
+    /// The leader's log end offset and the time at its last fetch.
+    last_fetch: Option<(Offset, Duration)>,
+    pub(crate) standing: Standing,
 }
 
-/// The facts that a leader is made of, from the metadata log.
+/// A follower's fetch of one partition. The caller has checked its leader epoch and that its log does not diverge.
+#[derive(Clone, Copy, Debug)]
+pub struct FollowerFetch {
+    /// The follower.
+    pub node: NodeId,
+    /// Its broker epoch; -1 in old versions of the request.
+    pub broker_epoch: i64,
+    /// Identifies the connection that carried the fetch.
+    pub connection: u64,
+    /// The broker is registered with this epoch, is not fenced and is not shutting down.
+    pub is_eligible: bool,
+    /// The fetch offset, which acknowledges all records before it.
+    pub offset: Offset,
+    /// The follower's log start offset.
+    pub log_start: Offset,
+}
+
+/// The partition's registration in the metadata log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaderView {
-    /// This node.
+    /// This broker.
     pub node: NodeId,
-    /// The epoch in which it leads.
+    /// The leader epoch.
     pub epoch: LeaderEpoch,
-    /// Every node that holds a replica.
+    /// All replicas.
     pub replicas: Vec<NodeId>,
-    /// Those that are in sync.
+    /// The ISR.
     pub in_sync: Vec<NodeId>,
-    /// Changes with every change of the partition's record.
+    /// Increases with every change of the registration.
     pub partition_epoch: i32,
+    /// The leader was elected uncleanly and has not reported its recovery yet (KIP-704).
+    pub is_recovering: bool,
 }
 
-/// A partition that this node leads.
+/// A partition that this broker leads, in one leader epoch.
 #[derive(Clone, Debug)]
 pub struct Leader {
-    view: LeaderView,
+    pub(crate) view: LeaderView,
     start: Offset,
-    local_end: Offset,
+    pub(crate) local_end: Offset,
     high_watermark: Offset,
     min_in_sync: usize,
-    followers: Vec<Follower>,
+    pub(crate) followers: Vec<Follower>,
+    /// The ISR change that the controller may or may not have applied.
+    pub(crate) pending: Option<IsrChange>,
+    /// `pending` has not been handed to the caller yet.
+    pub(crate) is_unsent: bool,
+}
+
+impl Follower {
+    fn new(node: NodeId, now: Duration) -> Follower {
+        Follower {
+            node,
+            log_end: NO_OFFSET,
+            log_start: NO_OFFSET,
+            caught_up: now,
+            broker_epoch: -1,
+            connection: None,
+            last_fetch: None,
+            standing: Standing::Unknown,
+        }
+    }
 }
 
 impl Leader {
-    /// Begins to lead with a log that ends at `log_end`; the high watermark is whatever it was.
+    /// Starts a leader epoch with a log that ends at `log_end`.
     pub fn new(view: LeaderView, log_end: Offset, high_watermark: Offset, min_in_sync: usize, now: Duration) -> Leader {
         let others = view.replicas.iter().filter(|&&node| node != view.node);
-        let followers = others
-            .map(|&node| Follower { node, log_end: types::NO_OFFSET, caught_up: now, broker_epoch: -1 })
-            .collect();
         let mut leader = Leader {
             start: log_end,
             local_end: log_end,
             high_watermark: high_watermark.min(log_end),
             min_in_sync,
-            followers,
+            followers: others.map(|&node| Follower::new(node, now)).collect(),
+            pending: None,
+            is_unsent: false,
             view,
         };
-        leader.advance();
+        leader.reconsider();
         leader
     }
 
-    /// The epoch in which it leads.
+    /// The leader epoch.
     pub fn epoch(&self) -> LeaderEpoch {
         self.view.epoch
     }
 
-    /// Those in sync.
+    /// The ISR that the controller has committed.
     pub fn in_sync(&self) -> &[NodeId] {
         &self.view.in_sync
     }
 
-    /// The view it was made of, as it stands now.
+    /// The current registration.
     pub fn view(&self) -> &LeaderView {
         &self.view
     }
 
-    /// Everything before it is committed.
+    /// The other replicas.
+    pub fn followers(&self) -> &[Follower] {
+        &self.followers
+    }
+
+    /// All records before this offset are committed.
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
-    /// Until the high watermark reaches the log end at which this leader began, it does not know what is committed, and
-    /// must not answer for the latest offset (KIP-207).
+    /// The lowest log start offset of the followers in the ISR.
+    pub fn low_watermark(&self) -> Option<Offset> {
+        self.followers.iter().filter(|it| self.view.in_sync.contains(&it.node)).map(|it| it.log_start).min()
+    }
+
+    /// Until the high watermark reaches the start of this epoch, it may be lower than the previous leader's. The leader
+    /// must not report the latest offset before then (KIP-207).
     pub fn knows_high_watermark(&self) -> bool {
         self.high_watermark >= self.start
     }
 
-    /// Are enough replicas in sync for `acks=all`?
+    /// Is the ISR large enough for `acks=all`?
     pub fn has_enough_in_sync(&self) -> bool {
         self.view.in_sync.len() >= self.required_in_sync()
     }
 
-    /// `min.insync.replicas`, but never more than there are replicas: a partition with one replica needs one.
+    /// `min.insync.replicas`, capped at the replication factor.
     pub fn required_in_sync(&self) -> usize {
         self.min_in_sync.min(self.view.replicas.len())
     }
 
-    /// Where the log ended when this leader began.
+    /// The first offset of this leader epoch.
     pub fn start(&self) -> Offset {
         self.start
     }
 
-    /// `min.insync.replicas` has changed. Says the high watermark when it moves.
+    /// Applies a new `min.insync.replicas`. Returns the high watermark if it moved.
     pub fn set_min_in_sync(&mut self, min_in_sync: usize) -> Option<Offset> {
         self.min_in_sync = min_in_sync;
-        self.advance()
+        self.reconsider()
     }
 
-    /// The metadata log says something new of the same epoch.
+    /// Applies a registration of the same leader epoch. Returns the high watermark if it moved.
     pub fn update(&mut self, view: LeaderView, now: Duration) -> Option<Offset> {
+        // An AlterPartition response can be ahead of the metadata log.
+        if view.partition_epoch <= self.view.partition_epoch {
+            return None;
+        }
         self.followers.retain(|follower| view.replicas.contains(&follower.node));
         for &node in view.replicas.iter().filter(|&&node| node != view.node) {
             if !self.followers.iter().any(|follower| follower.node == node) {
-                self.followers.push(Follower { node, log_end: types::NO_OFFSET, caught_up: now, broker_epoch: -1 });
+                self.followers.push(Follower::new(node, now));
             }
         }
+        let removed = |node: &NodeId| self.view.in_sync.contains(node) && !view.in_sync.contains(node);
+        for follower in self.followers.iter_mut().filter(|follower| removed(&follower.node)) {
+            follower.standing = Standing::Unknown;
+        }
+        // The controller has applied the pending change by now, or will reject it for its partition epoch.
+        self.pending = None;
         self.view = view;
-        self.advance()
+        self.reconsider()
     }
 
-    /// The own log counts up to here. Says the high watermark when it moves.
-    pub fn local_end(&mut self, offset: Offset) -> Option<Offset> {
-        self.local_end = self.local_end.max(offset);
-        self.advance()
-    }
-
-    /// A follower fetches from `offset`: it has everything before. Fetches of an older session of the node do not count.
-    pub fn fetched(&mut self, node: NodeId, broker_epoch: i64, offset: Offset, now: Duration) -> Option<Offset> {
-        let local_end = self.local_end;
-        let follower = self.followers.iter_mut().find(|follower| follower.node == node)?;
-        if broker_epoch < follower.broker_epoch {
+    /// The leader's log now ends at `offset`. Returns the high watermark if it moved.
+    pub fn local_end(&mut self, offset: Offset, now: impl FnOnce() -> Duration) -> Option<Offset> {
+        let previous = self.local_end;
+        if offset <= previous {
             return None;
         }
-        follower.broker_epoch = broker_epoch;
-        follower.log_end = offset;
-        if offset >= local_end {
-            follower.caught_up = now;
+        // A follower does not name an idle partition in its fetches. It was caught up until this append.
+        if self.followers.iter().any(|follower| follower.log_end >= previous) {
+            let now = now();
+            self.followers.iter_mut().filter(|it| it.log_end >= previous).for_each(|it| it.caught_up = now);
         }
+        self.local_end = offset;
+        self.advance()
+    }
+
+    /// Records a follower's fetch. Returns the high watermark if it moved.
+    pub fn fetched(&mut self, fetch: &FollowerFetch, now: Duration) -> Option<Offset> {
+        let local_end = self.local_end;
+        let follower = self.followers.iter_mut().find(|follower| follower.node == fetch.node)?;
+        // The fetch comes from an earlier process of that broker, whose log may be gone.
+        if fetch.broker_epoch != -1 && fetch.broker_epoch < follower.broker_epoch {
+            return None;
+        }
+        // Under load a follower never reaches the log end. It keeps up if it has what the leader had at its last fetch.
+        let caught_up = match follower.last_fetch.replace((local_end, now)) {
+            _ if fetch.offset >= local_end => Some(now),
+            Some((end, at)) if fetch.offset >= end => Some(at),
+            _ => None,
+        };
+        follower.caught_up = follower.caught_up.max(caught_up.unwrap_or_default());
+        follower.broker_epoch = fetch.broker_epoch;
+        follower.connection = Some(fetch.connection);
+        (follower.log_end, follower.log_start) = (fetch.offset, fetch.log_start);
+        follower.standing = match caught_up {
+            _ if !fetch.is_eligible => Standing::Unknown,
+            Some(_) => Standing::KeepingUp,
+            None => Standing::Fetching,
+        };
+        self.reconsider()
+    }
+
+    /// Proposes an ISR change if one is due, and moves the high watermark.
+    pub(crate) fn reconsider(&mut self) -> Option<Offset> {
+        self.propose();
         self.advance()
     }
 
@@ -146,14 +238,8 @@ impl Leader {
         if !self.has_enough_in_sync() {
             return None;
         }
-        let end_of = |node: &NodeId| {
-            if *node == self.view.node {
-                return self.local_end;
-            }
-            self.followers.iter().find(|follower| follower.node == *node).map_or(types::NO_OFFSET, |f| f.log_end)
-        };
-        let ends = self.view.in_sync.iter().map(end_of);
-        let committed = ends.min()?;
+        let ends = self.followers.iter().filter(|follower| self.holds_high_watermark(follower)).map(|it| it.log_end);
+        let committed = ends.fold(self.local_end, Offset::min);
         if committed <= self.high_watermark {
             return None;
         }
@@ -163,54 +249,62 @@ impl Leader {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
 
-    fn leader(in_sync: &[NodeId], min_in_sync: usize) -> Leader {
-        let view =
-            LeaderView { node: 1, epoch: 4, replicas: vec![1, 2, 3], in_sync: in_sync.to_vec(), partition_epoch: 0 };
-        Leader::new(view, 10, 5, min_in_sync, Duration::ZERO)
+    pub(crate) fn view(in_sync: &[NodeId], partition_epoch: i32) -> LeaderView {
+        let in_sync = in_sync.to_vec();
+        LeaderView { node: 1, epoch: 4, replicas: vec![1, 2, 3], in_sync, partition_epoch, is_recovering: false }
+    }
+
+    pub(crate) fn fetch(node: NodeId, offset: Offset) -> FollowerFetch {
+        FollowerFetch { node, broker_epoch: 7, connection: node as u64, is_eligible: true, offset, log_start: 0 }
+    }
+
+    pub(crate) fn at(seconds: u64) -> Duration {
+        Duration::from_secs(seconds)
     }
 
     #[test]
-    fn alone_in_sync_its_own_end_is_committed() {
-        let mut leader = leader(&[1], 1);
-        assert_eq!(leader.high_watermark(), 10);
-        assert_eq!(leader.local_end(12), Some(12));
-        assert_eq!(leader.local_end(11), None, "it never goes back");
-    }
-
-    #[test]
-    fn committed_is_what_every_in_sync_replica_has() {
-        let mut leader = leader(&[1, 2], 1);
+    fn sole_replica_commits_its_own_log() {
+        let alone = LeaderView { replicas: vec![1], ..view(&[1], 0) };
+        let mut leader = Leader::new(alone, 5, 0, 2, at(0));
         assert_eq!(leader.high_watermark(), 5);
+        assert!(leader.has_enough_in_sync());
+        assert_eq!(leader.local_end(9, || at(1)), Some(9));
+    }
+
+    #[test]
+    fn high_watermark_is_the_lowest_end_in_the_isr_and_never_decreases() {
+        let mut leader = Leader::new(view(&[1, 2, 3], 0), 10, 2, 1, at(0));
         assert!(!leader.knows_high_watermark());
-        leader.local_end(20);
-        assert_eq!(leader.fetched(2, 1, 15, Duration::ZERO), Some(15));
-        assert_eq!(leader.fetched(3, 1, 20, Duration::ZERO), None, "not in sync, does not count");
+        assert_eq!(leader.fetched(&fetch(2, 10), at(1)), None);
+        assert_eq!(leader.fetched(&fetch(3, 6), at(1)), Some(6));
+        assert_eq!(leader.fetched(&fetch(3, 4), at(1)), None);
+        assert_eq!(leader.high_watermark(), 6);
+        assert_eq!(leader.fetched(&fetch(3, 10), at(1)), Some(10));
         assert!(leader.knows_high_watermark());
     }
 
     #[test]
-    fn too_few_in_sync_commit_nothing() {
-        let mut leader = leader(&[1], 2);
-        assert_eq!(leader.local_end(30), None);
-        assert_eq!(leader.set_min_in_sync(1), Some(30));
+    fn high_watermark_stands_still_below_min_isr() {
+        let mut leader = Leader::new(view(&[1], 0), 0, 0, 2, at(0));
+        assert_eq!(leader.local_end(5, || at(1)), None);
+        assert_eq!(leader.set_min_in_sync(1), Some(5));
     }
 
     #[test]
-    fn no_more_replicas_are_required_than_there_are() {
-        let view = LeaderView { node: 1, epoch: 4, replicas: vec![1], in_sync: vec![1], partition_epoch: 0 };
-        let mut leader = Leader::new(view, 10, 5, 2, Duration::ZERO);
-        assert!(leader.has_enough_in_sync());
-        assert_eq!(leader.local_end(12), Some(12));
+    fn fetch_of_an_earlier_broker_epoch_does_not_count() {
+        let mut leader = Leader::new(view(&[1, 2], 0), 10, 0, 1, at(0));
+        assert_eq!(leader.fetched(&fetch(2, 3), at(1)), Some(3));
+        assert_eq!(leader.fetched(&FollowerFetch { broker_epoch: 6, ..fetch(2, 10) }, at(2)), None);
     }
 
     #[test]
-    fn a_former_session_of_a_node_does_not_count() {
-        let mut leader = leader(&[1, 2], 1);
-        leader.local_end(20);
-        leader.fetched(2, 7, 12, Duration::ZERO);
-        assert_eq!(leader.fetched(2, 6, 20, Duration::ZERO), None);
+    fn older_registration_does_not_replace_a_newer_one() {
+        let mut leader = Leader::new(view(&[1, 2, 3], 5), 10, 0, 1, at(0));
+        assert_eq!(leader.update(view(&[1], 4), at(1)), None);
+        assert_eq!(leader.in_sync(), [1, 2, 3]);
+        assert_eq!(leader.update(view(&[1], 6), at(1)), Some(10));
     }
 }

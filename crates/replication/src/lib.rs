@@ -1,14 +1,17 @@
-//! One partition's replicas, seen from its leader: who is in sync, and how far the data is committed.
+//! Replication of one partition, without I/O: the leader's high watermark and ISR, and the follower's fetch session.
 //!
 //! ```text
 //!   log start ........ high watermark ........ log end
-//!                      └ the least log end among the in-sync replicas
+//!                      └ the lowest log end offset in the ISR
 //! ```
 //!
-//! The high watermark never goes back while a leader leads, and stands still while fewer than `min.insync.replicas` are in
-//! sync. The leader's own log end counts only up to what its durability rule lets count; the caller reports it as such.
-//! (KIP-101, KIP-207, KIP-903.)
+//! The high watermark never decreases under one leader. It does not move while the ISR is smaller than
+//! `min.insync.replicas` (KIP-101, KIP-207, KIP-227, KIP-497, KIP-903, KIP-966).
 
+mod follower;
+mod isr;
 mod leader;
 
-pub use leader::{Follower, Leader, LeaderView};
+pub use follower::{FetchSession, Position, SessionFetch, truncation_offset};
+pub use isr::{IsrChange, IsrReason};
+pub use leader::{Follower, FollowerFetch, Leader, LeaderView};

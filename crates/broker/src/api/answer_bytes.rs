@@ -15,7 +15,7 @@ const SETTINGS_BYTES: usize = 32 * 1024;
 /// For a request of this API that names so many things.
 pub(super) fn answer_bytes(node: &Node, api: ApiKey, request: &dyn Any, named: usize) -> usize {
     use ApiKey::*;
-    let groups = || node.groups.usage();
+    let groups = || node.broker().groups.usage();
     match api {
         Metadata => partitions_told(&node.cluster.image(), request.downcast_ref()) * NAMED_BYTES,
         DescribeLogDirs | ElectLeaders => node.cluster.image().partition_count() * NAMED_BYTES,
@@ -26,7 +26,7 @@ pub(super) fn answer_bytes(node: &Node, api: ApiKey, request: &dyn Any, named: u
         }
         OffsetFetch | ListGroups => 2 * groups().offset_bytes(),
         DescribeGroups | ConsumerGroupDescribe => 2 * groups().member_bytes(),
-        DescribeTransactions | ListTransactions => 2 * node.markers.remembered().get(),
+        DescribeTransactions | ListTransactions => 2 * node.broker().markers.remembered().get(),
         DescribeProducers => node.memory.logs.producer_bytes(),
         DescribeAcls
         | DeleteAcls

@@ -1,11 +1,17 @@
 //! The table of APIs: one row each, one file each. What has no row is not served and not advertised.
 //!
-//! A handler is `async fn handle(context: Context, request: XRequest) -> XResponse`. Whatever it does before its first wait
-//! happens in the order in which the requests of a connection arrived. Each begins with authorization.
+//! A handler is `async fn handle(context: Context, request: XRequest) -> XResponse`. Each begins with authorization.
+//!
+//! The requests of one connection take effect in the order in which they were sent. The row says how:
+//! - `local`: no later request of the connection starts before this one is complete.
+//! - `forwarded`: the same, and a broker sends the request to the active controller.
+//! - `pipelined`: later requests start while this one waits. So the handler takes effect before its first wait, or
+//!   holds `Session::postpone` until it has.
 
 mod answer_bytes;
 pub(crate) mod cluster;
 pub(crate) mod configs;
+pub(crate) mod controller;
 pub(crate) mod groups;
 mod once;
 pub(crate) mod quorum;
@@ -21,7 +27,7 @@ use std::ops::RangeInclusive;
 use net::Reply;
 use wire::{ApiKey, Reader};
 
-use crate::router::Context;
+use crate::request::Context;
 
 /// One served API.
 pub(crate) struct Row {
@@ -37,9 +43,9 @@ impl Row {
         if self.api == ApiKey::Produce { 0..=*served.end() } else { served }
     }
 
-    /// Is it served on listeners for controllers, or on those for clients? The controllers' fetch is the quorum's own.
+    /// Is it served on listeners for controllers, or on those for clients?
     pub(crate) fn is_served_on(&self, for_controllers: bool) -> bool {
-        if for_controllers { self.api.on_controller() && self.api != ApiKey::Fetch } else { self.api.on_broker() }
+        if for_controllers { self.api.on_controller() } else { self.api.on_broker() }
     }
 
     /// Starts the handler.
@@ -50,75 +56,89 @@ impl Row {
 
 /// Declares the rows: the API and its handler.
 macro_rules! rows {
-    ($($api:ident => $handler:path),* $(,)?) => {
+    ($($api:ident => $route:ident($($handler:path),+)),* $(,)?) => {
         /// Every served API, by its number.
         pub(crate) static ROWS: &[Row] = &[$(Row {
             api: ApiKey::$api,
-            call: |context, body| serve::start(context, body, $handler),
+            call: |context, body| serve::$route(context, body, $($handler),+),
         }),*];
     };
 }
 
 rows! {
-    Produce => records::produce::handle,
-    Fetch => records::fetch::handle,
-    ListOffsets => records::list_offsets::handle,
-    Metadata => topics::metadata::handle,
-    OffsetCommit => groups::offset_commit::handle,
-    OffsetFetch => groups::offset_fetch::handle,
-    FindCoordinator => groups::find_coordinator::handle,
-    JoinGroup => groups::join_group::handle,
-    Heartbeat => groups::heartbeat::handle,
-    LeaveGroup => groups::leave_group::handle,
-    SyncGroup => groups::sync_group::handle,
-    DescribeGroups => groups::describe_groups::handle,
-    ListGroups => groups::list_groups::handle,
-    SaslHandshake => security::sasl_handshake::handle,
-    ApiVersions => cluster::api_versions::handle,
-    CreateTopics => topics::create_topics::handle,
-    DeleteTopics => topics::delete_topics::handle,
-    DeleteRecords => records::delete_records::handle,
-    InitProducerId => transactions::init_producer_id::handle,
-    OffsetForLeaderEpoch => records::offset_for_leader_epoch::handle,
-    AddPartitionsToTxn => transactions::add_partitions_to_txn::handle,
-    AddOffsetsToTxn => transactions::add_offsets_to_txn::handle,
-    EndTxn => transactions::end_txn::handle,
-    WriteTxnMarkers => transactions::write_txn_markers::handle,
-    TxnOffsetCommit => transactions::txn_offset_commit::handle,
-    DescribeAcls => security::describe_acls::handle,
-    CreateAcls => security::create_acls::handle,
-    DeleteAcls => security::delete_acls::handle,
-    DescribeConfigs => configs::describe_configs::handle,
-    AlterConfigs => configs::alter_configs::handle,
-    AlterReplicaLogDirs => cluster::alter_replica_log_dirs::handle,
-    DescribeLogDirs => cluster::describe_log_dirs::handle,
-    SaslAuthenticate => security::sasl_authenticate::handle,
-    CreatePartitions => topics::create_partitions::handle,
-    CreateDelegationToken => security::create_delegation_token::handle,
-    RenewDelegationToken => security::renew_delegation_token::handle,
-    ExpireDelegationToken => security::expire_delegation_token::handle,
-    DescribeDelegationToken => security::describe_delegation_token::handle,
-    DeleteGroups => groups::delete_groups::handle,
-    ElectLeaders => cluster::elect_leaders::handle,
-    IncrementalAlterConfigs => configs::incremental_alter_configs::handle,
-    AlterPartitionReassignments => cluster::alter_partition_reassignments::handle,
-    ListPartitionReassignments => cluster::list_partition_reassignments::handle,
-    OffsetDelete => groups::offset_delete::handle,
-    DescribeClientQuotas => security::describe_client_quotas::handle,
-    AlterClientQuotas => security::alter_client_quotas::handle,
-    DescribeUserScramCredentials => security::describe_user_scram_credentials::handle,
-    AlterUserScramCredentials => security::alter_user_scram_credentials::handle,
-    DescribeQuorum => quorum::describe_quorum::handle,
-    UpdateFeatures => cluster::update_features::handle,
-    DescribeCluster => cluster::describe_cluster::handle,
-    DescribeProducers => records::describe_producers::handle,
-    UnregisterBroker => cluster::unregister_broker::handle,
-    DescribeTransactions => transactions::describe_transactions::handle,
-    ListTransactions => transactions::list_transactions::handle,
-    ListConfigResources => configs::list_config_resources::handle,
-    ConsumerGroupHeartbeat => groups::consumer_group_heartbeat::handle,
-    ConsumerGroupDescribe => groups::consumer_group_describe::handle,
-    DescribeTopicPartitions => topics::describe_topic_partitions::handle,
+    Produce => pipelined(records::produce::handle),
+    Fetch => pipelined(records::fetch::handle),
+    ListOffsets => local(records::list_offsets::handle),
+    Metadata => local(topics::metadata::handle),
+    OffsetCommit => pipelined(groups::offset_commit::handle),
+    OffsetFetch => local(groups::offset_fetch::handle),
+    FindCoordinator => local(groups::find_coordinator::handle),
+    JoinGroup => pipelined(groups::join_group::handle),
+    Heartbeat => pipelined(groups::heartbeat::handle),
+    LeaveGroup => local(groups::leave_group::handle),
+    SyncGroup => pipelined(groups::sync_group::handle),
+    DescribeGroups => local(groups::describe_groups::handle),
+    ListGroups => local(groups::list_groups::handle),
+    SaslHandshake => local(security::sasl_handshake::handle),
+    ApiVersions => local(cluster::api_versions::handle),
+    CreateTopics => forwarded(topics::create_topics::handle),
+    DeleteTopics => forwarded(topics::delete_topics::handle),
+    DeleteRecords => local(records::delete_records::handle),
+    InitProducerId => local(transactions::init_producer_id::handle),
+    OffsetForLeaderEpoch => local(records::offset_for_leader_epoch::handle),
+    AddPartitionsToTxn => local(transactions::add_partitions_to_txn::handle),
+    AddOffsetsToTxn => local(transactions::add_offsets_to_txn::handle),
+    EndTxn => local(transactions::end_txn::handle),
+    WriteTxnMarkers => pipelined(transactions::write_txn_markers::handle),
+    TxnOffsetCommit => local(transactions::txn_offset_commit::handle),
+    DescribeAcls => local(security::describe_acls::handle),
+    CreateAcls => forwarded(security::create_acls::handle),
+    DeleteAcls => forwarded(security::delete_acls::handle),
+    DescribeConfigs => local(configs::describe_configs::handle),
+    AlterConfigs => local(configs::alter_configs::handle),
+    AlterReplicaLogDirs => local(cluster::alter_replica_log_dirs::handle),
+    DescribeLogDirs => local(cluster::describe_log_dirs::handle),
+    SaslAuthenticate => local(security::sasl_authenticate::handle),
+    CreatePartitions => forwarded(topics::create_partitions::handle),
+    CreateDelegationToken => forwarded_if(security::may_ask_for_tokens, security::create_delegation_token::handle),
+    RenewDelegationToken => forwarded_if(security::may_ask_for_tokens, security::renew_delegation_token::handle),
+    ExpireDelegationToken => forwarded_if(security::may_ask_for_tokens, security::expire_delegation_token::handle),
+    DescribeDelegationToken => local(security::describe_delegation_token::handle),
+    DeleteGroups => local(groups::delete_groups::handle),
+    ElectLeaders => forwarded(cluster::elect_leaders::handle),
+    IncrementalAlterConfigs => local(configs::incremental_alter_configs::handle),
+    AlterPartitionReassignments => forwarded(cluster::alter_partition_reassignments::handle),
+    ListPartitionReassignments => forwarded(cluster::list_partition_reassignments::handle),
+    OffsetDelete => local(groups::offset_delete::handle),
+    DescribeClientQuotas => local(security::describe_client_quotas::handle),
+    AlterClientQuotas => forwarded(security::alter_client_quotas::handle),
+    DescribeUserScramCredentials => local(security::describe_user_scram_credentials::handle),
+    AlterUserScramCredentials => forwarded(security::alter_user_scram_credentials::handle),
+    Vote => local(quorum::elections::vote),
+    BeginQuorumEpoch => local(quorum::elections::begin_epoch),
+    EndQuorumEpoch => local(quorum::elections::end_epoch),
+    DescribeQuorum => forwarded(quorum::describe_quorum::handle),
+    AlterPartition => local(controller::alter_partition::handle),
+    UpdateFeatures => forwarded(cluster::update_features::handle),
+    Envelope => local(controller::envelope::handle),
+    FetchSnapshot => local(quorum::fetch::snapshot),
+    DescribeCluster => local(cluster::describe_cluster::handle),
+    DescribeProducers => local(records::describe_producers::handle),
+    BrokerRegistration => local(controller::broker_registration::handle),
+    BrokerHeartbeat => local(controller::broker_heartbeat::handle),
+    UnregisterBroker => forwarded(cluster::unregister_broker::handle),
+    DescribeTransactions => local(transactions::describe_transactions::handle),
+    ListTransactions => local(transactions::list_transactions::handle),
+    AllocateProducerIds => local(controller::allocate_producer_ids::handle),
+    ControllerRegistration => local(controller::controller_registration::handle),
+    AssignReplicasToDirs => local(controller::assign_replicas_to_dirs::handle),
+    ListConfigResources => local(configs::list_config_resources::handle),
+    ConsumerGroupHeartbeat => pipelined(groups::consumer_group_heartbeat::handle),
+    ConsumerGroupDescribe => local(groups::consumer_group_describe::handle),
+    DescribeTopicPartitions => local(topics::describe_topic_partitions::handle),
+    AddRaftVoter => forwarded(quorum::voters::add),
+    RemoveRaftVoter => forwarded(quorum::voters::remove),
+    UpdateRaftVoter => local(quorum::voters::update),
 }
 
 /// The row of an API, if it is served.

@@ -7,13 +7,14 @@ use std::task::Poll;
 
 use net::{Answer, Reply};
 use observe::Seldom;
-use wire::{DecodeError, Reader};
+use wire::{DecodeError, Message, Reader};
 
 use super::answer_bytes::answer_bytes;
 use crate::memory::NAMED_BYTES;
 use crate::node::Node;
-use crate::router::{Context, Outcome};
-use crate::session::Session;
+use crate::request::Session;
+use crate::request::{Context, Outcome};
+use crate::tasks;
 
 /// So many things may one request name, all its lists together, and `NAMED_PER_PARTITION` for each partition that there is: a thing takes a few bytes
 /// here, and many times as much in the work on it and in the answer. The largest request to create topics has as many.
@@ -21,8 +22,66 @@ const NAMED: usize = 500_000;
 /// A request may speak of every partition, and name its replicas.
 const NAMED_PER_PARTITION: usize = 8;
 
-/// Reads a request and gives it to its handler.
-pub(super) fn start<R, O, F>(
+/// Handles a request here. No later request of its connection starts before it is complete.
+pub(super) fn local<R, O, F>(
+    context: Context,
+    body: Reader,
+    handler: impl FnOnce(Context, R) -> F + Send + 'static,
+) -> Reply
+where
+    R: wire::Request + Send + 'static,
+    O: Into<Outcome<R::Response>> + 'static,
+    F: Future<Output = O> + Send + 'static,
+{
+    exclusive(context.session.clone(), pipelined(context, body, handler))
+}
+
+fn exclusive(session: Arc<Session>, reply: Reply) -> Reply {
+    Box::pin(async move {
+        let _postponed = session.postpone();
+        reply.await
+    })
+}
+
+/// Handles a request on the active controller.
+pub(super) fn forwarded<R, O, F>(
+    context: Context,
+    body: Reader,
+    handler: impl FnOnce(Context, R) -> F + Send + 'static,
+) -> Reply
+where
+    R: wire::Request + Send + 'static,
+    O: Into<Outcome<R::Response>> + 'static,
+    F: Future<Output = O> + Send + 'static,
+{
+    forwarded_if(context, body, |_| true, handler)
+}
+
+/// The same for a request that passes a check which only the client's broker can make. The handler rejects the others.
+pub(super) fn forwarded_if<R, O, F>(
+    context: Context,
+    body: Reader,
+    is_admitted: fn(&Context) -> bool,
+    handler: impl FnOnce(Context, R) -> F + Send + 'static,
+) -> Reply
+where
+    R: wire::Request + Send + 'static,
+    O: Into<Outcome<R::Response>> + 'static,
+    F: Future<Output = O> + Send + 'static,
+{
+    local(context, body, async move |mut context: Context, request: R| -> Outcome<R::Response> {
+        if is_admitted(&context)
+            && let Some(response) = context.forward(&request).await
+        {
+            let throttle_time = tasks::millis(response.throttle_time_ms());
+            return Outcome::Respond(response).and_pause(throttle_time);
+        }
+        handler(context, request).await.into()
+    })
+}
+
+/// Reads a request and gives it to its handler. Later requests of the connection start while it waits.
+pub(super) fn pipelined<R, O, F>(
     mut context: Context,
     body: Reader,
     handler: impl FnOnce(Context, R) -> F + Send + 'static,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use storage::{Cleanable, Log, LogDirectory};
 use types::TopicPartition;
 
-use crate::node::Node;
+use super::Compaction;
 
 /// Logs that are not looked at.
 #[derive(Debug, Default)]
@@ -35,10 +35,9 @@ pub(super) struct Choice {
 }
 
 /// The dirtiest log that is due; nobody else gets it until it is given back.
-pub(super) fn dirtiest(node: &Node) -> Option<Choice> {
-    let compaction = &node.compaction;
+pub(super) fn dirtiest(compaction: &Compaction) -> Option<Choice> {
     let (mut best, mut dirtiest, mut longest) = (None::<Choice>, 0.0f64, 0);
-    for (directory, log, cleanable) in candidates(node) {
+    for (directory, log, cleanable) in candidates(compaction) {
         dirtiest = dirtiest.max(cleanable.dirty_ratio());
         longest = longest.max(cleanable.overdue_ms);
         let due = cleanable.is_due(log.options().min_cleanable_dirty_ratio);
@@ -47,18 +46,18 @@ pub(super) fn dirtiest(node: &Node) -> Option<Choice> {
             best = Some(Choice { log, directory, cleanable });
         }
     }
-    compaction.stats.looked(node.clock.now_ms(), dirtiest, longest);
+    compaction.stats.looked(compaction.logs.clock.now_ms(), dirtiest, longest);
     let choice = best?;
     compaction.taken.lock().running.insert(choice.log.partition().clone());
     Some(choice)
 }
 
 /// The logs that may be compacted, and what there is to do.
-fn candidates(node: &Node) -> Vec<(Arc<LogDirectory>, Arc<Log>, Cleanable)> {
-    let now_ms = node.clock.now_ms();
+fn candidates(compaction: &Compaction) -> Vec<(Arc<LogDirectory>, Arc<Log>, Cleanable)> {
+    let now_ms = compaction.logs.clock.now_ms();
     let mut found = Vec::new();
     let mut there = HashSet::new();
-    for (directory, logs) in node.directories.grouped(&node.partitions.all()) {
+    for (directory, logs) in compaction.logs.directories.grouped(&compaction.logs.partitions.all()) {
         let compacted: Vec<_> = logs.into_iter().filter(|log| log.options().compact).collect();
         if compacted.is_empty() || directory.failure().is_some() {
             continue;
@@ -70,7 +69,7 @@ fn candidates(node: &Node) -> Vec<(Arc<LogDirectory>, Arc<Log>, Cleanable)> {
         for log in compacted {
             let partition = log.partition().clone();
             there.insert(partition.clone());
-            if is_taken(node, &partition) || node.moves.has(&partition) {
+            if is_taken(compaction, &partition) || compaction.moves.has(&partition) {
                 continue;
             }
             match log.cleanable(cleaned_to.get(&partition).copied(), now_ms) {
@@ -85,25 +84,25 @@ fn candidates(node: &Node) -> Vec<(Arc<LogDirectory>, Arc<Log>, Cleanable)> {
                 }
                 Err(error) => {
                     tracing::error!(%partition, %error, "what there is to compact cannot be found out");
-                    node.compaction.taken.lock().uncleanable.insert(partition);
+                    compaction.taken.lock().uncleanable.insert(partition);
                 }
             }
         }
     }
     // Another topic of the same name deserves a new try.
-    node.compaction.taken.lock().uncleanable.retain(|partition| there.contains(partition));
+    compaction.taken.lock().uncleanable.retain(|partition| there.contains(partition));
     found
 }
 
-fn is_taken(node: &Node, partition: &TopicPartition) -> bool {
-    let taken = node.compaction.taken.lock();
+fn is_taken(compaction: &Compaction, partition: &TopicPartition) -> bool {
+    let taken = compaction.taken.lock();
     taken.running.contains(partition) || taken.uncleanable.contains(partition)
 }
 
 /// For each directory: how many logs cannot be compacted, and how many bytes of them are dirty.
-pub(crate) fn uncleanable(node: &Node) -> Vec<(Arc<LogDirectory>, usize, u64)> {
-    let names = node.compaction.taken.lock().uncleanable.clone();
-    let grouped = node.directories.grouped(&node.partitions.all());
+pub(crate) fn uncleanable(compaction: &Compaction) -> Vec<(Arc<LogDirectory>, usize, u64)> {
+    let names = compaction.taken.lock().uncleanable.clone();
+    let grouped = compaction.logs.directories.grouped(&compaction.logs.partitions.all());
     let of_directory = |(directory, logs): (Arc<LogDirectory>, Vec<Arc<Log>>)| {
         let uncleanable: Vec<_> = logs.iter().filter(|log| names.contains(log.partition())).collect();
         if uncleanable.is_empty() {
@@ -112,7 +111,10 @@ pub(crate) fn uncleanable(node: &Node) -> Vec<(Arc<LogDirectory>, usize, u64)> {
         let cleaned_to = directory.cleaned_to().unwrap_or_default();
         let dirty = |log: &Arc<Log>| {
             let known = cleaned_to.get(log.partition()).copied();
-            log.cleanable(known, node.clock.now_ms()).ok().flatten().map_or(0, |cleanable| cleanable.dirty_bytes)
+            log.cleanable(known, compaction.logs.clock.now_ms())
+                .ok()
+                .flatten()
+                .map_or(0, |cleanable| cleanable.dirty_bytes)
         };
         let bytes = uncleanable.iter().map(|log| dirty(log)).sum();
         (directory, uncleanable.len(), bytes)

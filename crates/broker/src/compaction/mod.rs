@@ -16,12 +16,13 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use storage::{Cleaned, StorageError};
-use tokio::task::JoinSet;
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
-use crate::node::Node;
+use crate::log_manager::LogManager;
+use crate::moves::Moves;
 use crate::pace::Pace;
+use crate::tasks::{self, Group};
 use choose::{Choice, Taken};
 use options::Options;
 pub(crate) use stats::Stats;
@@ -32,59 +33,69 @@ const SHORTEST_BACKOFF: Duration = Duration::from_millis(10);
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// The node's compaction.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Compaction {
+    logs: LogManager,
+    moves: Arc<Moves>,
     taken: Mutex<Taken>,
     pace: Pace,
     pub(crate) stats: Stats,
 }
 
-/// Compacts logs until the node stops.
-pub(crate) async fn run(node: Arc<Node>, tasks: TaskTracker, stop: CancellationToken) {
-    let mut running: JoinSet<()> = JoinSet::new();
+impl Compaction {
+    pub(crate) fn new(logs: LogManager, moves: Arc<Moves>) -> Compaction {
+        Compaction { logs, moves, taken: Mutex::default(), pace: Pace::default(), stats: Stats::default() }
+    }
+}
+
+/// Compacts logs until the group stops.
+pub(crate) async fn run(compaction: Arc<Compaction>, group: Group) {
+    // One message for each run that has ended.
+    let (ended, mut ends) = mpsc::unbounded_channel();
+    let mut running = 0;
     loop {
-        let options = Options::of(&node);
-        while running.len() < options.threads {
-            let looking = node.clone();
+        let options = Options::of(&compaction);
+        while running < options.threads {
+            let looking = compaction.clone();
             // An error means that the work panicked, which was reported when it happened.
-            let choice = tasks.spawn_blocking(move || choose::dirtiest(&looking)).await.ok().flatten();
-            let Some(choice) = choice.filter(|_| !stop.is_cancelled()) else { break };
-            let (working, stopping, counted) = (node.clone(), stop.clone(), tasks.clone());
-            running.spawn(async move {
-                let name = choice.log.partition().clone();
-                let cleaning = working.clone();
-                let (waiting, halted) = (counted.clone(), stopping.clone());
-                let done = counted.spawn_blocking(move || clean(&cleaning, &choice, &options, &stopping)).await;
-                let done = done.unwrap_or(Done::Uncleanable);
-                if done != Done::Nothing {
-                    working.compaction.taken.lock().give_back(&name, done == Done::Further);
-                    return;
-                }
-                // Nobody else waits for this: the thread is free for other logs meanwhile.
-                waiting.spawn(async move {
-                    tokio::select! {
-                        () = tokio::time::sleep(options.backoff.max(RETRY_AFTER)) => {}
-                        () = halted.cancelled() => {}
-                    }
-                    working.compaction.taken.lock().give_back(&name, true);
-                });
-            });
+            let Ok(Some(choice)) = group.blocking(move || choose::dirtiest(&looking)).await else { break };
+            running += 1;
+            group.spawn(run_one(compaction.clone(), choice, options, group.clone(), ended.clone()));
         }
-        tokio::select! {
-            biased;
-            () = stop.cancelled() => return,
-            Some(_) = running.join_next(), if !running.is_empty() => {}
-            () = tokio::time::sleep(options.backoff.max(SHORTEST_BACKOFF)) => {}
+        if tasks::timeout(options.backoff.max(SHORTEST_BACKOFF), ends.recv()).await.is_some() {
+            running -= 1;
         }
+    }
+}
+
+async fn run_one(
+    compaction: Arc<Compaction>,
+    choice: Choice,
+    options: Options,
+    group: Group,
+    ended: mpsc::UnboundedSender<()>,
+) {
+    let (name, cleaning, stop) = (choice.log.partition().clone(), compaction.clone(), group.token().clone());
+    let done = group.blocking(move || clean(&cleaning, &choice, &options, &stop)).await.unwrap_or(Done::Uncleanable);
+    let give_back = || compaction.taken.lock().give_back(&name, done != Done::Uncleanable);
+    if done != Done::Nothing {
+        give_back();
+    }
+    // The receiver ends with the group.
+    let _ = ended.send(());
+    if done == Done::Nothing {
+        // The thread is free for other logs meanwhile.
+        tasks::sleep(options.backoff.max(RETRY_AFTER)).await;
+        give_back();
     }
 }
 
 /// Compacts the dirtiest log that is due, on this thread; false where none is.
 #[cfg(test)]
-pub(crate) fn compact_one(node: &Node) -> bool {
-    let Some(choice) = choose::dirtiest(node) else { return false };
-    let done = clean(node, &choice, &Options::of(node), &CancellationToken::new());
-    node.compaction.taken.lock().give_back(choice.log.partition(), done != Done::Uncleanable);
+pub(crate) fn compact_one(compaction: &Compaction) -> bool {
+    let Some(choice) = choose::dirtiest(compaction) else { return false };
+    let done = clean(compaction, &choice, &Options::of(compaction), &CancellationToken::new());
+    compaction.taken.lock().give_back(choice.log.partition(), done != Done::Uncleanable);
     done == Done::Further
 }
 
@@ -100,21 +111,21 @@ enum Done {
 }
 
 /// One run.
-fn clean(node: &Node, choice: &Choice, options: &Options, stop: &CancellationToken) -> Done {
+fn clean(compaction: &Compaction, choice: &Choice, options: &Options, stop: &CancellationToken) -> Done {
     let partition = choice.log.partition();
-    let started = node.clock.monotonic();
+    let started = compaction.logs.clock.monotonic();
     let pace = |bytes| {
-        node.compaction.stats.moved(bytes);
-        node.compaction.pace.take(bytes, options.bytes_per_second, &node.clock, stop)
+        compaction.stats.moved(bytes);
+        compaction.pace.take(bytes, options.bytes_per_second, &compaction.logs.clock, stop)
     };
-    let replaced = |removal| node.directories.later(removal);
-    match choice.log.clean(&choice.cleanable, &options.cleaner(), node.clock.now_ms(), &pace, &replaced) {
+    let replaced = |removal| compaction.logs.directories.later(removal);
+    match choice.log.clean(&choice.cleanable, &options.cleaner(), compaction.logs.clock.now_ms(), &pace, &replaced) {
         Ok(Some(cleaned)) => {
             if let Err(error) = choice.directory.set_cleaned_to(&choice.log, cleaned.end) {
                 tracing::error!(%partition, %error, "how far compaction has come cannot be written");
             }
             let done = if cleaned.end > choice.cleanable.first_dirty { Done::Further } else { Done::Nothing };
-            tell(node, choice, &cleaned, node.clock.monotonic().saturating_sub(started));
+            tell(compaction, choice, &cleaned, compaction.logs.clock.monotonic().saturating_sub(started));
             done
         }
         Ok(None) => Done::Further,
@@ -136,9 +147,9 @@ fn clean(node: &Node, choice: &Choice, options: &Options, stop: &CancellationTok
     }
 }
 
-fn tell(node: &Node, choice: &Choice, cleaned: &Cleaned, took: Duration) {
+fn tell(compaction: &Compaction, choice: &Choice, cleaned: &Cleaned, took: Duration) {
     let (partition, stats) = (choice.log.partition(), cleaned.stats);
-    node.compaction.stats.record(&stats, took);
+    compaction.stats.record(&stats, took);
     tracing::info!(
         %partition,
         from = choice.cleanable.first_dirty,

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use storage::CleanerOptions;
 
-use crate::live_config::LiveConfig;
-use crate::node::Node;
+use super::Compaction;
 use crate::partition::Durability;
 
 /// A table of keys is never smaller: Kafka refuses to start below.
@@ -25,9 +24,8 @@ pub(super) struct Options {
 }
 
 impl Options {
-    pub(super) fn of(node: &Node) -> Options {
-        let live = LiveConfig::of(&node.cluster.image(), node.id);
-        let settings = live.settings(&node.settings);
+    pub(super) fn of(compaction: &Compaction) -> Options {
+        let settings = compaction.logs.live_settings();
         let size = |bytes: i64| usize::try_from(bytes).unwrap_or(0);
         let enabled = settings.get_bool("log.cleaner.enable");
         Options {
@@ -37,7 +35,7 @@ impl Options {
             dedupe_bytes: size(settings.get_long("log.cleaner.dedupe.buffer.size")),
             load_factor: settings.get_double("log.cleaner.io.buffer.load.factor"),
             io_bytes: size(i64::from(settings.get_int("log.cleaner.io.buffer.size"))),
-            syncs_first: node.durability != Durability::Kafka,
+            syncs_first: compaction.logs.durability != Durability::Kafka,
         }
     }
 

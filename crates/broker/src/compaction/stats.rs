@@ -7,8 +7,8 @@ use parking_lot::Mutex;
 use storage::CleanStats;
 use types::TimestampMs;
 
+use super::Compaction;
 use super::choose::uncleanable;
-use crate::node::Node;
 
 #[derive(Debug, Default)]
 pub(crate) struct Stats {
@@ -44,7 +44,7 @@ impl Stats {
         (numbers.last, numbers.last_took) = (*stats, took);
     }
 
-    pub(crate) fn print(&self, node: &Node, page: &mut Page) {
+    pub(crate) fn print(&self, compaction: &Compaction, page: &mut Page) {
         let numbers = *self.numbers.lock();
         page.counter("kafka_utils_throttler_cleaner_io_count", &[], self.bytes.value());
         let mut cleaner = |name: &str, value: f64| page.gauge(&format!("kafka_log_logcleaner_{name}"), &[], value);
@@ -55,10 +55,10 @@ impl Stats {
         cleaner("max_buffer_utilization_percent", (100.0 * numbers.last.map_utilization).trunc());
         cleaner("max_clean_time_secs", numbers.last_took.as_secs() as f64);
         cleaner("max_compaction_delay_secs", (numbers.longest_delay_ms / 1000) as f64);
-        let since = node.clock.now_ms().saturating_sub(numbers.last_look_ms);
+        let since = compaction.logs.clock.now_ms().saturating_sub(numbers.last_look_ms);
         page.gauge("kafka_log_logcleanermanager_max_dirty_percent", &[], (100.0 * numbers.dirtiest).trunc());
         page.gauge("kafka_log_logcleanermanager_time_since_last_run_ms", &[], since as f64);
-        for (directory, count, bytes) in uncleanable(node) {
+        for (directory, count, bytes) in uncleanable(compaction) {
             let path = directory.path().display().to_string();
             let labels = [("logDirectory", path.as_str())];
             page.gauge("kafka_log_logcleanermanager_uncleanable_partitions_count", &labels, count as f64);

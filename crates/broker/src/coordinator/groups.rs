@@ -23,6 +23,7 @@ impl Hosted for GroupCoordinator {
     type Counts = GroupCounts;
 
     const HOLDS: &'static str = "groups";
+    const READS_BELOW_MIN_ISR: bool = true;
 
     fn gone() -> Answer {
         Answer::Done(ErrorCode::NotCoordinator)

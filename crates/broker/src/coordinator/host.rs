@@ -12,7 +12,7 @@ use tokio::sync::{Notify, oneshot};
 use types::{ErrorCode, LeaderEpoch, Offset};
 
 use super::hosted::{Counted, Hosted, Terms};
-use crate::partition::{Durability, Partition};
+use crate::partition::{Partition, Term, Unacknowledged};
 use crate::tasks;
 
 /// What a ledger is told while it is being loaded, at most; of more it hears nothing, and finds out when it looks.
@@ -22,6 +22,8 @@ const FIRST_PAUSE: Duration = Duration::from_millis(50);
 /// That pause at the most.
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
+/// An fsync that takes this long counts as failed.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Bytes read at once while loading.
 const LOAD_CHUNK: u32 = 4 * 1024 * 1024;
 
@@ -29,8 +31,10 @@ const LOAD_CHUNK: u32 = 4 * 1024 * 1024;
 #[derive(Debug)]
 pub(crate) struct Host<L: Hosted> {
     partition: Arc<Partition>,
+    /// The host reads and writes only in the term in which it was made.
+    term: Term,
     clock: Clock,
-    durability: Durability,
+    commit_timeout: Duration,
     sooner: Arc<Notify>,
     world: L::World,
     counted: Arc<Counted<L::Counts>>,
@@ -88,10 +92,11 @@ impl<L: Hosted> Asked<L> {
 impl<L: Hosted> Host<L> {
     pub(super) fn new(
         partition: Arc<Partition>,
+        term: Term,
         options: L::Options,
         world: L::World,
         clock: Clock,
-        durability: Durability,
+        commit_timeout: Duration,
         sooner: Arc<Notify>,
         counted: Arc<Counted<L::Counts>>,
     ) -> Host<L> {
@@ -106,7 +111,7 @@ impl<L: Hosted> Host<L> {
             told_meanwhile: Vec::new(),
             refusals: 0,
         };
-        Host { partition, clock, durability, sooner, world, counted, state: Mutex::new(state) }
+        Host { partition, term, clock, commit_timeout, sooner, world, counted, state: Mutex::new(state) }
     }
 
     /// What orders are carried out with.
@@ -114,14 +119,12 @@ impl<L: Hosted> Host<L> {
         &self.world
     }
 
-    /// The epoch in which this node leads the partition: that of the coordinator.
-    pub(super) fn epoch(&self) -> LeaderEpoch {
-        self.partition.leader_epoch()
-    }
-
-    /// Does this node lead the partition in this epoch?
-    pub(super) fn leads_in(&self, epoch: LeaderEpoch) -> bool {
-        self.partition.check_leader(epoch).is_ok()
+    /// The coordinator epoch, which is the partition's leader epoch; `None` once this host's term has ended.
+    pub(super) fn epoch(&self) -> Option<LeaderEpoch> {
+        if types::canary::planted("deposed-coordinator-uses-new-epoch") {
+            return Some(self.partition.leader_epoch());
+        }
+        self.partition.epoch_in(self.term)
     }
 
     /// The number of the partition.
@@ -145,7 +148,7 @@ impl<L: Hosted> Host<L> {
             Ok(ledger) => ledger,
             Err(error) => {
                 let mut state = self.state.lock();
-                if matches!(state.phase, Phase::Loading) {
+                if matches!(state.phase, Phase::Loading) && self.epoch().is_some() {
                     tracing::error!(partition = %self.partition, %error, "{} cannot be loaded, and are refused until they are", L::HOLDS);
                     self.go_on_later(&mut state);
                 }
@@ -216,9 +219,11 @@ impl<L: Hosted> Host<L> {
             Phase::Ready(_) => {}
         }
         // What cannot be written anyway is refused before anything is decided.
-        self.partition.check_own_append().map_err(|error| match error.code() {
-            ErrorCode::NotLeaderOrFollower => ErrorCode::NotCoordinator,
-            _ => ErrorCode::CoordinatorNotAvailable,
+        self.partition.term_to_append(Some(self.term), !L::READS_BELOW_MIN_ISR).map_err(|error| {
+            match error.code() {
+                ErrorCode::NotLeaderOrFollower => ErrorCode::NotCoordinator,
+                _ => ErrorCode::CoordinatorNotAvailable,
+            }
         })?;
         let ticket = state.next_ticket;
         state.next_ticket += 1;
@@ -311,16 +316,14 @@ impl<L: Hosted> Host<L> {
             tracing::error!(partition = %self.partition, %error, "records of {} cannot be encoded", L::HOLDS);
             ErrorCode::UnknownServerError
         })?;
-        let appended = self.partition.append_own(&batch, origin, terms.guard);
+        let appended = self.partition.append_own(Some(self.term), &batch, origin, terms.guard);
         appended.map(|_| ()).map_err(|error| {
-            tracing::warn!(partition = %self.partition, %error, "records of {} cannot be written", L::HOLDS);
+            static LINE: observe::Seldom = observe::Seldom::new();
+            LINE.say(self.clock.monotonic(), |left_out| {
+ tracing::warn!(partition = %self.partition, %error, left_out, "records of {} cannot be written", L::HOLDS);
+ });
             error.code()
         })
-    }
-
-    /// Must records be on this node's disk before they are answered?
-    fn syncs(&self) -> bool {
-        self.partition.awaits_disk(self.durability, true, self.clock.now_ms())
     }
 
     /// Everything before it is as safe as `acks=all` promises.
@@ -328,8 +331,7 @@ impl<L: Hosted> Host<L> {
         if types::canary::planted("commit-answered-before-its-record") {
             return Offset::MAX;
         }
-        let committed = self.partition.high_watermark();
-        if self.syncs() { committed.min(self.partition.log().synced_offset()) } else { committed }
+        self.partition.acknowledged_end(self.term).unwrap_or(types::NO_OFFSET)
     }
 
     /// Lets the answers go whose records are safe.
@@ -347,19 +349,34 @@ impl<L: Hosted> Host<L> {
         if let (Some(&(end, ..)), false) = (state.held_back.front(), state.releasing) {
             state.releasing = true;
             let host = self.clone();
-            tasks::spawn(async move {
-                host.partition.reached(end).await;
-                let far = tasks::now() + Duration::from_secs(3_600);
-                if host.syncs() && !host.partition.synced(end, far).await.is_none() {
-                    // The directory is offline: nothing more is acknowledged from it.
-                    host.resign();
-                    return;
-                }
-                let mut state = host.state.lock();
-                state.releasing = false;
-                host.release(&mut state);
-            });
+            tasks::spawn(async move { host.release_at(end).await });
         }
+    }
+
+    /// Waits until the records before `end` are safe, and then lets the responses go.
+    async fn release_at(self: Arc<Host<L>>, end: Offset) {
+        let committed = self.partition.committed(self.term, end, tasks::now() + self.commit_timeout).await;
+        let records = Unacknowledged { term: self.term, end, needs_isr: false, needs_disk: true };
+        let is_unsynced = committed != Err(ErrorCode::RequestTimedOut) && self.safe_end() < end;
+        // The term is over, or the directory is offline, so nothing more is acknowledged.
+        if self.epoch().is_none()
+            || is_unsynced && !self.partition.acknowledged(records, tasks::now() + SYNC_TIMEOUT).await.is_none()
+        {
+            return self.resign();
+        }
+        let mut state = self.state.lock();
+        if committed == Err(ErrorCode::RequestTimedOut) {
+            // The records may still commit. Side effects stay queued for that; clients get an error and retry.
+            for (end, ticket, answer) in std::mem::take(&mut state.held_back) {
+                match state.waiting.remove(&ticket) {
+                    Some(sender) => drop(sender.send(L::refuse(answer, ErrorCode::RequestTimedOut))),
+                    None if ticket == DRIVER => state.held_back.push_back((end, ticket, answer)),
+                    None => {}
+                }
+            }
+        }
+        state.releasing = false;
+        self.release(&mut state);
     }
 
     /// The log did not take the records: what was decided is refused. The ledger never heard of them and stays; what need not survive was

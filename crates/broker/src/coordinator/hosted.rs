@@ -30,6 +30,8 @@ pub(crate) trait Hosted:
 
     /// What it holds, for the log.
     const HOLDS: &'static str;
+    /// Does it take commands while its ISR is below `min.insync.replicas`? Those that write fail then.
+    const READS_BELOW_MIN_ISR: bool;
 
     /// The answer of a coordinator that is gone.
     fn gone() -> Self::Answer;

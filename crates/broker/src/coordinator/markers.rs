@@ -10,10 +10,10 @@
 //! marker. A transactional id has at most one order in work, and only its end completes the transaction: a marker that came later
 //! would end the transaction after the one that it is for.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use batch::{BatchBuilder, EndTransactionMarker};
@@ -27,13 +27,14 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use transactions::{Command, Ending, MarkerOrder, MarkersWritten, Producer, TransactionCoordinator};
-use types::{CONSUMER_OFFSETS, ErrorCode, LeaderEpoch, Offset, Str};
+use types::{CONSUMER_OFFSETS, ErrorCode, LeaderEpoch, NodeId, Str};
 
-use super::GroupCoordinators;
 use super::host::{Asked, Host};
 use super::hosted::Terms;
+use super::{GroupCoordinators, remote_markers};
 use crate::cluster::Cluster;
-use crate::partition::{Durability, Partition, Partitions};
+use crate::partition::{Partition, Partitions, Unacknowledged};
+use crate::peers::BrokerClient;
 use crate::tasks;
 
 /// The pause before what failed is tried again, doubled up to the longest.
@@ -66,9 +67,9 @@ pub(crate) struct MarkerWriter {
     partitions: Arc<Partitions>,
     groups: Arc<GroupCoordinators>,
     clock: Clock,
-    durability: Durability,
-    /// Known once the node has started.
-    cluster: OnceLock<Cluster>,
+    node: NodeId,
+    cluster: Cluster,
+    brokers: BrokerClient,
     /// What the transactions of all coordinators take in memory, in bytes.
     remembered: Total,
     /// As many as there are transactions that have ended and are not complete.
@@ -102,7 +103,7 @@ impl Drop for Counted<'_> {
 #[must_use]
 pub(crate) enum Written {
     Refused(ErrorCode),
-    Appended(Arc<Partition>, Offset),
+    Appended(Arc<Partition>, Unacknowledged),
     Asked(Asked<groups::GroupCoordinator>),
 }
 
@@ -111,15 +112,18 @@ impl MarkerWriter {
         partitions: Arc<Partitions>,
         groups: Arc<GroupCoordinators>,
         clock: Clock,
-        durability: Durability,
+        node: NodeId,
+        cluster: Cluster,
+        brokers: BrokerClient,
     ) -> MarkerWriter {
         let (orders, waiting) = mpsc::unbounded_channel();
         MarkerWriter {
             partitions,
             groups,
             clock,
-            durability,
-            cluster: OnceLock::new(),
+            node,
+            cluster,
+            brokers,
             remembered: Total::default(),
             orders,
             waiting: Mutex::new(Some(waiting)),
@@ -127,11 +131,6 @@ impl MarkerWriter {
             unplaced: AtomicUsize::new(0),
             unreported: AtomicUsize::new(0),
         }
-    }
-
-    /// The node has started: this is the cluster it belongs to.
-    pub(crate) fn connect(&self, cluster: Cluster) {
-        self.cluster.get_or_init(|| cluster);
     }
 
     /// What the transactions of all coordinators take in memory, in bytes.
@@ -156,7 +155,7 @@ impl MarkerWriter {
 
     /// Takes an order, unless one for the same transactional id is in work.
     pub(super) fn accept(&self, host: &Arc<Host<TransactionCoordinator>>, order: MarkerOrder) {
-        let epoch = host.epoch();
+        let Some(epoch) = host.epoch() else { return };
         let name = (host.number(), epoch, order.transactional_id.clone());
         match self.in_work.lock().entry(name) {
             Entry::Occupied(mut in_work) => *in_work.get_mut() = true,
@@ -205,7 +204,7 @@ impl MarkerWriter {
         }
         let left_aside = self.in_work.lock().remove(&name).unwrap_or(false);
         // A coordinator that leads on in a newer epoch has not been loaded again, and so has not ordered them again.
-        if left_aside || (!is_marked && host.epoch() != epoch) {
+        if left_aside || (!is_marked && host.epoch() != Some(epoch)) {
             host.tell(Command::OrderMarkers(order.transactional_id));
         }
     }
@@ -227,10 +226,9 @@ impl MarkerWriter {
         let mut pause = FIRST_PAUSE;
         let mut unplaced = None;
         loop {
-            let written = self.begin(&marker, &left);
-            let codes = self.finish(written, tasks::now() + PATIENCE).await;
+            let published = self.cluster.published_offset();
             let mut again = Vec::new();
-            for (place, code) in left.into_iter().zip(codes) {
+            for (place, code) in self.write(&marker, left).await {
                 match code {
                     ErrorCode::None => {}
                     ErrorCode::UnknownTopicOrPartition if self.is_gone(&place) => {}
@@ -250,14 +248,35 @@ impl MarkerWriter {
             if again.is_empty() {
                 return true;
             }
-            if !host.leads_in(epoch) {
+            if host.epoch() != Some(epoch) {
                 return false;
             }
             left = again;
             unplaced.get_or_insert_with(|| Counted::up(&self.unplaced));
-            tasks::sleep(pause).await;
+            // New metadata may name a new leader.
+            tasks::timeout(pause, self.cluster.reached(published + 1)).await;
             pause = (pause * 2).min(LONGEST_PAUSE);
         }
+    }
+
+    /// Writes a marker to each partition at its leader, at all leaders at once.
+    async fn write(&self, marker: &Marker, places: Vec<Place>) -> Vec<(Place, ErrorCode)> {
+        let mut by_leader: BTreeMap<NodeId, Vec<Place>> = BTreeMap::new();
+        let image = Arc::clone(&self.cluster.image());
+        for place in places {
+            // Without a leader, the local append gives the error.
+            let leader = image.leader_of(&place.0, place.1).filter(|&leader| leader >= 0).unwrap_or(self.node);
+            by_leader.entry(leader).or_default().push(place);
+        }
+        drop(image);
+        let writes = by_leader.into_iter().map(|(leader, places)| async move {
+            let codes = match leader == self.node {
+                true => self.finish(self.begin(marker, &places), tasks::now() + PATIENCE).await,
+                false => remote_markers::write(&self.brokers, leader, marker, &places).await,
+            };
+            places.into_iter().zip(codes)
+        });
+        tasks::join_all(writes.collect()).await.into_iter().flatten().collect()
     }
 
     /// Tells the coordinator that the markers are written. What it writes then need not be waited for: should it be lost, or the
@@ -280,8 +299,7 @@ impl MarkerWriter {
 
     /// Is the partition deleted? One that the cluster has is only not here at the moment.
     fn is_gone(&self, (topic, number): &Place) -> bool {
-        let Some(cluster) = self.cluster.get() else { return false };
-        let image = cluster.image();
+        let image = self.cluster.image();
         image.topic(topic).is_none_or(|topic| !topic.partitions.contains_key(number))
     }
 
@@ -289,17 +307,17 @@ impl MarkerWriter {
     pub(crate) async fn finish(&self, written: Vec<Written>, deadline: Instant) -> Vec<ErrorCode> {
         // All syncs run beside each other; only then each is waited for.
         for written in &written {
-            if let Written::Appended(partition, end) = written
-                && partition.awaits_disk(self.durability, true, self.clock.now_ms())
+            if let Written::Appended(partition, records) = written
+                && records.needs_disk
             {
-                partition.begin_sync_up_to(*end);
+                partition.begin_sync_up_to(records.end);
             }
         }
         let mut codes = Vec::with_capacity(written.len());
         for written in written {
             codes.push(match written {
                 Written::Refused(code) => code,
-                Written::Appended(partition, end) => self.safe(&partition, end, deadline).await,
+                Written::Appended(partition, records) => partition.acknowledged(records, deadline).await,
                 Written::Asked(asked) => match asked.answer().await {
                     GroupAnswer::Done(code) => code,
                     _ => ErrorCode::UnknownServerError,
@@ -324,8 +342,13 @@ impl MarkerWriter {
             if topic.as_str() == CONSUMER_OFFSETS {
                 return self.end_offsets(*number, marker);
             }
-            match partition.append_own(&batch, origin, None) {
-                Ok(appended) => Written::Appended(partition, appended.end_offset),
+            match partition.append_own(None, &batch, origin, None) {
+                Ok(appended) => {
+                    let needs_disk = partition.awaits_disk(true, self.clock.now_ms());
+                    let records =
+                        Unacknowledged { term: appended.term, end: appended.end_offset, needs_isr: true, needs_disk };
+                    Written::Appended(partition, records)
+                }
                 Err(error) => Written::Refused(error.code()),
             }
         };
@@ -344,13 +367,5 @@ impl MarkerWriter {
             Ok(asked) => Written::Asked(asked),
             Err(code) => Written::Refused(code),
         }
-    }
-
-    async fn safe(&self, partition: &Arc<Partition>, end: Offset, deadline: Instant) -> ErrorCode {
-        let code = partition.committed(end, deadline).await;
-        if code.is_none() && partition.awaits_disk(self.durability, true, self.clock.now_ms()) {
-            return partition.synced(end, deadline).await;
-        }
-        code
     }
 }

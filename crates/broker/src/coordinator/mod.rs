@@ -13,7 +13,9 @@ mod groups;
 mod host;
 mod hosted;
 mod markers;
+mod options;
 mod place;
+mod remote_markers;
 #[cfg(test)]
 mod tests;
 mod topics;
@@ -22,6 +24,7 @@ mod transactions;
 pub(crate) use host::Asked;
 pub(crate) use hosted::{Hosted, Terms};
 pub(crate) use markers::{Marker, MarkerWriter, Written};
+pub(crate) use options::{group_options, transaction_options};
 pub(crate) use place::partition_of;
 pub(crate) use topics::ClusterTopics;
 
@@ -38,7 +41,7 @@ use tokio::sync::Notify;
 use types::ErrorCode;
 use types::Str;
 
-use crate::partition::{Durability, Partition};
+use crate::partition::{Partition, Term};
 use crate::tasks;
 use host::Host;
 use hosted::Counted;
@@ -55,26 +58,27 @@ pub(crate) struct Coordinators<L: Hosted> {
     options: RwLock<L::Options>,
     world: L::World,
     clock: Clock,
-    durability: Durability,
+    /// How long a response waits for its records to be replicated.
+    commit_timeout: Duration,
     /// A deadline may have come nearer.
     sooner: Arc<Notify>,
     counted: Arc<Counted<L::Counts>>,
 }
 
 impl<L: Hosted> Coordinators<L> {
-    pub(crate) fn new(options: L::Options, world: L::World, clock: Clock, durability: Durability) -> Coordinators<L> {
+    pub(crate) fn new(options: L::Options, world: L::World, clock: Clock, commit_timeout: Duration) -> Coordinators<L> {
         let (hosts, options) = (RwLock::default(), RwLock::new(options));
-        Coordinators { hosts, options, world, clock, durability, sooner: Arc::default(), counted: Arc::default() }
+        Coordinators { hosts, options, world, clock, commit_timeout, sooner: Arc::default(), counted: Arc::default() }
     }
 
     /// This node leads a partition of the topic: its ledger is read from the log. Until that is done it is "loading"; an empty
     /// log is done at once.
-    pub(crate) fn lead(&self, partition: Arc<Partition>) {
+    pub(crate) fn lead(&self, partition: Arc<Partition>, term: Term) {
         let number = partition.number();
         let options = self.options.read().clone();
         let (world, clock, sooner) = (self.world.clone(), self.clock.clone(), self.sooner.clone());
         let counted = self.counted.clone();
-        let host = Arc::new(Host::new(partition, options, world, clock, self.durability, sooner, counted));
+        let host = Arc::new(Host::new(partition, term, options, world, clock, self.commit_timeout, sooner, counted));
         self.hosts.write().insert(number, host.clone());
         if host.is_trivial() {
             host.load();

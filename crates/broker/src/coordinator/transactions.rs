@@ -19,6 +19,7 @@ impl Hosted for TransactionCoordinator {
     type Counts = ();
 
     const HOLDS: &'static str = "transactions";
+    const READS_BELOW_MIN_ISR: bool = false;
 
     fn gone() -> Answer {
         Answer::Done(ErrorCode::NotCoordinator)

@@ -12,38 +12,47 @@ use quorum::{QuorumOptions, ReplicaKey, VoterSet};
 use records::MetadataRecord;
 use runtime::{Disk, Random};
 use storage::LogDirectories;
-use tokio::sync::watch;
+use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use types::{NO_TIMESTAMP, Uuid};
 
 use super::start::{ServerOptions, StartError};
 use super::{identity, open};
-use crate::api::records::fetch_session::FetchSessions;
 use crate::authentication::{Door, Tokens};
 use crate::authorization::Authorization;
-use crate::cluster::checkpoint::{BOOTSTRAP, Checkpoint};
-use crate::cluster::{self, Driver, DriverParts, KeyTable, Publisher};
+use crate::cluster::Cluster;
 use crate::compaction::Compaction;
+use crate::controller_link::ControllerLink;
 use crate::coordinator::{ClusterTopics, GroupCoordinators, MarkerWriter, TransactionCoordinators};
+use crate::coordinator::{group_options, transaction_options};
 use crate::directories::Directories;
+use crate::fetch_sessions::FetchSessions;
+use crate::fetchers::{FetcherOptions, FetcherParts, Fetchers};
 use crate::format::{Format, controller_endpoints};
+use crate::isr::IsrManager;
+use crate::kraft::checkpoint::{BOOTSTRAP, Checkpoint};
+use crate::kraft::{Driver, DriverParts, KeyTable, Kraft, Liveness};
 use crate::live_config::LiveConfig;
+use crate::log_manager::LogManager;
 use crate::memory::Memory;
 use crate::metrics::Metrics;
 use crate::moves::Moves;
-use crate::node::{Node, group_options, transaction_options};
-use crate::partition::{Durability, Partitions};
+use crate::node::{Broker, Node};
+use crate::partition::{Durability, Partition, PartitionContext, Partitions, SyncTurns};
+use crate::peers::{BrokerClient, LostBrokers, Peers, Transport};
 use crate::producer_ids::ProducerIds;
+use crate::publish::{Publisher, ReplicaPublisher};
 use crate::quotas::{Connections, Quotas};
+use crate::tasks::{self, Group, Watched};
 
-/// A node that is put together.
+/// A node that is put together, and the parts that its start sets running.
 pub(crate) struct Assembled {
     pub(crate) node: Arc<Node>,
-    /// What makes the cluster's decisions, as soon as somebody lets it.
-    pub(crate) driver: Driver,
-    /// Why the node cannot go on.
-    pub(crate) failure: watch::Receiver<Option<String>>,
+    pub(super) driver: Driver,
+    pub(super) publisher: Publisher,
+    pub(super) background: Group,
+    pub(super) isr_changes: UnboundedReceiver<Arc<Partition>>,
     /// The session of the broker that stopped here cleanly; -1 where the last stop was not clean.
-    pub(crate) clean_broker_epoch: i64,
+    pub(super) clean_broker_epoch: i64,
 }
 
 /// Puts a node together. Waits for the disk.
@@ -52,96 +61,182 @@ pub(crate) fn assemble(
     settings: Arc<Settings>,
     doors: Arc<[Arc<Door>]>,
     memory: Memory,
+    transport: Arc<dyn Transport>,
 ) -> Result<Assembled, StartError> {
     let authorization = Authorization::of(&settings).map_err(StartError::Configuration)?;
     let identity = identity::establish(&options.disk, &settings, &options.clock, options.formats_itself)?;
     let opened = open::open(&options, &settings, &identity)?;
-    let durability = Durability::named(settings.get_str("vltava.durability"));
-    let partitions = Arc::new(Partitions::default());
-    let clock = options.clock.clone();
-    let of_groups = group_options(&settings, &LiveConfig::default(), &ClusterImage::new());
-    let topics = Arc::new(ClusterTopics::new());
-    let groups = Arc::new(GroupCoordinators::new(of_groups, topics, clock.clone(), durability));
-    let markers = Arc::new(MarkerWriter::new(partitions.clone(), groups.clone(), clock.clone(), durability));
-    // The level of the feature follows when the metadata log is read.
-    let of_transactions = transaction_options(&settings, 0);
-    let transactions = Arc::new(TransactionCoordinators::new(of_transactions, markers.clone(), clock, durability));
-    let log_directories = LogDirectories::new(opened.for_topics.clone())?;
+    let (id, clock) = (settings.node_id(), options.clock.clone());
     let metadata = (opened.metadata_directory.clone(), opened.metadata_log.clone());
-    let directories = Arc::new(Directories::new(log_directories, metadata, opened.damaged, opened.logs));
-    let tokens = Arc::new(Tokens::new(&settings));
-    let quotas = Arc::new(Quotas::new(&settings));
-    let connections = Connections::new(&settings, quotas.clone());
-    let (failed, failure) = watch::channel(None);
-    let failed = Arc::new(failed);
-    let of_cluster = failed.clone();
-    let publisher = Publisher {
-        node: settings.node_id(),
-        settings: settings.clone(),
-        clock: options.clock.clone(),
-        partitions: partitions.clone(),
-        directories: directories.clone(),
-        groups: groups.clone(),
-        transactions: transactions.clone(),
-        authorization: authorization.clone(),
-        doors: doors.clone(),
-        tokens: tokens.clone(),
-        quotas: quotas.clone(),
-        connections: connections.clone(),
-        log_memory: memory.logs.clone(),
-    };
-    let parts = DriverParts {
-        disk: options.disk.clone(),
-        directory: opened.metadata_directory.clone(),
-        log: opened.metadata_log.clone(),
-        clock: options.clock.clone(),
-        quorum: quorum_options(&settings, &identity.cluster_id, opened.metadata_directory.id(), &options.random)?,
-        controller: controller_options(&settings, &identity.cluster_id),
-        bootstrap: read_bootstrap(&options.disk, &settings)?,
-        supported: ControllerOptions::default().supported_features.into(),
-        snapshot_bytes: settings.get_long("metadata.log.max.record.bytes.between.snapshots") as u64,
-        keep_bytes: u64::try_from(settings.get_long("metadata.max.retention.bytes")).unwrap_or(u64::MAX),
-        failed: Box::new(move |reason| {
-            of_cluster.send_replace(Some(reason));
-        }),
-    };
-    let prepared = cluster::prepare(parts, publisher);
-    let (cluster, driver) = prepared.map_err(|error| StartError::Metadata(error.to_string()))?;
-    let node = Arc::new(Node {
-        id: settings.node_id(),
+    let directories = Directories::new(LogDirectories::new(opened.for_topics)?, metadata, opened.damaged, opened.logs);
+    let (cluster, kraft) = (Cluster::new(ControllerOptions::default().supported_features), Kraft::new(clock.clone()));
+    let (peers, quotas) = (Peers::new(id, transport), Arc::new(Quotas::new(&settings)));
+    let request_timeout = tasks::millis(settings.get_int("request.timeout.ms"));
+    let mut node = Node {
+        id,
         cluster_id: identity.cluster_id.as_str().into(),
+        incarnation_id: Uuid::from_random(options.random.next_16()),
         directory_id: opened.metadata_directory.id(),
-        clock: options.clock.clone(),
+        clock,
         authorization,
-        tokens,
+        tokens: Arc::new(Tokens::new(&settings)),
+        connections: Connections::new(&settings, quotas.clone()),
         quotas,
-        connections,
-        doors: doors.clone(),
+        doors,
         loggers: options.loggers,
-        durability,
         metrics: Metrics::new(Registry::default()),
         memory,
+        controller: Arc::new(ControllerLink::new(kraft.clone(), cluster.clone(), &peers, request_timeout)),
+        liveness: Arc::new(Liveness::new(id, kraft.clone(), cluster.clone())),
+        lost_brokers: LostBrokers::new(cluster.clone()),
         cluster,
+        kraft,
+        directories: Arc::new(directories),
+        broker: None,
+        full_disk_warned_ms: AtomicI64::new(NO_TIMESTAMP),
+        failed: Arc::new(Watched::new(None)),
+        random: options.random,
+        settings,
+    };
+    let (background, (proposals, isr_changes)) = (Group::default(), mpsc::unbounded_channel());
+    node.broker = node.settings.is_broker().then(|| broker(&node, &peers, &background));
+    let failed = node.failed.clone();
+    let driver = Driver::open(DriverParts {
+        kraft: node.kraft.clone(),
+        cluster: node.cluster.clone(),
+        peers: peers.clone(),
+        lost: node.lost_brokers.clone(),
+        clock: node.clock.clone(),
+        quorum: quorum_options(&node.settings, &node.cluster_id, node.directory_id, &node.random)?,
+        controller: ControllerOptions {
+            own_incarnation_id: Some(node.incarnation_id),
+            ..controller_options(&node.settings, &node.cluster_id)
+        },
+        bootstrap: read_bootstrap(&options.disk, &node.settings)?,
+        snapshot_bytes: node.settings.get_long("metadata.log.max.record.bytes.between.snapshots") as u64,
+        keep_bytes: u64::try_from(node.settings.get_long("metadata.max.retention.bytes")).unwrap_or(u64::MAX),
+        failed: Box::new(move |reason| failed.set(Some(reason))),
+        disk: options.disk,
+        directory: opened.metadata_directory,
+        log: opened.metadata_log,
+    });
+    let (driver, publisher) = (
+        driver.map_err(|error| StartError::Metadata(format!("the metadata log cannot be used: {error}")))?,
+        publisher(&node, peers, proposals),
+    );
+    Ok(Assembled {
+        node: Arc::new(node),
+        driver,
+        publisher,
+        background,
+        isr_changes,
+        clean_broker_epoch: opened.clean_broker_epoch,
+    })
+}
+
+fn durability(settings: &Settings) -> Durability {
+    Durability::named(settings.get_str("vltava.durability"))
+}
+
+fn broker(node: &Node, peers: &Peers, background: &Group) -> Broker {
+    let (settings, clock, cluster) = (&node.settings, &node.clock, &node.cluster);
+    let partitions = Arc::new(Partitions::default());
+    let commit_timeout = tasks::millis(settings.get_int("offsets.commit.timeout.ms"));
+    let of_groups = group_options(settings, &LiveConfig::default(), &ClusterImage::new());
+    let groups =
+        Arc::new(GroupCoordinators::new(of_groups, Arc::new(ClusterTopics::new()), clock.clone(), commit_timeout));
+    let brokers = || BrokerClient::new(peers.clone(), cluster.clone(), settings);
+    let markers = Arc::new(MarkerWriter::new(
+        partitions.clone(),
+        groups.clone(),
+        clock.clone(),
+        node.id,
+        cluster.clone(),
+        brokers(),
+    ));
+    // The level of the feature follows when the metadata log is read.
+    let transactions =
+        TransactionCoordinators::new(transaction_options(settings, 0), markers.clone(), clock.clone(), commit_timeout);
+    let logs = LogManager {
+        node: node.id,
+        settings: settings.clone(),
+        clock: clock.clone(),
+        durability: durability(settings),
+        cluster: cluster.clone(),
+        partitions: partitions.clone(),
+        directories: node.directories.clone(),
+    };
+    let moves = Arc::new(Moves::new(logs.clone(), node.controller.clone(), moves_at_a_time(settings)));
+    let fetcher_parts = FetcherParts {
+        options: FetcherOptions::of(settings),
+        clock: clock.clone(),
+        durability: durability(settings),
+        cluster: cluster.clone(),
+        peers: peers.clone(),
+        lost: node.lost_brokers.clone(),
+        directories: node.directories.clone(),
+        metrics: node.metrics.replication.clone(),
+    };
+    let isr = IsrManager {
+        node: node.id,
+        clock: clock.clone(),
+        cluster: cluster.clone(),
+        controller: node.controller.clone(),
+        partitions: partitions.clone(),
+        metrics: node.metrics.replication.clone(),
+    };
+    Broker {
         partitions,
-        directories: directories.clone(),
+        fetchers: Arc::new(Fetchers::new(fetcher_parts, background.clone())),
+        isr: Arc::new(isr),
         groups,
-        compaction: Compaction::default(),
-        moves: Moves::new(moves_at_a_time(&settings)),
-        transactions,
+        transactions: Arc::new(transactions),
         markers,
+        coordinators: brokers(),
+        compaction: Arc::new(Compaction::new(logs, moves.clone())),
+        moves,
         fetch_sessions: FetchSessions::new(
             settings.get_int("max.incremental.fetch.session.cache.slots").max(0) as usize,
             settings.get_int("vltava.max.fetch.session.partitions") as usize,
-            options.random.clone(),
+            node.random.clone(),
         ),
-        producer_ids: ProducerIds::new(settings.node_id()),
-        full_disk_warned_ms: AtomicI64::new(NO_TIMESTAMP),
-        failed,
-        random: options.random,
-        settings,
+        producer_ids: ProducerIds::new(node.id, node.controller.clone()),
+        handing_over: Watched::new(false),
+    }
+}
+
+fn publisher(node: &Node, peers: Peers, isr_changes: UnboundedSender<Arc<Partition>>) -> Publisher {
+    let replicas = node.broker.as_ref().map(|broker| ReplicaPublisher {
+        node: node.id,
+        settings: node.settings.clone(),
+        context: Arc::new(PartitionContext {
+            clock: node.clock.clone(),
+            durability: durability(&node.settings),
+            sync_turns: SyncTurns::new(node.directories.iter().count()),
+            isr_changes,
+        }),
+        partitions: broker.partitions.clone(),
+        directories: node.directories.clone(),
+        fetchers: broker.fetchers.clone(),
+        groups: broker.groups.clone(),
+        transactions: broker.transactions.clone(),
+        log_memory: node.memory.logs.clone(),
     });
-    node.markers.connect(node.cluster.clone());
-    Ok(Assembled { node, driver, failure, clean_broker_epoch: opened.clean_broker_epoch })
+    Publisher {
+        node: node.id,
+        incarnation_id: node.incarnation_id,
+        settings: node.settings.clone(),
+        clock: node.clock.clone(),
+        kraft: node.kraft.clone(),
+        cluster: node.cluster.clone(),
+        peers,
+        authorization: node.authorization.clone(),
+        doors: node.doors.clone(),
+        tokens: node.tokens.clone(),
+        quotas: node.quotas.clone(),
+        connections: node.connections.clone(),
+        replicas,
+    }
 }
 
 /// As many as there are directories, where nothing else is set.
@@ -166,6 +261,14 @@ fn quorum_options(
     options.fetch_timeout_ms = settings.get_int("controller.quorum.fetch.timeout.ms").into();
     options.election_backoff_max_ms = settings.get_int("controller.quorum.election.backoff.max.ms").into();
     options.request_timeout_ms = settings.get_int("controller.quorum.request.timeout.ms").into();
+    options.retry_backoff_ms = settings.get_int("controller.quorum.retry.backoff.ms").into();
+    options.fetch_max_bytes = settings.get_int("controller.quorum.fetch.max.bytes");
+    options.fetch_snapshot_max_bytes = settings.get_int("controller.quorum.fetch.snapshot.max.bytes");
+    options.can_become_voter = settings.is_controller();
+    options.auto_join = settings.is_controller() && settings.get_bool("controller.quorum.auto.join.enable");
+    let servers = settings.get_list("controller.quorum.bootstrap.servers").join(",");
+    options.bootstrap_servers =
+        quorum::parse_bootstrap_servers(&servers).map_err(|error| StartError::Configuration(error.to_string()))?;
     options.seed = random.next_u64();
     Ok(options)
 }

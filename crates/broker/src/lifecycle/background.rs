@@ -1,6 +1,5 @@
-//! What a node does from time to time: heartbeats, retention, checkpoints, forgetting.
+//! What runs beside the requests: the services of the cluster, and periodic work such as retention and checkpoints.
 
-use std::future::Future;
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,17 +8,18 @@ use std::time::Duration;
 use observe::Seldom;
 use runtime::Descriptors;
 use storage::{Log, LogDirectory, StorageError};
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
+use tokio::sync::mpsc::UnboundedReceiver;
 use types::CLUSTER_METADATA;
 
 use super::ports::ending_certificates;
-use super::{register, room};
+use super::{log_memory, room};
 use crate::authentication::Bearer;
 use crate::compaction;
-use crate::memory;
+
 use crate::moves;
 use crate::node::Node;
+use crate::partition::Partition;
+use crate::tasks::{self, Group};
 
 /// How often the memory of producers and of groups is looked at.
 const MEMORY_CHECK: Duration = Duration::from_secs(30);
@@ -36,120 +36,84 @@ const STORES_CHECK: Duration = Duration::from_secs(10);
 /// How often certificates are told that have expired, or will soon.
 const CERTIFICATES_CHECK: Duration = Duration::from_secs(86_400);
 
-/// Starts everything that runs beside the requests.
-pub(super) fn spawn(node: &Arc<Node>, tasks: &TaskTracker, stop: &CancellationToken) {
+/// Starts what must run before the node joins the cluster.
+pub(super) fn start_services(node: &Arc<Node>, group: &Group, isr_changes: UnboundedReceiver<Arc<Partition>>) {
+    group.spawn(node.liveness.clone().fence_lost_brokers_on_activation(node.lost_brokers.clone()));
+    for keys in node.doors.iter().filter_map(|door| door.bearer().and_then(Bearer::keys)) {
+        group.spawn(async move { keys.keep_current().await });
+    }
+    let Some(broker) = &node.broker else { return };
+    let (groups, transactions) = (broker.groups.clone(), broker.transactions.clone());
+    group.spawn(async move { groups.keep_time().await });
+    group.spawn(async move { transactions.keep_time().await });
+    group.spawn_to_end(broker.markers.clone().run(group.token().clone()));
+    group.spawn(broker.isr.clone().send_changes(isr_changes));
+    group.spawn(broker.isr.clone().check_lag(tasks::millis(node.settings.get_long("replica.lag.time.max.ms"))));
+}
+
+/// Starts the periodic work of a node that serves.
+pub(super) fn start_periodic_work(node: &Arc<Node>, group: &Group) {
     let every = |key: &str| Duration::from_millis(node.settings.get_long(key).clamp(1, 86_400_000) as u64);
-    let groups = node.groups.clone();
-    until(tasks, stop, async move { groups.keep_time().await });
-    let transactions = node.transactions.clone();
-    until(tasks, stop, async move { transactions.keep_time().await });
-    tasks.spawn(node.markers.clone().run(stop.clone()));
-    until(tasks, stop, room::watch(node.clone(), tasks.clone()));
-    repeat(node, tasks, stop, every("broker.heartbeat.interval.ms"), async |node| {
-        if let Err(code) = register::beat(&node, false).await {
-            tracing::warn!(%code, "the controller did not take the heartbeat");
-        }
-    });
-    repeat_blocking(node, tasks, stop, every("log.retention.check.interval.ms"), retain);
-    repeat_blocking(node, tasks, stop, every("log.flush.offset.checkpoint.interval.ms"), checkpoint);
+    group.spawn(room::watch(node.clone(), group.clone()));
+    repeat_blocking(node, group, every("log.retention.check.interval.ms"), retain);
+    repeat_blocking(node, group, every("log.flush.offset.checkpoint.interval.ms"), checkpoint);
     let written = Arc::new(AtomicU64::new(0));
-    repeat_blocking(node, tasks, stop, every("replica.high.watermark.checkpoint.interval.ms"), move |node| {
+    repeat_blocking(node, group, every("replica.high.watermark.checkpoint.interval.ms"), move |node| {
         high_watermarks(node, &written);
     });
-    repeat_blocking(node, tasks, stop, every("producer.id.expiration.check.interval.ms"), |node| {
-        node.partitions.all().iter().for_each(|partition| partition.log().expire_producers());
+    repeat_blocking(node, group, every("producer.id.expiration.check.interval.ms"), |node| {
+        node.all_partitions().iter().for_each(|partition| partition.log().expire_producers());
     });
-    repeat_blocking(node, tasks, stop, FLUSH_CHECK, |node| {
+    repeat_blocking(node, group, FLUSH_CHECK, |node| {
         flush(node);
         trim(node);
-        memory::logs::close_segments(node);
-        memory::logs::warn_of_segments(node);
+        log_memory::close_segments(node);
+        log_memory::warn_of_segments(node);
     });
-    repeat_blocking(node, tasks, stop, FLUSH_CHECK, spare_descriptors);
-    repeat_blocking(node, tasks, stop, MEMORY_CHECK, |node| {
-        memory::logs::forget_producers(node);
-        node.groups.counted().decisions.warn_of_memory();
+    repeat_blocking(node, group, FLUSH_CHECK, spare_descriptors);
+    repeat_blocking(node, group, MEMORY_CHECK, |node| {
+        log_memory::forget_producers(node);
+        node.broker.iter().for_each(|broker| broker.groups.counted().decisions.warn_of_memory());
     });
-    tasks.spawn(compaction::run(node.clone(), tasks.clone(), stop.clone()));
+
     if node.doors.iter().any(|door| door.encryption().is_some()) {
-        repeat_blocking(node, tasks, stop, STORES_CHECK, |node| {
+        repeat_blocking(node, group, STORES_CHECK, |node| {
             for encryption in node.doors.iter().filter_map(|door| door.encryption()) {
                 encryption.look_at_files();
                 encryption.newly_ending(node.clock.now_ms()).inspect(|told| tracing::warn!("{told}"));
             }
         });
-        repeat_blocking(node, tasks, stop, CERTIFICATES_CHECK, |node| {
+        repeat_blocking(node, group, CERTIFICATES_CHECK, |node| {
             let ending = ending_certificates(&node.doors, node.clock.now_ms());
             ending.iter().for_each(|told| tracing::warn!("{told}"));
         });
     }
-    for keys in node.doors.iter().filter_map(|door| door.bearer().and_then(Bearer::keys)) {
-        until(tasks, stop, async move { keys.keep_current().await });
-    }
-    until(tasks, stop, moves::keep_reported(node.clone()));
-    let node = node.clone();
-    tasks.spawn_blocking(move || {
-        let moving = node.directories.remove_leftovers();
-        moving.into_iter().for_each(|(target, partitions)| moves::resume(&node, partitions, target));
-    });
+    let Some(broker) = &node.broker else { return };
+    group.spawn(compaction::run(broker.compaction.clone(), group.clone()));
+    group.spawn(moves::keep_reported(broker.moves.clone()));
+    let (directories, all_moves) = (node.directories.clone(), broker.moves.clone());
+    drop(group.blocking(move || {
+        let moving = directories.remove_leftovers();
+        moving.into_iter().for_each(|(target, partitions)| moves::resume(&all_moves, partitions, target));
+    }));
 }
 
-fn until(tasks: &TaskTracker, stop: &CancellationToken, work: impl Future<Output = ()> + Send + 'static) {
-    let stop = stop.clone();
-    tasks.spawn(async move {
-        tokio::select! {
-            biased;
-            () = stop.cancelled() => {}
-            () = work => {}
-        }
-    });
-}
-
-fn repeat<F>(
-    node: &Arc<Node>,
-    tasks: &TaskTracker,
-    stop: &CancellationToken,
-    every: Duration,
-    work: impl Fn(Arc<Node>) -> F + Send + 'static,
-) where
-    F: Future<Output = ()> + Send + 'static,
-{
-    let node = node.clone();
-    until(tasks, stop, async move {
+/// Repeats work that waits for the disk.
+fn repeat_blocking(node: &Arc<Node>, group: &Group, every: Duration, work: impl Fn(&Node) + Send + Sync + 'static) {
+    let (node, runner, work): (_, _, Arc<dyn Fn(&Node) + Send + Sync>) = (node.clone(), group.clone(), Arc::new(work));
+    group.spawn(async move {
         loop {
-            tokio::time::sleep(every).await;
-            work(node.clone()).await;
-        }
-    });
-}
-
-/// The same for work that waits for the disk.
-fn repeat_blocking(
-    node: &Arc<Node>,
-    tasks: &TaskTracker,
-    stop: &CancellationToken,
-    every: Duration,
-    work: impl Fn(&Node) + Clone + Send + 'static,
-) {
-    let (counted, stopping) = (tasks.clone(), stop.clone());
-    repeat(node, tasks, stop, every, move |node| {
-        // Counted by itself: a stop waits for work that has begun, and none begins behind it.
-        let (stopping, work) = (stopping.clone(), work.clone());
-        let begun = counted.spawn_blocking(move || {
-            if !stopping.is_cancelled() {
-                work(&node);
-            }
-        });
-        async move {
+            tasks::sleep(every).await;
+            let (node, work) = (node.clone(), work.clone());
             // An error means that the work panicked; the next round tries again.
-            let _ = begun.await;
+            let _ = runner.blocking(move || work(&node)).await;
         }
     });
 }
 
 /// All logs by their directory. One that is offline takes nothing any more, and has said so when it failed.
 fn usable(node: &Node) -> impl Iterator<Item = (Arc<LogDirectory>, Vec<Arc<Log>>)> {
-    let grouped = node.directories.grouped(&node.partitions.all());
+    let grouped = node.directories.grouped(&node.all_partitions());
     grouped.into_iter().filter(|(directory, _)| directory.failure().is_none())
 }
 
@@ -191,7 +155,7 @@ fn checkpoint(node: &Node) {
 /// `written` is a digest of those in the files: a node at rest does not put the same lines together again and again.
 fn high_watermarks(node: &Node, written: &AtomicU64) {
     let mut digest = DefaultHasher::new();
-    node.partitions.all().iter().for_each(|partition| digest.write_i64(partition.log().high_watermark()));
+    node.all_partitions().iter().for_each(|partition| digest.write_i64(partition.log().high_watermark()));
     if written.swap(digest.finish(), Ordering::Relaxed) == digest.finish() {
         return;
     }
@@ -205,7 +169,7 @@ fn high_watermarks(node: &Node, written: &AtomicU64) {
 
 fn flush(node: &Node) {
     let now_ms = node.clock.now_ms();
-    let topics = node.partitions.topics();
+    let topics = node.broker.as_ref().map(|broker| broker.partitions.topics()).unwrap_or_default();
     for partition in topics.iter().filter(|topic| topic.has_flush_rule()).flat_map(|topic| topic.partitions()) {
         if partition.log().needs_sync(now_ms)
             && let Err(error) = partition.log().sync()

@@ -76,7 +76,10 @@ pub(super) fn survey(
             _ => survey.cluster_id = Some(found),
         }
     }
-    check_metadata(disk, Path::new(settings.metadata_log_dir()), &paths)?;
+    // A node that is only a broker fetches the metadata log again.
+    if settings.is_controller() {
+        check_metadata(disk, Path::new(settings.metadata_log_dir()), &paths)?;
+    }
     Ok(survey)
 }
 

@@ -1,9 +1,10 @@
 //! A node's life.
 //!
 //! ```text
-//!  start:  ports ─▶ directories (identity, lock) ─▶ logs ─▶ metadata log ─▶ quorum ─▶ controller
-//!          ─▶ register ─▶ unfence ─▶ open the listeners
-//!  stop:   close the listeners ─▶ finish requests ─▶ sync and close the logs ─▶ mark the directories clean
+//!  start:  ports ─▶ directories (identity, lock) ─▶ logs ─▶ metadata log ─▶ controller listeners ─▶ quorum
+//!          ─▶ register ─▶ open partitions ─▶ unfence ─▶ broker listeners
+//!  stop:   hand over leaderships ─▶ close broker listeners ─▶ resign from the quorum ─▶ close controller listeners
+//!          ─▶ fsync and close the logs ─▶ mark the directories clean
 //! ```
 //!
 //! Ports are opened first and directories touched last: a start that fails for a reason that can be known beforehand changes
@@ -15,12 +16,15 @@ mod background;
 mod exposure;
 mod failures;
 mod identity;
+mod log_memory;
+mod membership;
 mod open;
 pub(crate) mod ports;
 mod preview;
-pub(crate) mod register;
+pub(crate) mod process;
+mod quorum_wait;
 mod room;
-mod shutdown;
+mod sockets;
 mod start;
 
 pub use preview::{DirectoryPreview, Preview, preview};

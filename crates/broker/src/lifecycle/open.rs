@@ -11,7 +11,7 @@ use types::{CLUSTER_METADATA, TopicPartition, Uuid};
 use super::failures::Failures;
 use super::identity::Identity;
 use super::start::{ServerOptions, StartError};
-use crate::cluster;
+use crate::kraft;
 
 /// The directories of a node that is starting, and what was found in them.
 pub(super) struct Opened {
@@ -43,11 +43,14 @@ pub(super) fn open(options: &ServerOptions, settings: &Settings, identity: &Iden
     let metadata_options = Arc::new(metadata_log_options(settings));
     let mut found = load(&all, settings, &metadata_options, &mut failures)?;
     settle_duplicates(&mut found).map_err(|error| StartError::Metadata(error.to_string()))?;
-    let marks: Vec<Option<i64>> = found.iter().map(|(_, loaded)| loaded.clean_broker_epoch).collect();
-    let clean_broker_epoch = common_epoch(&marks, all.len());
 
-    let is_topic_path = |path: &Path| settings.log_dirs().iter().any(|dir| Path::new(dir) == path);
+    let is_topic_path =
+        |path: &Path| settings.is_broker() && settings.log_dirs().iter().any(|dir| Path::new(dir) == path);
     let for_topics: Vec<_> = all.iter().filter(|directory| is_topic_path(directory.path())).cloned().collect();
+    // Only the directories of topics count: Apache Kafka writes no marker into a separate metadata directory.
+    let of_topics = found.iter().filter(|(directory, _)| is_topic_path(directory.path()));
+    let marks: Vec<Option<i64>> = of_topics.map(|(_, loaded)| loaded.clean_broker_epoch).collect();
+    let clean_broker_epoch = common_epoch(&marks, for_topics.len());
     let metadata_path = PathBuf::from(settings.metadata_log_dir());
     let (mut logs, mut damaged, mut metadata_log) = (HashMap::new(), HashMap::new(), None);
     for (directory, loaded) in found {
@@ -58,7 +61,7 @@ pub(super) fn open(options: &ServerOptions, settings: &Settings, identity: &Iden
                 return Err(StartError::NoSpace(path.clone()));
             }
             if failed.partition == metadata_name {
-                return Err(StartError::Metadata(cluster::damaged(failed.error)));
+                return Err(StartError::Metadata(kraft::damaged(failed.error)));
             }
             tracing::error!(partition = %failed.partition, error = %failed.error, "a damaged log stays out of use");
             damaged.extend(index.map(|index| (failed.partition, index)));

@@ -11,8 +11,8 @@ use super::advertised;
 use super::identity::survey;
 use super::ports::{doors, ending_certificates, exposures, open_listeners, open_metrics};
 use super::start::{ServerOptions, StartError, check_served};
-use crate::cluster;
 use crate::format::directories;
+use crate::kraft;
 use crate::memory::Memory;
 
 /// What a start would do.
@@ -50,7 +50,7 @@ pub async fn preview(options: &ServerOptions) -> Result<Preview, StartError> {
     let metrics = open_metrics(settings).await?.and_then(|port| port.address().ok());
     let survey = survey(disk, settings, |path| LogDirectory::inspect(disk, path, settings.node_id()))?;
     survey.would_be_formatted(options.formats_itself)?;
-    cluster::inspect(disk, Path::new(settings.metadata_log_dir())).map_err(StartError::Metadata)?;
+    kraft::inspect(disk, Path::new(settings.metadata_log_dir())).map_err(StartError::Metadata)?;
     let listeners: Vec<_> = opened.iter().map(|listener| (listener.name().to_owned(), listener.address())).collect();
     let mut warnings = exposures(settings, &listeners);
     warnings.extend(ending_certificates(&doors, options.clock.now_ms()));

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use config::Settings;
 use storage::{Room, RoomMarks};
-use tokio_util::task::TaskTracker;
 
 use crate::node::Node;
+use crate::tasks::{self, Group};
 
 /// How often a disk with enough room is looked at.
 const CALM: Duration = Duration::from_secs(1);
@@ -16,16 +16,16 @@ const CALM: Duration = Duration::from_secs(1);
 const WATCHFUL: Duration = Duration::from_millis(100);
 
 /// Looks until it is dropped. Each look is on a thread that may wait: a network's file system can take its time.
-pub(super) async fn watch(node: Arc<Node>, tasks: TaskTracker) {
+pub(super) async fn watch(node: Arc<Node>, group: Group) {
     let marks = marks(&node.settings);
     loop {
         let looking = node.clone();
-        if node.directories.iter().all(|directory| directory.is_offline()) {
-            node.failed.send_replace(Some("every log directory is offline".to_owned()));
+        if node.broker.is_some() && node.directories.iter().all(|directory| directory.is_offline()) {
+            node.fail("every log directory is offline".to_owned());
             return;
         }
-        let least = tasks.spawn_blocking(move || look(&looking, &marks)).await.unwrap_or_default();
-        tokio::time::sleep(if least == Room::Enough { CALM } else { WATCHFUL }).await;
+        let least = group.blocking(move || look(&looking, &marks)).await.unwrap_or_default();
+        tasks::sleep(if least == Room::Enough { CALM } else { WATCHFUL }).await;
     }
 }
 

@@ -5,27 +5,22 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use config::Settings;
-use net::{Listener, ListenerError, Stops};
+use net::ListenerError;
 use observe::Loggers;
 use runtime::{Clock, Disk, Port, Random};
 use storage::DirectoryError;
-use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use super::advertised::{self, advertised};
-use super::assemble::{Assembled, assemble};
+use super::assemble::assemble;
 use super::ports::{self, doors, ending_certificates, exposures, open_listeners, open_metrics};
-use super::{background, register};
-use crate::authentication::{Door, Encryption};
+use super::process::Process;
+use super::sockets::Sockets;
 use crate::authorization::Authorization;
 use crate::format::FormatError;
-use crate::http;
 use crate::memory::Memory;
-use crate::metrics::gauges;
 use crate::node::Node;
-use crate::router::Router;
-use crate::tasks;
+use crate::peers::Tcp;
+use crate::{gauges, http, tasks};
 
 /// The memory of a machine that does not tell, in bytes.
 const ASSUMED_MEMORY: u64 = 8 << 30;
@@ -89,20 +84,42 @@ impl ServerOptions {
 /// A running node.
 #[derive(Debug)]
 pub struct Server {
-    pub(super) node: Arc<Node>,
-    pub(super) addresses: Vec<(String, SocketAddr)>,
-    pub(super) metrics_address: Option<SocketAddr>,
-    pub(super) serving: Stops,
-    pub(super) stop_background: CancellationToken,
-    pub(super) connections: TaskTracker,
-    pub(super) background: TaskTracker,
-    pub(super) controller: Option<std::thread::JoinHandle<()>>,
-    pub(super) failure: watch::Receiver<Option<String>>,
+    node: Arc<Node>,
+    process: Process,
+    sockets: Sockets,
+    addresses: Vec<(String, SocketAddr)>,
+    metrics_address: Option<SocketAddr>,
 }
 
 impl Server {
-    /// Starts a node; it serves when this returns. Must be called on a tokio runtime with more than one thread.
+    /// Starts a node; it serves when this returns. A node of a cluster waits for a majority of the controllers.
+    /// Must be called on a tokio runtime with more than one thread.
     pub async fn start(options: ServerOptions) -> Result<Server, StartError> {
+        let started = Server::start_unless(options, std::future::pending()).await?;
+        started.ok_or_else(|| StartError::Metadata("the start was cancelled".to_owned()))
+    }
+
+    /// The same, but if `cancelled` completes while the node waits for its cluster, the node stops cleanly and this
+    /// returns `None`.
+    pub async fn start_unless(
+        options: ServerOptions,
+        cancelled: impl Future<Output = ()> + Send + 'static,
+    ) -> Result<Option<Server>, StartError> {
+        Server::start_boxed(options, Box::pin(cancelled)).await
+    }
+
+    /// Boxed, so that the node's code is compiled in this crate and not again in each caller.
+    fn start_boxed(
+        options: ServerOptions,
+        cancelled: tasks::BoxFuture<'static, ()>,
+    ) -> tasks::BoxFuture<'static, Result<Option<Server>, StartError>> {
+        Box::pin(Server::start_now(options, cancelled))
+    }
+
+    async fn start_now(
+        options: ServerOptions,
+        cancelled: tasks::BoxFuture<'static, ()>,
+    ) -> Result<Option<Server>, StartError> {
         let settings = Arc::new(options.settings.clone());
         check_served(&settings)?;
         let doors = doors(&settings, &options.disk)?;
@@ -116,41 +133,38 @@ impl Server {
         warnings.extend(ending_certificates(&doors, options.clock.now_ms()));
         warnings.extend(advertised::verify(&settings).await?);
         warnings.iter().for_each(|told| tracing::warn!("{told}"));
-        let assembled = tasks::block_in_place(|| assemble(options, settings, doors.clone(), memory))?;
-        let Assembled { node, driver, failure, clean_broker_epoch } = assembled;
-        let controller = driver.run_on_thread(tokio::runtime::Handle::current());
-        let controller = controller.map_err(|error| StartError::Metadata(error.to_string()))?;
-        gauges::register(&node);
-        register::register(&node, &addresses, clean_broker_epoch).await?;
-        node.directories.remove_strays();
-        let mut server = Server {
-            node: node.clone(),
-            addresses,
-            metrics_address: metrics_port.as_ref().and_then(|port| port.address().ok()),
-            serving: Stops::default(),
-            stop_background: CancellationToken::new(),
-            connections: TaskTracker::new(),
-            background: TaskTracker::new(),
-            controller: Some(controller),
-            failure,
+        let mut sockets = Sockets::new(listeners, &doors);
+        let transport = Arc::new(Tcp::new(settings.clone()));
+        let assembled = tasks::block_in_place(|| assemble(options, settings, doors, memory, transport))?;
+        gauges::register(&assembled.node);
+        let Some(process) = Process::start(assembled, &addresses, &mut sockets, cancelled).await? else {
+            return Ok(None);
         };
-        server.serve(listeners.into_iter().zip(doors.iter().cloned()), metrics_port);
-        Ok(server)
+        let metrics_address = metrics_port.as_ref().and_then(|port| port.address().ok());
+        for socket in metrics_port.into_iter().flat_map(Port::into_sockets) {
+            process.background.spawn_to_end(http::serve(
+                socket,
+                process.node.clone(),
+                process.background.token().clone(),
+            ));
+        }
+        Ok(Some(Server { node: process.node.clone(), process, sockets, addresses, metrics_address }))
     }
 
-    fn serve(&mut self, listeners: impl Iterator<Item = (Listener, Arc<Door>)>, metrics: Option<Port>) {
-        for (listener, door) in listeners {
-            let for_controllers = self.node.settings.listeners().is_controller(listener.name());
-            let traffic = self.node.metrics.traffic(listener.name());
-            let router = Arc::new(Router { node: self.node.clone(), for_controllers, door, traffic });
-            let listener = listener.with_tls(router.door.encryption().map(Encryption::shared));
-            let tasks = self.connections.clone();
-            self.connections.spawn(listener.serve(router, self.serving.clone(), tasks));
-        }
-        for socket in metrics.into_iter().flat_map(Port::into_sockets) {
-            self.background.spawn(http::serve(socket, self.node.clone(), self.stop_background.clone()));
-        }
-        background::spawn(&self.node, &self.background, &self.stop_background);
+    /// Stops cleanly: leaderships move to other brokers, requests in progress finish, the logs are fsynced and closed,
+    /// and the directories are marked as clean. An error means that a log could not be closed; the next start recovers it.
+    pub async fn stop(self) -> Result<(), String> {
+        self.stop_boxed().await
+    }
+
+    fn stop_boxed(self) -> tasks::BoxFuture<'static, Result<(), String>> {
+        let Server { process, mut sockets, .. } = self;
+        Box::pin(async move { process.stop(&mut sockets).await })
+    }
+
+    /// Is this node the active controller?
+    pub fn is_active_controller(&self) -> bool {
+        self.node.kraft.is_active_here()
     }
 
     /// The listeners and where they listen.
@@ -210,27 +224,12 @@ impl Server {
 
     /// Returns when the node cannot go on, with the reason.
     pub async fn failed(&self) -> String {
-        let mut failure = self.failure.clone();
-        let waited = failure.wait_for(Option::is_some).await;
-        waited.ok().and_then(|reason| reason.clone()).unwrap_or_else(|| "the controller has ended".to_owned())
+        self.node.failure().await
     }
 }
 
 /// What the configuration asks for must be served; what is not is said before anything is touched.
 pub(super) fn check_served(settings: &Settings) -> Result<(), StartError> {
-    let refuse = |message: String| Err(StartError::Configuration(message));
-    if !(settings.is_broker() && settings.is_controller()) {
-        return refuse(
-            "process.roles must be `broker,controller`: nodes with one role need clusters of several nodes, which are not served yet"
-                .to_owned(),
-        );
-    }
-    let voters = settings.quorum_voters();
-    if voters.iter().any(|voter| voter.id != settings.node_id()) {
-        return refuse(
-            "controller.quorum.voters names other nodes: clusters of several nodes are not served yet".to_owned(),
-        );
-    }
     Authorization::of(settings).map_err(StartError::Configuration)?;
     Ok(())
 }

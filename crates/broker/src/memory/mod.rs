@@ -4,11 +4,10 @@
 //!  vltava.memory.bytes ─┬─ connections   buffers, requests that wait, answers: who holds most is closed (`net::Holdings`)
 //!  (`config/memory.rs`) │    └─ requests, strangers, answers: connections wait for these first (`runtime::Budget`)
 //!                       ├─ work          what a thread takes for a moment (`work.rs`)
-//!                       ├─ logs          producers and indexes (`logs.rs`)
+//!                       ├─ logs          producers and indexes (`lifecycle/log_memory.rs`)
 //!                       └─ remembered    partitions, metadata, groups, offsets, transactions, sessions: each refuses to grow
 //! ```
 
-pub(crate) mod logs;
 mod work;
 
 use std::sync::Arc;

@@ -9,9 +9,10 @@
 
 mod conversions;
 mod delayed;
-pub(crate) mod gauges;
+
 mod logins;
 mod refusals;
+mod replication;
 mod requests;
 mod software;
 mod topics;
@@ -23,6 +24,7 @@ use observe::{Counter, Registry};
 
 pub(crate) use conversions::Conversion;
 pub(crate) use delayed::Delayed;
+pub(crate) use replication::Replication;
 pub(crate) use requests::Answered;
 pub(crate) use software::{Introduced, Software};
 pub(crate) use topics::TopicCounts;
@@ -38,6 +40,7 @@ use verifications::Verifications;
 pub(crate) struct Metrics {
     pub(crate) registry: Registry,
     pub(crate) requests: Requests,
+    pub(crate) replication: Arc<Replication>,
     /// What it costs to pack records anew.
     pub(crate) conversions: Conversions,
     /// What was wrong with records that were not written.
@@ -60,6 +63,7 @@ impl Metrics {
     pub(crate) fn new(registry: Registry) -> Metrics {
         Metrics {
             requests: Requests::default(),
+            replication: Arc::default(),
             conversions: Conversions::default(),
             refusals: Refusals::new(&registry),
             fetches: Delayed::default(),

@@ -5,8 +5,6 @@ use std::sync::Arc;
 use batch::BatchError;
 use observe::{Counter, Registry};
 
-use crate::partition::AppendError;
-
 /// Refused records by reason, as far as Kafka counts them.
 #[derive(Debug)]
 pub(crate) struct Refusals {
@@ -28,14 +26,12 @@ impl Refusals {
     }
 
     /// Records were refused for this.
-    pub(crate) fn count(&self, error: &AppendError) {
+    pub(crate) fn count(&self, error: &BatchError) {
         match error {
-            AppendError::Batch(BatchError::Magic(_) | BatchError::OldFormat(_)) => self.magic.add(1),
-            AppendError::Batch(BatchError::Crc { .. }) => self.crc.add(1),
-            AppendError::Batch(BatchError::BaseOffset(_) | BatchError::Count { .. } | BatchError::Sequence { .. }) => {
-                self.order.add(1);
-            }
-            AppendError::Batch(BatchError::Records { without_key, .. }) => self.key.add(*without_key),
+            BatchError::Magic(_) | BatchError::OldFormat(_) => self.magic.add(1),
+            BatchError::Crc { .. } => self.crc.add(1),
+            BatchError::BaseOffset(_) | BatchError::Count { .. } | BatchError::Sequence { .. } => self.order.add(1),
+            BatchError::Records { without_key, .. } => self.key.add(*without_key),
             _ => {}
         }
     }

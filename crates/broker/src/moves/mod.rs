@@ -23,8 +23,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use types::{ErrorCode, TopicPartition};
 
-use crate::live_config::LiveConfig;
-use crate::node::Node;
+use crate::controller_link::ControllerLink;
+use crate::log_manager::LogManager;
 use crate::pace::Pace;
 use crate::partition::Partition;
 
@@ -33,6 +33,8 @@ pub(crate) use report::{keep_reported, report_now, unreported};
 /// The moves of a node: no more than it has partitions.
 #[derive(Debug)]
 pub(crate) struct Moves {
+    logs: LogManager,
+    controller: Arc<ControllerLink>,
     table: Mutex<Table>,
     /// `num.replica.alter.log.dirs.threads`: moves that copy at a time.
     slots: Arc<Semaphore>,
@@ -71,8 +73,10 @@ pub(crate) struct UnderWay {
 
 impl Moves {
     /// So many moves copy at a time.
-    pub(crate) fn new(at_a_time: usize) -> Moves {
+    pub(crate) fn new(logs: LogManager, controller: Arc<ControllerLink>, at_a_time: usize) -> Moves {
         Moves {
+            logs,
+            controller,
             table: Mutex::default(),
             slots: Arc::new(Semaphore::new(at_a_time.max(1))),
             pace: Pace::default(),
@@ -125,8 +129,7 @@ impl Moves {
 }
 
 /// Moves a partition to the directory with this index. The answer says whether the move can begin; it goes on by itself.
-pub(crate) fn begin(node: &Arc<Node>, partition: &Arc<Partition>, target: usize) -> ErrorCode {
-    let moves = &node.moves;
+pub(crate) fn begin(moves: &Arc<Moves>, partition: &Arc<Partition>, target: usize) -> ErrorCode {
     let name = partition.log().partition().clone();
     let mut table = moves.table.lock();
     table.left_behind.remove(&name);
@@ -139,7 +142,7 @@ pub(crate) fn begin(node: &Arc<Node>, partition: &Arc<Partition>, target: usize)
         return ErrorCode::KafkaStorageError;
     }
     if partition.directory() != target
-        && let Err(code) = usable(node, partition, target)
+        && let Err(code) = usable(moves, partition, target)
     {
         return code;
     }
@@ -147,16 +150,16 @@ pub(crate) fn begin(node: &Arc<Node>, partition: &Arc<Partition>, target: usize)
     table.next += 1;
     let (number, progress, cancel) = (table.next, Arc::new(MoveProgress::default()), moves.stop.child_token());
     let task = {
-        let (node, partition) = (node.clone(), partition.clone());
+        let (tasks, moves, partition) = (&moves.tasks, moves.clone(), partition.clone());
         let (progress, cancel) = (progress.clone(), cancel.clone());
-        moves.tasks.spawn(async move {
+        tasks.spawn(async move {
             if let Some(former) = former {
                 former.cancel.cancel();
                 // A panic was reported when it happened.
                 let _ = former.task.await;
             }
-            run(&node, &partition, target, progress, cancel).await;
-            let mut table = node.moves.table.lock();
+            run(&moves, &partition, target, progress, cancel).await;
+            let mut table = moves.table.lock();
             if table.moving.get(partition.log().partition()).is_some_and(|moving| moving.number == number) {
                 table.moving.remove(partition.log().partition());
             }
@@ -167,23 +170,23 @@ pub(crate) fn begin(node: &Arc<Node>, partition: &Arc<Partition>, target: usize)
 }
 
 /// Both directories must be well.
-fn usable(node: &Node, partition: &Partition, target: usize) -> Result<(), ErrorCode> {
-    let offline = |index| node.directories.at(index).is_none_or(|directory| directory.failure().is_some());
+fn usable(moves: &Moves, partition: &Partition, target: usize) -> Result<(), ErrorCode> {
+    let offline = |index| moves.logs.directories.at(index).is_none_or(|directory| directory.failure().is_some());
     if offline(target) || offline(partition.directory()) { Err(ErrorCode::KafkaStorageError) } else { Ok(()) }
 }
 
 /// Begins anew what was under way at the last stop, in the directory of this index.
-pub(crate) fn resume(node: &Arc<Node>, moving: Vec<TopicPartition>, target: usize) {
+pub(crate) fn resume(moves: &Arc<Moves>, moving: Vec<TopicPartition>, target: usize) {
     for name in moving {
-        let partition = node.partitions.topic(&name.topic).and_then(|topic| topic.partition(name.partition));
+        let partition = moves.logs.partitions.topic(&name.topic).and_then(|topic| topic.partition(name.partition));
         let Some(partition) = partition.filter(|partition| partition.directory() != target) else { continue };
-        let code = begin(node, &partition, target);
+        let code = begin(moves, &partition, target);
         tracing::info!(%partition, %code, "the move to another directory that was under way begins anew");
     }
 }
 
 async fn run(
-    node: &Arc<Node>,
+    moves: &Arc<Moves>,
     partition: &Arc<Partition>,
     target: usize,
     progress: Arc<MoveProgress>,
@@ -192,45 +195,45 @@ async fn run(
     let slot = tokio::select! {
         biased;
         () = cancel.cancelled() => return,
-        slot = node.moves.slots.clone().acquire_owned() => slot,
+        slot = moves.slots.clone().acquire_owned() => slot,
     };
     // The one before may have come further than it should.
     if partition.directory() == target {
         return;
     }
-    let (working, moving) = (node.clone(), partition.clone());
+    let (working, moving) = (moves.clone(), partition.clone());
     let done = tokio::task::spawn_blocking(move || {
         let _slot = slot;
         take_over(&working, &moving, target, &progress, &cancel)
     });
     match done.await {
-        Ok(Ok(())) => node.moves.changed.notify_one(),
+        Ok(Ok(())) => moves.changed.notify_one(),
         Ok(Err(StorageError::Deleted { .. })) => tracing::debug!(%partition, "deleted while it moved"),
         Ok(Err(error)) => {
-            node.moves.fail(partition.log().partition());
+            moves.fail(partition.log().partition());
             tracing::error!(%partition, %error, "a replica cannot be moved, and stays where it is");
         }
         // The panic was reported when it happened.
-        Err(_) => node.moves.fail(partition.log().partition()),
+        Err(_) => moves.fail(partition.log().partition()),
     }
 }
 
 fn take_over(
-    node: &Node,
+    moves: &Moves,
     partition: &Partition,
     target: usize,
     progress: &MoveProgress,
     cancel: &CancellationToken,
 ) -> Result<(), StorageError> {
     let unknown = || StorageError::Offline { reason: "no such directory".into() };
-    let from = node.directories.at(partition.directory()).ok_or_else(unknown)?;
-    let to = node.directories.at(target).ok_or_else(unknown)?;
+    let from = moves.logs.directories.at(partition.directory()).ok_or_else(unknown)?;
+    let to = moves.logs.directories.at(target).ok_or_else(unknown)?;
     let log = partition.log();
     let pace = |bytes| {
-        let goes_on = node.moves.pace.take(bytes, bytes_per_second(node), &node.clock, cancel);
-        if node.moves.stop.is_cancelled() {
+        let goes_on = moves.pace.take(bytes, bytes_per_second(moves), &moves.logs.clock, cancel);
+        if moves.stop.is_cancelled() {
             storage::Pace::Stop
-        } else if !goes_on || node.partitions.topic_by_id(partition.topic_id()).is_none() {
+        } else if !goes_on || moves.logs.partitions.topic_by_id(partition.topic_id()).is_none() {
             storage::Pace::GiveUp
         } else {
             storage::Pace::GoOn
@@ -240,7 +243,7 @@ fn take_over(
     tracing::info!(%partition, from = %from.path().display(), to = %to.path().display(), "a replica moves");
     match to.take_over(log, from, Move::new(progress, &pace, &settled))? {
         Ok(removal) => {
-            removal.into_iter().for_each(|removal| node.directories.later(removal));
+            removal.into_iter().for_each(|removal| moves.logs.directories.later(removal));
             tracing::info!(%partition, to = %to.path().display(), bytes = progress.bytes(), "a replica has moved");
         }
         Err(ended) => tracing::info!(%partition, ?ended, "a move has ended early"),
@@ -249,7 +252,6 @@ fn take_over(
 }
 
 /// `replica.alter.log.dirs.io.max.bytes.per.second`, as it is in force now.
-fn bytes_per_second(node: &Node) -> f64 {
-    let live = LiveConfig::of(&node.cluster.image(), node.id);
-    live.settings(&node.settings).get_long("replica.alter.log.dirs.io.max.bytes.per.second") as f64
+fn bytes_per_second(moves: &Moves) -> f64 {
+    moves.logs.live_settings().get_long("replica.alter.log.dirs.io.max.bytes.per.second") as f64
 }

@@ -9,7 +9,8 @@ use metadata::controller::{AssignReplicasToDirs, DirectoryAssignment, MAX_ASSIGN
 use metadata::{Answer, Command};
 use types::{Offset, Uuid};
 
-use crate::node::Node;
+use super::Moves;
+use crate::tasks;
 
 /// How often somebody looks whether there is something to tell, besides after each move.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
@@ -18,13 +19,13 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 const NEVER: Offset = -1;
 
 /// Tells the controller as long as the node runs. A node with one directory tells it once: new replicas are assigned to that one.
-pub(crate) async fn keep_reported(node: Arc<Node>) {
-    let ids = node.directories.ids();
+pub(crate) async fn keep_reported(moves: Arc<Moves>) {
+    let ids = moves.logs.directories.ids();
     let mut seen = NEVER;
     loop {
         // Where neither the cluster's metadata nor a directory has changed, there is no news.
-        let offset = node.cluster.published_offset();
-        if offset != seen && report(&node, &ids).await {
+        let offset = moves.logs.cluster.published_offset();
+        if offset != seen && report(&moves, &ids).await {
             seen = offset;
         }
         if ids.len() == 1 && seen != NEVER {
@@ -32,37 +33,37 @@ pub(crate) async fn keep_reported(node: Arc<Node>) {
         }
         tokio::select! {
             biased;
-            () = node.moves.changed.notified() => seen = NEVER,
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = moves.changed.notified() => seen = NEVER,
+            () = tasks::sleep(LOOK_EVERY) => {}
         }
     }
 }
 
 /// Tells it now: a node that has stopped cleanly leaves no replica of which nobody knows the directory.
-pub(crate) async fn report_now(node: &Node) {
-    report(node, &node.directories.ids()).await;
+pub(crate) async fn report_now(moves: &Moves) {
+    report(moves, &moves.logs.directories.ids()).await;
 }
 
 /// Replicas of which the controller does not know yet in which directory they are.
-pub(crate) fn unreported(node: &Node) -> usize {
-    let is_told = node.cluster.image().metadata_version().has_directories();
-    if is_told { news(node, &node.directories.ids()).len() } else { 0 }
+pub(crate) fn unreported(moves: &Moves) -> usize {
+    let is_told = moves.logs.cluster.image().metadata_version().has_directories();
+    if is_told { news(moves, &moves.logs.directories.ids()).len() } else { 0 }
 }
 
 /// False: it must be said again.
-async fn report(node: &Node, ids: &[Uuid]) -> bool {
-    if !node.cluster.image().metadata_version().has_directories() {
+async fn report(moves: &Moves, ids: &[Uuid]) -> bool {
+    if !moves.logs.cluster.image().metadata_version().has_directories() {
         return true;
     }
-    let mut all = news(node, ids);
+    let mut all = news(moves, ids);
     while !all.is_empty() {
         let rest = all.split_off(all.len().min(MAX_ASSIGNMENTS));
         let command = AssignReplicasToDirs {
-            broker_id: node.id,
-            broker_epoch: node.cluster.broker_epoch(),
+            broker_id: moves.logs.node,
+            broker_epoch: moves.logs.cluster.broker_epoch(),
             directories: grouped(std::mem::replace(&mut all, rest)),
         };
-        match node.cluster.ask(Command::AssignReplicasToDirs(command)).await {
+        match moves.controller.ask(Command::AssignReplicasToDirs(command)).await {
             Ok(Answer::AssignReplicasToDirs(Ok(_))) => {}
             answer => {
                 tracing::warn!(?answer, "the controller did not take in which directories replicas are");
@@ -74,15 +75,15 @@ async fn report(node: &Node, ids: &[Uuid]) -> bool {
 }
 
 /// Replicas that are elsewhere than the cluster's metadata says.
-fn news(node: &Node, ids: &[Uuid]) -> Vec<(Uuid, Uuid, i32)> {
-    let image = node.cluster.image();
+fn news(moves: &Moves, ids: &[Uuid]) -> Vec<(Uuid, Uuid, i32)> {
+    let image = moves.logs.cluster.image();
     let mut news = Vec::new();
-    for partition in node.partitions.all() {
+    for partition in moves.logs.partitions.all() {
         let topic_id = partition.topic_id();
         let known = image
             .topic_by_id(topic_id)
             .and_then(|topic| topic.partitions.get(&partition.number()))
-            .and_then(|known| known.directory_of(node.id));
+            .and_then(|known| known.directory_of(moves.logs.node));
         if let (Some(known), Some(&here)) = (known, ids.get(partition.directory()))
             && known != here
         {

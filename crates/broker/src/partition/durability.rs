@@ -56,8 +56,9 @@ pub(super) struct Syncing {
 impl Partition {
     /// Must what was appended be on this node's disk before it is answered? The rule counts for answers that speak for all in-sync
     /// replicas, `flush.messages` and `flush.ms` for every one.
-    pub(crate) fn awaits_disk(&self, durability: Durability, for_all: bool, now_ms: TimestampMs) -> bool {
-        for_all && durability.needs_sync(self.in_sync_count()) || self.log.needs_sync(now_ms)
+    pub(crate) fn awaits_disk(&self, for_all: bool, now_ms: TimestampMs) -> bool {
+        let in_sync = || self.as_leader(|leader| leader.in_sync().len()).unwrap_or(0);
+        for_all && self.context.durability.needs_sync(in_sync()) || self.log.needs_sync(now_ms)
     }
 
     /// Waits until everything before `end` is on disk.
@@ -73,6 +74,10 @@ impl Partition {
             }
             if self.sync_failed.load(Ordering::Acquire) {
                 return ErrorCode::KafkaStorageError;
+            }
+            if self.log.log_end_offset() < end {
+                // A follower has truncated the records.
+                return ErrorCode::NotLeaderOrFollower;
             }
             self.begin_sync(end);
             tokio::select! {
@@ -97,7 +102,7 @@ impl Partition {
             return;
         }
         let directory = self.directory();
-        if self.sync_turns.take(directory, || self.clone()) {
+        if self.context.sync_turns.take(directory, || self.clone()) {
             let partition = self.clone();
             tasks::spawn_blocking(move || sync_in_turn(partition, directory));
         }
@@ -124,7 +129,7 @@ fn sync_in_turn(partition: Arc<Partition>, directory: usize) {
     let mut next = Some(partition);
     while let Some(partition) = next {
         let again = partition.sync_now().then(|| partition.clone());
-        next = partition.sync_turns.end(directory, again);
+        next = partition.context.sync_turns.end(directory, again);
     }
 }
 

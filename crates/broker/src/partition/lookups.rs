@@ -4,7 +4,7 @@ use batch::BatchError;
 use storage::{ActiveProducer, OffsetAndTimestamp, StorageError};
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_OFFSET, Offset, TimestampMs};
 
-use super::{Isolation, Partition, Role};
+use super::{Isolation, Partition};
 use crate::memory::Work;
 
 /// Offset, timestamp and leader epoch of a record.
@@ -33,10 +33,7 @@ impl Partition {
 
     /// A new leader does not know what is committed before a record of its own epoch is (KIP-207).
     pub(crate) fn knows_high_watermark(&self) -> bool {
-        match &*self.role.lock() {
-            Role::Leader(leader) => leader.knows_high_watermark(),
-            Role::Other { .. } => false,
-        }
+        self.as_leader(|leader| leader.knows_high_watermark()).unwrap_or(false)
     }
 
     /// The first record that is not older.
@@ -55,25 +52,25 @@ impl Partition {
     }
 
     /// The end of the largest epoch that is not above `epoch`; −1 and −1 when there is none. The present epoch ends with the log.
-    pub(crate) fn epoch_end(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
-        if epoch == self.leader_epoch() {
-            return (epoch, self.log.log_end_offset());
+    ///
+    /// The log knows only the epochs that have records, so the leader's own epoch and its start are added here.
+    pub(crate) fn epoch_end(&self, epoch: LeaderEpoch) -> Result<(LeaderEpoch, Offset), ErrorCode> {
+        let led = self.as_leader(|leader| (leader.epoch(), leader.start()));
+        let (current, start) = led.ok_or(ErrorCode::NotLeaderOrFollower)?;
+        if epoch == current {
+            return Ok((epoch, self.log.log_end_offset()));
         }
-        match self.log.epoch_end_offset(epoch) {
-            // Epochs without a record are not in the log: they ended where this leader's began.
-            Ok(end) if end.epoch == NO_EPOCH => self.end_before_leader(epoch),
-            Ok(end) => (end.epoch, end.end_offset),
-            Err(_) => (NO_EPOCH, NO_OFFSET),
+        if !(0..current).contains(&epoch) {
+            return Ok((NO_EPOCH, NO_OFFSET));
         }
-    }
-
-    fn end_before_leader(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
-        match &*self.role.lock() {
-            Role::Leader(leader) if (0..leader.epoch()).contains(&epoch) => {
-                (self.log.latest_epoch().filter(|latest| *latest < epoch).unwrap_or(epoch), leader.start())
-            }
-            _ => (NO_EPOCH, NO_OFFSET),
-        }
+        // Read first: an append can add the current epoch to the log at any time.
+        let latest = self.log.latest_epoch().filter(|latest| *latest < epoch);
+        let end = self.log.epoch_end_offset(epoch).map_err(|error| error.code())?;
+        Ok(match end.epoch {
+            NO_EPOCH if types::canary::planted("empty-epoch-unknown") => (NO_EPOCH, NO_OFFSET),
+            NO_EPOCH => (latest.unwrap_or(epoch), start),
+            found => (found, end.end_offset.min(start.max(self.log_start()))),
+        })
     }
 
     /// Moves the log start ahead; says where it is now. −1 means everything that is committed.
@@ -88,6 +85,7 @@ impl Partition {
             return Err(ErrorCode::OffsetOutOfRange);
         }
         self.log.delete_records_before(before).map_err(|error| error.code())?;
+        self.replica_fetches.mark();
         Ok(self.log.log_start_offset())
     }
 

@@ -2,13 +2,13 @@
 //!
 //! Batches are queued first and written by `write_queued`: requests that arrive together on a connection cost one write a partition.
 
-use batch::{BatchError, Compression, ProduceRules, ValidatedBatch, validate_produce};
+use batch::{BatchError, BatchView, Compression, ProduceRules, ValidatedBatch, validate_produce};
 use bytes::Bytes;
 use replication::Leader;
 use storage::{Append, Origin, Queued, VerificationGuard};
 use types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
 
-use super::{AppendError, Partition, Precedence, Role};
+use super::{AppendError, Partition, Precedence, Role, Term};
 use crate::memory::Work;
 use crate::metrics::Conversion;
 use crate::tasks;
@@ -33,6 +33,7 @@ pub(crate) struct ProduceFrom {
 /// Where records were appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Appended {
+    pub(crate) term: Term,
     pub(crate) base_offset: Offset,
     /// Behind the last record.
     pub(crate) end_offset: Offset,
@@ -46,6 +47,7 @@ pub(crate) struct Appended {
 /// A batch that waits to be written with others.
 #[must_use]
 pub(crate) struct QueuedBatch {
+    term: Term,
     queued: Queued,
     records: i32,
     repacked: bool,
@@ -68,6 +70,7 @@ impl QueuedBatch {
     pub(crate) fn written(self) -> Result<Appended, AppendError> {
         let info = self.queued.written()?;
         Ok(Appended {
+            term: self.term,
             base_offset: info.base_offset,
             end_offset: info.last_offset + 1,
             log_append_time_ms: info.log_append_time_ms,
@@ -87,10 +90,12 @@ impl Partition {
         work: &Work,
         guard: Option<VerificationGuard>,
     ) -> Result<QueuedBatch, AppendError> {
-        let leader_epoch = self.epoch_to_append(from.acks == -1)?;
+        let needs_isr = from.acks == -1;
+        // Checked before the validation, which can take long, and again under the write gate.
+        self.term_to_append(None, needs_isr).inspect_err(|_| self.note_rejected(records))?;
         let rules = self.rules.load();
         // Others are packed anew only where their producer has counted wrongly: for those nobody looks at the clock.
-        let began = rules.produce.compression.is_some().then(|| self.clock.monotonic());
+        let began = rules.produce.compression.is_some().then(|| self.context.clock.monotonic());
         let validate = |max_unpacked_bytes| {
             let rules = ProduceRules { allow_zstd: from.allows_zstd, max_unpacked_bytes, ..rules.produce.clone() };
             validate_produce(records, &rules, from.now_ms)
@@ -101,10 +106,12 @@ impl Partition {
             }
             validated => validated?,
         };
-        let conversion = began
-            .filter(|_| batch.is_repacked())
-            .map(|began| Conversion { took: self.clock.monotonic().saturating_sub(began), bytes: batch.size() });
-        let queued = self.queue_batch(Append { guard, ..Append::from_client(batch, leader_epoch) })?;
+        let conversion = began.filter(|_| batch.is_repacked()).map(|began| Conversion {
+            took: self.context.clock.monotonic().saturating_sub(began),
+            bytes: batch.size(),
+        });
+        let queued =
+            self.queue_batch(None, needs_isr, Append { guard, ..Append::from_client(batch, types::NO_EPOCH) })?;
         Ok(QueuedBatch { conversion, ..queued })
     }
 
@@ -125,10 +132,25 @@ impl Partition {
         begun.map_err(|error| error.code())
     }
 
-    fn queue_batch(&self, append: Append) -> Result<QueuedBatch, AppendError> {
-        let (records, repacked) = (append.batch.header().count(), append.batch.is_repacked());
-        let queued = self.with_patience(|| self.log.queue(&append))?;
-        Ok(QueuedBatch { queued, records, repacked, size: append.batch.size(), conversion: None })
+    /// Keeps the later batches of a new producer from overtaking this rejected one, which the producer will retry.
+    pub(crate) fn note_rejected(&self, records: &Bytes) {
+        if let Ok(batch) = BatchView::parse(records) {
+            self.log.note_rejected_batch(batch.producer_id(), batch.base_sequence());
+        }
+    }
+
+    /// Queues a batch in the current leader epoch, if this broker leads in the given term, or in any.
+    fn queue_batch(&self, term: Option<Term>, needs_isr: bool, mut append: Append) -> Result<QueuedBatch, AppendError> {
+        let (header, repacked, size) = (*append.batch.header(), append.batch.is_repacked(), append.batch.size());
+        self.with_patience(|| {
+            let _gate = self.write_gate.lock();
+            let led = self.term_to_append(term, needs_isr);
+            let (term, epoch) =
+                led.inspect_err(|_| self.log.note_rejected_batch(header.producer_id(), header.base_sequence()))?;
+            append.leader_epoch = epoch;
+            let queued = self.log.queue(&append)?;
+            Ok(QueuedBatch { term, queued, records: header.count(), repacked, size, conversion: None })
+        })
     }
 
     /// Writes what is queued, whoever queued it; the high watermark may move, and those who wait for that go first.
@@ -146,30 +168,31 @@ impl Partition {
         if self.log.is_slow() { tasks::block_in_place(work) } else { work() }
     }
 
-    /// Appends a batch that this node made itself, for a coordinator.
+    /// Appends a batch that this broker made itself. A coordinator names its term; a marker goes into any.
     pub(crate) fn append_own(
         &self,
+        term: Option<Term>,
         batch: &Bytes,
         origin: Origin,
         guard: Option<VerificationGuard>,
     ) -> Result<Appended, AppendError> {
-        let leader_epoch = self.epoch_to_append(true)?;
-        let batch = ValidatedBatch::trusted(batch)?;
-        let queued = self.queue_batch(Append { batch, leader_epoch, origin, guard })?;
+        let append = Append { batch: ValidatedBatch::trusted(batch)?, leader_epoch: types::NO_EPOCH, origin, guard };
+        let queued = self.queue_batch(term, true, append)?;
         self.write_queued(&Precedence::default());
         queued.written()
     }
 
-    /// Would the node's own records be appended now?
-    pub(crate) fn check_own_append(&self) -> Result<(), AppendError> {
-        self.epoch_to_append(true).map(|_| ())
-    }
-
-    fn epoch_to_append(&self, all_in_sync: bool) -> Result<LeaderEpoch, AppendError> {
+    /// The term and the leader epoch in which a batch would be appended now.
+    pub(crate) fn term_to_append(
+        &self,
+        term: Option<Term>,
+        needs_isr: bool,
+    ) -> Result<(Term, LeaderEpoch), AppendError> {
         match &*self.role.lock() {
-            Role::Other { .. } => Err(AppendError::NotLeader),
-            Role::Leader(leader) if all_in_sync && !leader.has_enough_in_sync() => Err(not_enough(leader)),
-            Role::Leader(leader) => Ok(leader.epoch()),
+            Role::Follower { .. } => Err(AppendError::NotLeader),
+            Role::Leader(current, _) if term.is_some_and(|term| term != *current) => Err(AppendError::NotLeader),
+            Role::Leader(_, leader) if needs_isr && !leader.has_enough_in_sync() => Err(not_enough(leader)),
+            Role::Leader(current, leader) => Ok((*current, leader.epoch())),
         }
     }
 }

@@ -46,7 +46,7 @@ impl Partition {
     /// Reads from an offset up to what the reader may see.
     pub(crate) fn read(&self, request: &ReadRequest) -> Result<Read, ReadError> {
         self.check_leader(request.current_leader_epoch)?;
-        self.check_divergence(request)?;
+        self.check_divergence(request.offset, request.last_fetched_epoch)?;
         let isolation = match request.isolation {
             Isolation::Uncommitted => storage::Isolation::HighWatermark,
             Isolation::Committed => storage::Isolation::LastStable,
@@ -62,6 +62,28 @@ impl Partition {
             last_stable_offset: read.last_stable_offset,
             log_start_offset: read.log_start_offset,
             aborted: committed.then_some(read.aborted),
+        })
+    }
+
+    /// Reads up to the log end for a follower whose position [`Partition::follower_fetched`] has checked.
+    pub(crate) fn read_for_follower(
+        &self,
+        epoch: LeaderEpoch,
+        offset: Offset,
+        max_bytes: u32,
+        at_least_one: bool,
+    ) -> Result<Read, ReadError> {
+        let read = self.log.read(offset, max_bytes, at_least_one, storage::Isolation::LogEnd);
+        // Checked after the read, so that the offsets are those of this epoch.
+        self.check_leader(epoch)?;
+        let read = read.inspect_err(|error| self.note_damage(error))?;
+        Ok(Read {
+            is_cut: read.slice.is_some() && read.next_offset < read.log_end_offset,
+            slice: read.slice,
+            high_watermark: read.high_watermark,
+            last_stable_offset: read.last_stable_offset,
+            log_start_offset: read.log_start_offset,
+            aborted: None,
         })
     }
 
@@ -84,15 +106,15 @@ impl Partition {
     }
 
     /// A reader that says in which epoch its last record was written has another log, if that epoch ended earlier here.
-    fn check_divergence(&self, request: &ReadRequest) -> Result<(), ReadError> {
-        if request.last_fetched_epoch == NO_EPOCH {
+    pub(super) fn check_divergence(&self, offset: Offset, last_fetched_epoch: LeaderEpoch) -> Result<(), ReadError> {
+        if last_fetched_epoch == NO_EPOCH {
             return Ok(());
         }
-        let end = self.log.epoch_end_offset(request.last_fetched_epoch)?;
-        match end.epoch {
-            NO_EPOCH => Err(ReadError::Refused(ErrorCode::OffsetOutOfRange)),
-            epoch if epoch == request.last_fetched_epoch && end.end_offset >= request.offset => Ok(()),
-            epoch => Err(ReadError::Diverging { epoch, end_offset: end.end_offset }),
+        match self.epoch_end(last_fetched_epoch)? {
+            (NO_EPOCH, _) => Err(ReadError::Refused(ErrorCode::OffsetOutOfRange)),
+            _ if offset < self.log_start() => Err(ReadError::Refused(ErrorCode::OffsetOutOfRange)),
+            (epoch, end_offset) if epoch == last_fetched_epoch && end_offset >= offset => Ok(()),
+            (epoch, end_offset) => Err(ReadError::Diverging { epoch, end_offset }),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The partitions of this node, by topic name and by topic id.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -28,6 +28,10 @@ impl Topic {
         self.partitions.load().get(usize::try_from(number).ok()?)?.clone()
     }
 
+    pub(crate) fn partition_exists(&self, number: i32) -> bool {
+        usize::try_from(number).is_ok_and(|index| self.partitions.load().get(index).is_some_and(Option::is_some))
+    }
+
     /// Is `flush.ms` or `flush.messages` set for it?
     pub(crate) fn has_flush_rule(&self) -> bool {
         let options = self.partitions.load().iter().flatten().next().map(|partition| partition.log().options());
@@ -36,6 +40,15 @@ impl Topic {
 
     pub(crate) fn partitions(&self) -> Vec<Arc<Partition>> {
         self.partitions.load().iter().flatten().cloned().collect()
+    }
+
+    /// Removes replicas that were reassigned to other brokers.
+    pub(crate) fn remove(&self, removed: &[Arc<Partition>]) {
+        let mut all = Vec::clone(&self.partitions.load());
+        for partition in removed {
+            all.get_mut(partition.number() as usize).map(Option::take);
+        }
+        self.partitions.store(Arc::new(all));
     }
 
     /// What is written to it, read from it and refused.
@@ -48,6 +61,8 @@ impl Topic {
 struct Index {
     by_name: HashMap<Arc<str>, Arc<Topic>, foldhash::fast::RandomState>,
     by_id: HashMap<Uuid, Arc<Topic>, foldhash::fast::RandomState>,
+    /// The same topics in a repeatable order.
+    ordered: BTreeMap<Uuid, Arc<Topic>>,
 }
 
 /// All partitions of the node.
@@ -68,7 +83,7 @@ impl Partitions {
     }
 
     pub(crate) fn topics(&self) -> Vec<Arc<Topic>> {
-        self.index.read().by_id.values().cloned().collect()
+        self.index.read().ordered.values().cloned().collect()
     }
 
     pub(crate) fn all(&self) -> Vec<Arc<Partition>> {
@@ -100,6 +115,7 @@ impl Partitions {
                 let topic = Arc::new(Topic { name: name.as_str().into(), id, partitions, counts });
                 index.by_name.insert(topic.name.clone(), topic.clone());
                 index.by_id.insert(id, topic.clone());
+                index.ordered.insert(id, topic.clone());
                 topic
             }
         };
@@ -118,6 +134,7 @@ impl Partitions {
     pub(crate) fn remove(&self, id: Uuid) -> Option<Arc<Topic>> {
         let mut index = self.index.write();
         let topic = index.by_id.remove(&id)?;
+        index.ordered.remove(&id);
         // A new topic may bear the name already.
         if index.by_name.get(topic.name()).is_some_and(|named| named.id == id) {
             index.by_name.remove(topic.name());

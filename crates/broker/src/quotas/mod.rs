@@ -7,10 +7,8 @@
 //! An answer is never held back: the client is told, and whoever does not listen is not heard. While nobody is limited in something, one
 //! atomic load is all that it costs. What clients used is kept in bounded memory (`usage.rs`).
 
-mod charge;
 mod connections;
 mod limits;
-mod mutations;
 mod rate;
 mod usage;
 
@@ -25,10 +23,8 @@ use metadata::{Changes, ClusterImage};
 use observe::Page;
 use types::Str;
 
-pub(crate) use charge::Charge;
 pub(crate) use connections::{Connections, Place};
 pub(crate) use limits::Client;
-pub(crate) use mutations::Mutations;
 
 use limits::Limits;
 use rate::Windows;
@@ -186,6 +182,57 @@ pub(crate) fn client(user: &str, client_id: &str) -> Client {
 
 fn bit(key: QuotaKey) -> u8 {
     1 << key as u8
+}
+
+impl Quotas {
+    /// Takes partitions off a client's credit: the pause that he owes, or, where he is refused, the one after which he may try again.
+    pub(crate) fn mutate(
+        &self,
+        client: &Client,
+        partitions: f64,
+        is_strict: bool,
+        now: Duration,
+    ) -> Result<Duration, Duration> {
+        let Some((usage, limit, shared)) = self.of(QuotaKey::ControllerMutationRate, client) else {
+            return Ok(Duration::ZERO);
+        };
+        usage.of(&shared, now, |used, windows| {
+            if is_strict && used.bucket.left(limit, now, windows) < 0.0 {
+                let pause = used.bucket.pause(limit, now, windows);
+                used.paused(pause, now, windows);
+                return Err(pause);
+            }
+            used.rate.record(partitions, now, windows);
+            used.bucket.take(partitions, limit, now, windows);
+            let debt = used.bucket.pause(limit, now, windows);
+            // It is not forgotten before the debt is paid; what is given back may shorten that.
+            used.last = now + debt;
+            if is_strict {
+                return Ok(Duration::ZERO);
+            }
+            used.paused(debt, now, windows);
+            Ok(debt)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{limited, seconds};
+    use super::*;
+
+    #[test]
+    fn who_is_in_debt_is_refused_until_it_is_paid_or_pauses() {
+        let quotas = limited(QuotaKey::ControllerMutationRate, 1.0);
+        let (strict, now) = (client("a", ""), seconds(10));
+        assert_eq!(quotas.mutate(&strict, 31.0, true, now), Ok(Duration::ZERO), "there is credit for eleven seconds");
+        assert_eq!(quotas.mutate(&strict, 1.0, true, now), Err(seconds(20)));
+        assert_eq!(quotas.mutate(&strict, 1.0, true, now + seconds(20)), Ok(Duration::ZERO));
+        let permissive = client("b", "");
+        assert_eq!(quotas.mutate(&permissive, 31.0, false, now), Ok(seconds(20)));
+        assert_eq!(quotas.mutate(&permissive, -31.0, false, now), Ok(Duration::ZERO));
+        assert_eq!(quotas.mutate(&permissive, 11.0, false, now), Ok(Duration::ZERO), "what was given back is credit");
+    }
 }
 
 #[cfg(test)]

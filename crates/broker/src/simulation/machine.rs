@@ -88,7 +88,7 @@ impl Machine {
 
     /// The partitions of the node, in the same order each time.
     pub(super) fn partitions(&self) -> Vec<Arc<Partition>> {
-        let mut partitions = self.node().map(|node| node.partitions.all()).unwrap_or_default();
+        let mut partitions = self.node().map(|node| node.broker().partitions.all()).unwrap_or_default();
         partitions.sort_by(|a, b| a.log().partition().cmp(b.log().partition()));
         partitions
     }
@@ -199,10 +199,10 @@ impl Machine {
 fn serve(run: &Run, network: &Network) {
     let node = &run.node;
     node.directories.remove_strays();
-    let (groups, transactions) = (node.groups.clone(), node.transactions.clone());
+    let (groups, transactions) = (node.broker().groups.clone(), node.broker().transactions.clone());
     tasks::spawn(async move { groups.keep_time().await });
     tasks::spawn(async move { transactions.keep_time().await });
-    tasks::spawn(node.markers.clone().run(run.stop.clone()));
+    tasks::spawn(node.broker().markers.clone().run(run.stop.clone()));
     let moving = node.directories.remove_leftovers();
     assert!(moving.iter().all(|(_, partitions)| partitions.is_empty()), "nothing moves here");
     let traffic = node.metrics.traffic("PLAINTEXT");

@@ -230,7 +230,7 @@ impl World {
         let Some(node) = self.machine.node() else { return };
         let mut history = self.history.lock();
         let prepared = [TransactionState::PrepareCommit, TransactionState::PrepareAbort];
-        let counts = node.transactions.count_by_state();
+        let counts = node.broker().transactions.count_by_state();
         if prepared.into_iter().any(|state| counts[state as usize] > 0) {
             history.sometimes(match why {
                 "power" => "the power went between a decision and its markers",
@@ -238,7 +238,7 @@ impl World {
             });
         }
         let rebalancing = [ConsumerGroupState::Assigning, ConsumerGroupState::Reconciling];
-        let census = node.groups.census();
+        let census = node.broker().groups.census();
         if rebalancing.into_iter().any(|state| census.consumer_in(state) > 0) {
             history.sometimes("a rebalance met a restart");
         }
@@ -304,7 +304,7 @@ impl World {
         history.check_rest();
         drop(history);
         let node = self.machine.node().expect("a node runs in peace");
-        if !node.groups.are_as_logged() || !node.transactions.are_as_logged() {
+        if !node.broker().groups.are_as_logged() || !node.broker().transactions.are_as_logged() {
             violated("X8: a coordinator does not know what its log says".to_owned());
         }
     }

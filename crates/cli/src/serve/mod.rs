@@ -19,7 +19,7 @@ use crate::output::terminal;
 /// A node that is told to stop before it is up may take so long to be up and stop cleanly.
 const LONGEST_START: Duration = Duration::from_secs(5);
 
-/// Start a node: broker and controller.
+/// Start a node: a broker, a controller, or both.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava serve                                   a node on localhost:9092, data in ./vltava-data
@@ -66,19 +66,26 @@ impl Serve {
             // Before the node says that it is up: whoever has heard that may stop it.
             let mut signals = StopSignals::listen()?;
             // On a task of its own, because a long recovery must not keep a signal waiting.
-            let mut starting = tokio::spawn(Server::start(options));
+            let (cancel, cancelled) = tokio::sync::oneshot::channel::<()>();
+            let mut starting = tokio::spawn(Server::start_unless(options, async { drop(cancelled.await) }));
             let server = tokio::select! {
-                server = &mut starting => server??,
-                () = signals.any() => {
-                    // It may have served somebody already, and stops cleanly then; unless that takes long, or somebody insists.
-                    tokio::select! {
-                        server = &mut starting => server??.stop().await.map_err(Failure::new)?,
-                        () = signals.any() => {}
-                        () = tokio::time::sleep(LONGEST_START) => {}
-                    }
-                    return Ok(());
-                }
-            };
+                           server = &mut starting => server??,
+                           () = signals.any() => {
+                               drop(cancel);
+            // It may have served somebody already, and stops cleanly then; unless that takes long, or somebody insists.
+                               tokio::select! {
+                                   server = &mut starting => {
+                                       if let Some(server) = server?? {
+                                           server.stop().await.map_err(Failure::new)?;
+                                       }
+                                   }
+                                   () = signals.any() => {}
+                                   () = tokio::time::sleep(LONGEST_START) => {}
+                               }
+                               return Ok(());
+                           }
+                       };
+            let Some(server) = server else { return Ok(()) };
             start_page::print(&server, &settings, &warnings);
             let stopped = until_stopped(&server, &mut signals).await;
             server.stop().await.map_err(Failure::new)?;

@@ -4,7 +4,7 @@
 //! [token] ── address ──lookup──▶ IPs ──TCP──▶ stream ──[TLS]──▶ transport ──ApiVersions──▶ versions ──[SASL]──▶ Connection
 //! ```
 //!
-//! Everything after TCP works on any stream of bytes ([`open`] is generic): TLS wraps the stream before [`open`], and the
+//! Everything after TCP works on any stream of bytes (`raw::Stream`): TLS wraps the stream before [`open`], and the
 //! authentication is a further exchange at the end of it, before anybody else gets the connection.
 
 use std::io;
@@ -12,17 +12,18 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::authenticate::{Newcomer, authenticate};
 use super::error::{ConnectError, ConnectFailure};
-use super::handshake::handshake;
+use super::handshake::{SOFTWARE_NAME, handshake};
 use super::login::{Exchange, Login};
+use super::raw::{RawConnection, Stream};
 use super::renewal::Renewal;
 use super::security::{Security, server_name};
+use super::versions::Versions;
 use super::{Connection, Peer};
 use crate::config::ClientConfig;
 
@@ -42,11 +43,17 @@ pub(crate) struct Dialer {
     pub(crate) kind: ServerKind,
     /// Made ready at the first connection.
     security: Arc<OnceLock<Result<Security, String>>>,
+    software_name: &'static str,
 }
 
 impl Dialer {
     pub(crate) fn new(config: Arc<ClientConfig>, kind: ServerKind) -> Dialer {
-        Dialer { config, kind, security: Arc::default() }
+        Dialer { config, kind, security: Arc::default(), software_name: SOFTWARE_NAME }
+    }
+
+    /// The same dialer with another client software name.
+    pub(super) fn named(self, software_name: &'static str) -> Dialer {
+        Dialer { software_name, ..self }
     }
 
     fn security(&self) -> Result<&Security, ConnectFailure> {
@@ -61,21 +68,34 @@ impl Dialer {
     }
 
     async fn reach(&self, peer: Peer, setup_timeout: Duration) -> Result<Connection, ConnectFailure> {
-        let security = self.security()?;
-        // A token may have to be fetched: no server waits for that.
-        let login = match &security.login {
-            Some(login) => Some((login.clone(), login.begin().await?)),
-            None => None,
-        };
-        let stream = self.tcp(&peer.address, setup_timeout).await?;
-        let Some(config) = &security.tls else {
-            return open(stream, peer, self.kind, &self.config, login).await;
-        };
-        let name = server_name(&peer.address)?;
+        let login = self.begin_login().await?;
+        let stream = self.transport(&peer.address, setup_timeout).await?;
+        open(stream, peer, self.kind, &self.config, login).await
+    }
+
+    /// Connects and authenticates, and leaves the stream to the caller.
+    pub(super) async fn connect_raw(&self, address: &str, setup: Duration) -> Result<RawConnection, ConnectFailure> {
+        let exchange = self.begin_login().await?.map(|(_, exchange)| exchange);
+        let stream = self.transport(address, setup).await?;
+        greet(stream, self.kind, &self.config, self.software_name, exchange).await
+    }
+
+    /// Fetches a token if the mechanism needs one. This comes first, so that no server waits for it.
+    async fn begin_login(&self) -> Result<Option<(Arc<Login>, Exchange)>, ConnectFailure> {
+        match &self.security()?.login {
+            Some(login) => Ok(Some((login.clone(), login.begin().await?))),
+            None => Ok(None),
+        }
+    }
+
+    async fn transport(&self, address: &str, setup_timeout: Duration) -> Result<Box<dyn Stream>, ConnectFailure> {
+        let stream = self.tcp(address, setup_timeout).await?;
+        let Some(config) = &self.security()?.tls else { return Ok(Box::new(stream)) };
+        let name = server_name(address)?;
         match timeout(self.config.request_timeout, TlsConnector::from(config.clone()).connect(name, stream)).await {
             Err(_) => Err(ConnectFailure::Silent(self.config.request_timeout)),
             Ok(Err(error)) => Err(tls_failure(&error)),
-            Ok(Ok(stream)) => open(stream, peer, self.kind, &self.config, login).await,
+            Ok(Ok(stream)) => Ok(Box::new(stream)),
         }
     }
 
@@ -104,35 +124,44 @@ impl Dialer {
 }
 
 /// Makes a stream of bytes a connection: asks what the server speaks, and starts the task that serves it.
-pub(super) async fn open<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
-    mut stream: S,
+pub(super) async fn open(
+    stream: Box<dyn Stream>,
     peer: Peer,
     kind: ServerKind,
     config: &ClientConfig,
     login: Option<(Arc<Login>, Exchange)>,
 ) -> Result<Connection, ConnectFailure> {
-    let first = handshake(&mut stream, &config.client_id);
-    let versions = match timeout(config.request_timeout, first).await {
-        Ok(answered) => answered?,
-        Err(_) => return Err(ConnectFailure::Silent(config.request_timeout)),
-    };
+    let (login, exchange) = login.unzip();
+    let raw = greet(stream, kind, config, SOFTWARE_NAME, exchange).await?;
+    let versions = Versions::new(&raw.api_versions);
+    let renewal =
+        login.zip(raw.session_lifetime).map(|(login, lifetime)| Renewal::new(login, &versions, config, lifetime));
+    Ok(Connection::start(raw.stream, peer, versions, config, renewal))
+}
+
+/// Sends ApiVersions, checks the kind of the server, and authenticates.
+async fn greet(
+    mut stream: Box<dyn Stream>,
+    kind: ServerKind,
+    config: &ClientConfig,
+    software_name: &'static str,
+    exchange: Option<Exchange>,
+) -> Result<RawConnection, ConnectFailure> {
+    let silent = |_| ConnectFailure::Silent(config.request_timeout);
+    let first = handshake(&mut stream, &config.client_id, software_name);
+    let api_versions = timeout(config.request_timeout, first).await.map_err(silent)??;
+    let versions = Versions::new(&api_versions);
     let is_broker = versions.served(wire::ApiKey::Metadata).is_some();
-    match kind {
-        ServerKind::Broker if !is_broker => Err(ConnectFailure::ControllerPort),
-        ServerKind::Controller if is_broker => Err(ConnectFailure::BrokerPort),
-        _ => {
-            let renewal = match login {
-                None => None,
-                Some((login, exchange)) => {
-                    let mut asker = Newcomer::new(&mut stream, &config.client_id);
-                    let done = timeout(config.request_timeout, authenticate(&mut asker, &versions, exchange)).await;
-                    let lifetime = done.map_err(|_| ConnectFailure::Silent(config.request_timeout))??;
-                    lifetime.map(|lifetime| Renewal::new(login, &versions, config, lifetime))
-                }
-            };
-            Ok(Connection::start(stream, peer, versions, config, renewal))
+    let session_lifetime = match (kind, exchange) {
+        (ServerKind::Broker, _) if !is_broker => return Err(ConnectFailure::ControllerPort),
+        (ServerKind::Controller, _) if is_broker => return Err(ConnectFailure::BrokerPort),
+        (_, None) => None,
+        (_, Some(exchange)) => {
+            let mut asker = Newcomer::new(&mut stream, &config.client_id);
+            timeout(config.request_timeout, authenticate(&mut asker, &versions, exchange)).await.map_err(silent)??
         }
-    }
+    };
+    Ok(RawConnection { stream, api_versions, session_lifetime })
 }
 
 /// What does not speak TLS is told apart from what speaks it and is not believed.

@@ -13,10 +13,9 @@ use wire::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
 
 use super::dial::tls_failure;
 use super::error::ConnectFailure;
-use super::versions::Versions;
 
 /// How this client calls itself (KIP-511).
-const SOFTWARE_NAME: &str = "vltava-client";
+pub(super) const SOFTWARE_NAME: &str = "vltava-client";
 /// A longer answer to ApiVersions is none.
 const MAX_ANSWER_BYTES: usize = 1 << 20;
 /// So much of what something else sent is shown.
@@ -26,19 +25,20 @@ const SHOWN_BYTES: usize = 32;
 pub(super) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     client_id: &str,
-) -> Result<Versions, ConnectFailure> {
+    software_name: &'static str,
+) -> Result<ApiVersionsResponse, ConnectFailure> {
     let newest = *ApiKey::ApiVersions.stable_versions().end();
-    let frame = ask(stream, client_id, newest, 0).await?;
+    let frame = ask(stream, client_id, software_name, newest, 0).await?;
     let version = if refused_version(&frame) { 0 } else { newest };
     let mut answer = read(frame, version, 0)?;
     if answer.error_code == ErrorCode::UnsupportedVersion.code() {
         let served = answer.api_keys.iter().find(|row| row.api_key == ApiKey::ApiVersions.code());
         let version = served.map_or(0, |row| row.max_version.min(newest));
-        let frame = ask(stream, client_id, version, 1).await?;
+        let frame = ask(stream, client_id, software_name, version, 1).await?;
         answer = read(frame, version, 1)?;
     }
     match ErrorCode::from_code(answer.error_code) {
-        ErrorCode::None => Ok(Versions::new(&answer)),
+        ErrorCode::None => Ok(answer),
         code => Err(ConnectFailure::Handshake(code)),
     }
 }
@@ -55,11 +55,12 @@ pub(crate) fn api_versions_request() -> ApiVersionsRequest {
 async fn ask<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     client_id: &str,
+    software_name: &'static str,
     version: i16,
     correlation: i32,
 ) -> Result<Bytes, ConnectFailure> {
-    let encoded = request_frame(correlation, Some(client_id), version, &api_versions_request())
-        .and_then(wire::Encoded::into_bytes);
+    let request = ApiVersionsRequest { client_software_name: software_name.into(), ..api_versions_request() };
+    let encoded = request_frame(correlation, Some(client_id), version, &request).and_then(wire::Encoded::into_bytes);
     let bytes = encoded.map_err(|error| ConnectFailure::Unreachable(error.to_string()))?;
     let failed = |error: io::Error| match error.kind() {
         io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => {
@@ -124,6 +125,7 @@ fn read(frame: Bytes, version: i16, correlation: i32) -> Result<ApiVersionsRespo
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::connection::Versions;
     use wire::api_versions_response::ApiKey as Row;
     use wire::frame::{decode_request_header, response_frame};
 
@@ -144,7 +146,7 @@ mod tests {
         };
         let (versions, ()) = tokio::join!(
             async {
-                let versions = handshake(&mut ours, "test").await;
+                let versions = handshake(&mut ours, "test", SOFTWARE_NAME).await.map(|answer| Versions::new(&answer));
                 drop(ours);
                 versions
             },

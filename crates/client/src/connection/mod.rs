@@ -11,6 +11,7 @@ mod inbox;
 mod login;
 mod outbox;
 mod patience;
+pub mod raw;
 mod renewal;
 mod security;
 mod task;

@@ -74,7 +74,15 @@ impl Log {
 
     /// The same by producer and sequence number.
     pub(super) fn note_refusal(&self, producer_id: i64, sequence: i32, error: &StorageError) {
-        if producer_id < 0 || sequence < 0 || !error.is_shortage() {
+        if error.is_shortage() {
+            self.note_rejected_batch(producer_id, sequence);
+        }
+    }
+
+    /// A batch was rejected with an error that its producer retries. If the log does not know the producer, it rejects
+    /// the later batches until this one arrives again.
+    pub fn note_rejected_batch(&self, producer_id: i64, sequence: i32) {
+        if producer_id < 0 || sequence < 0 {
             return;
         }
         let (now, mut lately) = (self.clock.monotonic(), self.refusals.lately.lock());

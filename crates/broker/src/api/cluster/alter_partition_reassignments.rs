@@ -10,7 +10,7 @@ use wire::alter_partition_reassignments_request::Topic;
 use wire::alter_partition_reassignments_response::{Partition, Response};
 use wire::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
 
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(
     context: Context,

@@ -14,7 +14,7 @@ use wire::alter_replica_log_dirs_response::{Partition, Result as Told};
 use wire::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
 
 use crate::moves;
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse {
     let allowed = context.allows(Operation::Alter, Resource::CLUSTER);
@@ -39,9 +39,9 @@ pub(crate) async fn handle(context: Context, request: AlterReplicaLogDirsRequest
 
 fn move_replica(context: &Context, target: Option<usize>, topic: &str, number: i32) -> ErrorCode {
     let Some(target) = target else { return ErrorCode::LogDirNotFound };
-    let partition = context.node.partitions.topic(topic).and_then(|topic| topic.partition(number));
+    let partition = context.node.broker().partitions.topic(topic).and_then(|topic| topic.partition(number));
     match partition {
         None => context.node.why_missing(topic, number),
-        Some(partition) => moves::begin(&context.node, &partition, target),
+        Some(partition) => moves::begin(&context.node.broker().moves, &partition, target),
     }
 }

@@ -10,7 +10,8 @@ use wire::api_versions_response::{ApiKey as Range, FinalizedFeature, SupportedFe
 use wire::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
 
 use crate::api::ROWS;
-use crate::router::{Context, Outcome};
+use crate::peers::{SOFTWARE_NAME, VLTAVA_TAG};
+use crate::request::{Context, Outcome};
 
 pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> ApiVersionsResponse {
     let version = context.version();
@@ -24,6 +25,10 @@ pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> Api
     }
     let finalized = context.node.cluster.finalized_features().into_iter();
     let supported = context.node.cluster.supported_features();
+    let mut unknown_tags = wire::UnknownTags::default();
+    if version >= 3 && request.client_software_name == SOFTWARE_NAME {
+        unknown_tags.push(VLTAVA_TAG, Default::default());
+    }
     ApiVersionsResponse {
         api_keys: ROWS
             .iter()
@@ -39,6 +44,7 @@ pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> Api
                 ..SupportedFeature::default()
             })
             .collect(),
+        unknown_tags,
         finalized_features_epoch: context.node.cluster.published_offset(),
         finalized_features: finalized
             .map(|(name, level)| FinalizedFeature {

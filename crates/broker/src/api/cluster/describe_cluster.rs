@@ -8,7 +8,7 @@ use types::ErrorCode;
 use wire::describe_cluster_response::Broker;
 use wire::{DescribeClusterRequest, DescribeClusterResponse};
 
-use crate::router::Context;
+use crate::request::Context;
 
 /// `endpoint_type` of brokers.
 const BROKERS: i8 = 1;
@@ -57,7 +57,7 @@ pub(crate) async fn handle(context: Context, request: DescribeClusterRequest) ->
     DescribeClusterResponse {
         endpoint_type: BROKERS,
         cluster_id: context.node.cluster_id.clone(),
-        controller_id: context.node.id,
+        controller_id: context.node.advertised_controller(),
         brokers: brokers.collect(),
         cluster_authorized_operations: operations,
         ..DescribeClusterResponse::default()
@@ -75,7 +75,7 @@ fn controllers(context: &Context) -> DescribeClusterResponse {
     DescribeClusterResponse {
         endpoint_type: CONTROLLERS,
         cluster_id: context.node.cluster_id.clone(),
-        controller_id: context.node.id,
+        controller_id: context.node.kraft.status().report().leader_id.unwrap_or(types::NO_NODE),
         brokers: controllers.collect(),
         cluster_authorized_operations: i32::MIN,
         ..DescribeClusterResponse::default()

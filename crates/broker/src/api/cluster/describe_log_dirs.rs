@@ -11,7 +11,7 @@ use types::{ErrorCode, Str};
 use wire::describe_log_dirs_response::{Partition, Result as Told, Topic};
 use wire::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
     if !context.allows(Operation::Describe, Resource::CLUSTER) {
@@ -23,7 +23,7 @@ pub(crate) async fn handle(context: Context, request: DescribeLogDirsRequest) ->
         topics.flat_map(|topic| topic.partitions.into_iter().map(move |number| (topic.topic.clone(), number))).collect()
     });
     let mut by_directory: BTreeMap<usize, BTreeMap<Str, Vec<Partition>>> = BTreeMap::new();
-    for partition in context.node.partitions.all() {
+    for partition in context.node.broker().partitions.all() {
         let key = (Str::from(partition.topic_name()), partition.number());
         if wanted.as_ref().is_some_and(|wanted| !wanted.contains(&key)) {
             continue;
@@ -39,7 +39,7 @@ pub(crate) async fn handle(context: Context, request: DescribeLogDirsRequest) ->
             by_directory.entry(directory).or_default().entry(key.0.clone()).or_default().push(told);
         };
         tell(partition.directory(), told);
-        if let Some(moving) = context.node.moves.under_way(&partition) {
+        if let Some(moving) = context.node.broker().moves.under_way(&partition) {
             let future = Partition {
                 partition_index: partition.number(),
                 partition_size: moving.progress.bytes() as i64,

@@ -10,7 +10,7 @@ use types::ErrorCode;
 use wire::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use wire::{ElectLeadersRequest, ElectLeadersResponse};
 
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: ElectLeadersRequest) -> ElectLeadersResponse {
     if !context.allows(Operation::Alter, Resource::CLUSTER) {

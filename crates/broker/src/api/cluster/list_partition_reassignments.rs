@@ -8,7 +8,7 @@ use types::ErrorCode;
 use wire::list_partition_reassignments_response::{Partition, Topic};
 use wire::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
 
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(
     context: Context,

@@ -5,7 +5,7 @@ use security::{Operation, Resource};
 use types::{ErrorCode, Str};
 use wire::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: UnregisterBrokerRequest) -> UnregisterBrokerResponse {
     let (code, message) = if !context.allows(Operation::Alter, Resource::CLUSTER) {

@@ -10,7 +10,7 @@ use types::{ErrorCode, Str};
 use wire::update_features_response::Result as Told;
 use wire::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
     if !context.allows(Operation::Alter, Resource::CLUSTER) {

@@ -11,14 +11,15 @@ use wire::{AlterConfigsRequest, AlterConfigsResponse};
 
 use super::refusal::{Refused, as_told, authorize, check_alterable, check_node};
 use super::trial;
-use crate::router::Context;
+use crate::request::Context;
 
-pub(crate) async fn handle(context: Context, request: AlterConfigsRequest) -> AlterConfigsResponse {
-    let mut asked = Vec::new();
+pub(crate) async fn handle(mut context: Context, request: AlterConfigsRequest) -> AlterConfigsResponse {
+    let (mut asked, mut to_forward, forwards) = (Vec::new(), Vec::new(), context.forwards());
     let mut responses: Vec<(Response, bool)> = Vec::with_capacity(request.resources.len());
     // Once, however often the node is named.
     let mut tried = None;
     for resource in request.resources {
+        let copy = forwards.then(|| resource.clone());
         let (kind, name) = (ResourceType(resource.resource_type), resource.resource_name);
         let configs = resource.configs.into_iter().map(|config| (config.name, config.value)).collect();
         let whole = ResourceConfigs { resource: ConfigResource { kind, name: name.clone() }, configs };
@@ -34,7 +35,16 @@ pub(crate) async fn handle(context: Context, request: AlterConfigsRequest) -> Al
         }
         let waits = allowed.is_ok();
         responses.push((told(kind, &name, allowed.err()), waits));
+        to_forward.extend(copy.filter(|_| waits));
         asked.extend(waits.then_some(whole));
+    }
+    let remote =
+        AlterConfigsRequest { resources: to_forward, validate_only: request.validate_only, ..Default::default() };
+    if !remote.resources.is_empty()
+        && let Some(mut response) = context.forward(&remote).await
+    {
+        response.responses.extend(responses.into_iter().filter(|(_, waits)| !waits).map(|(response, _)| response));
+        return response;
     }
     let mut results = Vec::new();
     let mut failure = ErrorCode::UnknownServerError;

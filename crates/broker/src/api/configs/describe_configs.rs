@@ -19,7 +19,7 @@ use super::refusal::{Refused, authorize};
 use crate::api::once::once;
 use crate::live_config::{LiveConfig, set_for};
 use crate::memory::NAMED_BYTES;
-use crate::router::Context;
+use crate::request::Context;
 
 /// About so many groups without settings of their own can be asked at once: any name is that of a group, and the answer is much longer than it.
 const UNSET_GROUPS: usize = 10_000;

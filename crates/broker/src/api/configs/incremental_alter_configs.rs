@@ -17,20 +17,21 @@ use wire::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
 use super::refusal::{Refused, as_told, authorize, check_alterable, check_node};
 use super::{loggers, trial};
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(
-    context: Context,
+    mut context: Context,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
     let mut count: HashMap<(i8, Str), usize> = HashMap::new();
     for resource in &request.resources {
         *count.entry((resource.resource_type, resource.resource_name.clone())).or_default() += 1;
     }
-    let mut asked = Vec::new();
+    let (mut asked, mut to_forward, forwards) = (Vec::new(), Vec::new(), context.forwards());
     let mut responses: Vec<(Response, bool)> = Vec::with_capacity(request.resources.len());
     for resource in request.resources {
         let (kind, name) = (resource.resource_type, resource.resource_name.clone());
+        let copy = forwards.then(|| resource.clone());
         let twice = count[&(kind, name.clone())] > 1;
         let result = if twice {
             Err((ErrorCode::InvalidRequest, "the resource is named more than once in the request".into()))
@@ -42,10 +43,22 @@ pub(crate) async fn handle(
         match result {
             Ok(changes) => {
                 responses.push((told(kind, &name, None), changes.is_some()));
+                to_forward.extend(copy.filter(|_| changes.is_some()));
                 asked.extend(changes);
             }
             Err(refused) => responses.push((told(kind, &name, Some(refused)), false)),
         }
+    }
+    let remote = IncrementalAlterConfigsRequest {
+        resources: to_forward,
+        validate_only: request.validate_only,
+        ..Default::default()
+    };
+    if !remote.resources.is_empty()
+        && let Some(mut response) = context.forward(&remote).await
+    {
+        response.responses.extend(responses.into_iter().filter(|(_, waits)| !waits).map(|(response, _)| response));
+        return response;
     }
     let mut results = Vec::new();
     let mut failure = ErrorCode::UnknownServerError;

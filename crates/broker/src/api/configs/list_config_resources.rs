@@ -9,7 +9,7 @@ use types::{ErrorCode, Str};
 use wire::list_config_resources_response::ConfigResource as Listed;
 use wire::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 
-use crate::router::Context;
+use crate::request::Context;
 
 const TYPES: [ResourceType; 5] = [
     ResourceType::TOPIC,

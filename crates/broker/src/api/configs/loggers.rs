@@ -12,7 +12,7 @@ use wire::describe_configs_response::Config;
 use wire::incremental_alter_configs_request::Resource as Altered;
 
 use super::refusal::{Refused, authorize};
-use crate::router::Context;
+use crate::request::Context;
 use metadata::controller::ConfigOperation;
 use metadata::image::ResourceType;
 

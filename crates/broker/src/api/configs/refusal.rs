@@ -5,7 +5,7 @@ use metadata::image::ResourceType;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
 
-use crate::router::Context;
+use crate::request::Context;
 
 /// Why a resource is refused: the code and words.
 pub(super) type Refused = (ErrorCode, Str);
@@ -40,7 +40,7 @@ pub(super) fn check_node(context: &Context, kind: ResourceType, name: &str) -> R
 
 /// What the controller has refused, as a broker says it: a setting of a node that does not fit is a request that does not.
 pub(super) fn as_told(context: &Context, kind: ResourceType, refusal: Refusal) -> Refused {
-    let is_of_node = kind == ResourceType::BROKER && !context.session.is_for_controllers();
+    let is_of_node = kind == ResourceType::BROKER && (context.is_forwarded() || !context.session.is_for_controllers());
     match refusal.code {
         ErrorCode::InvalidConfig if is_of_node => (ErrorCode::InvalidRequest, refusal.message),
         code => (code, refusal.message),

@@ -13,12 +13,12 @@ use types::ErrorCode;
 use super::refusal::Refused;
 use crate::authentication::Door;
 use crate::live_config::{in_file, set_for};
-use crate::router::Context;
+use crate::request::Context;
 use crate::tasks;
 
 /// Is this the node itself?
 pub(super) fn is_due(context: &Context, resource: &ConfigResource) -> bool {
-    *resource == ConfigResource::broker(context.node.id)
+    !context.is_forwarded() && *resource == ConfigResource::broker(context.node.id)
 }
 
 /// Tries these settings in place of all that the node has.
@@ -56,8 +56,6 @@ async fn of(context: &Context, doors: Vec<Arc<Door>>, own: BTreeMap<String, Stri
     if doors.is_empty() {
         return Ok(());
     }
-    // What follows on this connection must not reach the controller first.
-    let _postponed = context.session.postpone();
     let (node, aside) = (context.node.clone(), context.node.memory.work.aside().await);
     let tried = tasks::blocking(move || {
         let _aside = aside;

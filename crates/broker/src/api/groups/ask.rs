@@ -5,13 +5,13 @@ use metadata::features::GROUP_VERSION;
 use types::{CONSUMER_OFFSETS, ErrorCode};
 
 use crate::coordinator::Asked;
-use crate::router::Context;
+use crate::request::Context;
 
 /// Starts asking the coordinator of a group; what it decides is decided when this returns.
 pub(super) fn start(context: &Context, group_id: &str, command: Command) -> Result<Asked<GroupCoordinator>, ErrorCode> {
     let image = context.node.cluster.image();
     let partitions = image.topic(CONSUMER_OFFSETS).map(|topic| topic.partitions.len());
-    context.node.groups.ask(group_id, partitions, command)
+    context.node.broker().groups.ask(group_id, partitions, command)
 }
 
 /// Asks the coordinator of a group and waits for its answer.

@@ -16,7 +16,7 @@ use wire::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
 use super::ask;
 use crate::api::once::once;
 use crate::api::together::{AT_ONCE, together};
-use crate::router::Context;
+use crate::request::Context;
 
 /// How answers name the protocol of a member.
 const CLASSIC_MEMBER: i8 = 0;

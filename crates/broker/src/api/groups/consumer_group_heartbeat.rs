@@ -12,7 +12,7 @@ use wire::consumer_group_heartbeat_response::{Assignment, TopicPartition};
 use wire::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
 use super::{ask, heartbeat};
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatResponse {
     if !ask::serves_consumer_protocol(&context) {

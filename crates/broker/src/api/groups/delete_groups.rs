@@ -8,7 +8,7 @@ use wire::{DeleteGroupsRequest, DeleteGroupsResponse};
 
 use super::ask;
 use crate::api::together::{AT_ONCE, together};
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
     let mut results = Vec::with_capacity(request.groups_names.len());

@@ -12,7 +12,7 @@ use wire::{DescribeGroupsRequest, DescribeGroupsResponse};
 use super::ask;
 use crate::api::once::once;
 use crate::api::together::{AT_ONCE, together};
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
     let named = once(&request.groups, |group_id| group_id.as_str());

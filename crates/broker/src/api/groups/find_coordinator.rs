@@ -9,14 +9,15 @@ use types::{CONSUMER_OFFSETS, ErrorCode, Str, TRANSACTION_STATE};
 use wire::find_coordinator_response::Coordinator;
 use wire::{FindCoordinatorRequest, FindCoordinatorResponse};
 
-use crate::cluster::AutoCreate;
+use crate::api::topics::auto_create::auto_create;
 use crate::coordinator::partition_of;
-use crate::router::Context;
+use crate::request::Context;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 
 pub(crate) async fn handle(context: Context, request: FindCoordinatorRequest) -> FindCoordinatorResponse {
+    context.node.lost_brokers.await_failover().await;
     if context.version() >= 4 {
         let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());
         for key in request.coordinator_keys {
@@ -64,13 +65,13 @@ async fn look_up(context: &Context, key_type: i8, key: &str) -> Result<Place, (E
     };
     let node = &context.node;
     if node.cluster.image().topic(topic).is_none() {
-        let wanted = match topic {
-            TRANSACTION_STATE => AutoCreate::transaction_state(node),
-            _ => AutoCreate::consumer_offsets(node),
-        };
-        let code = node.cluster.auto_create(wanted).await;
-        if !code.is_none() && code != ErrorCode::TopicAlreadyExists {
-            tracing::warn!(topic, %code, "the topic of coordinators cannot be created");
+        let code = auto_create(context, topic).await;
+        if !code.is_none() {
+            static LINE: observe::Seldom = observe::Seldom::new();
+            LINE.say(
+                node.clock.monotonic(),
+                |left_out| tracing::warn!(topic, %code, left_out, "the topic of coordinators cannot be created"),
+            );
             return Err((ErrorCode::CoordinatorNotAvailable, "the topic of the coordinators cannot be created"));
         }
     }

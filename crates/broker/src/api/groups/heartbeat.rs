@@ -13,7 +13,7 @@ use types::{ErrorCode, Str};
 use wire::{HeartbeatRequest, HeartbeatResponse};
 
 use super::ask;
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: HeartbeatRequest) -> HeartbeatResponse {
     let code = beat(&context, request).await;

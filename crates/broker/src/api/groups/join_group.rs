@@ -11,7 +11,7 @@ use wire::join_group_response::Member;
 use wire::{JoinGroupRequest, JoinGroupResponse};
 
 use super::ask;
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: JoinGroupRequest) -> JoinGroupResponse {
     if !context.allows(Operation::Read, Resource::group(&request.group_id)) {

@@ -9,7 +9,7 @@ use wire::leave_group_response::Member;
 use wire::{LeaveGroupRequest, LeaveGroupResponse};
 
 use super::ask;
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: LeaveGroupRequest) -> LeaveGroupResponse {
     if !context.allows(Operation::Read, Resource::group(&request.group_id)) {

@@ -9,11 +9,11 @@ use types::{ErrorCode, Str};
 use wire::list_groups_response::Group;
 use wire::{ListGroupsRequest, ListGroupsResponse};
 
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: ListGroupsRequest) -> ListGroupsResponse {
     let command = Command::List(ListGroups { states: request.states_filter, types: request.types_filter });
-    let (answers, loading) = context.node.groups.ask_all(command).await;
+    let (answers, loading) = context.node.broker().groups.ask_all(command).await;
     let mut error = if loading { ErrorCode::CoordinatorLoadInProgress } else { ErrorCode::None };
     let mut groups = Vec::new();
     for answer in answers {

@@ -14,7 +14,7 @@ use wire::offset_commit_response::{Partition, Topic};
 use wire::{OffsetCommitRequest, OffsetCommitResponse};
 
 use super::ask;
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: OffsetCommitRequest) -> OffsetCommitResponse {
     let allowed = context.allows(Operation::Read, Resource::group(&request.group_id));

@@ -12,7 +12,7 @@ use wire::offset_delete_response::{Partition, Topic};
 use wire::{OffsetDeleteRequest, OffsetDeleteResponse};
 
 use super::ask;
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
     if !context.allows(Operation::Delete, Resource::group(&request.group_id)) {

@@ -16,7 +16,7 @@ use wire::{OffsetFetchRequest, OffsetFetchResponse};
 use super::ask;
 use crate::api::once::{Seen, once};
 use crate::api::together::{AT_ONCE, together};
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: OffsetFetchRequest) -> OffsetFetchResponse {
     if context.version() >= 8 {

@@ -9,7 +9,7 @@ use types::ErrorCode;
 use wire::{SyncGroupRequest, SyncGroupResponse};
 
 use super::ask;
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: SyncGroupRequest) -> SyncGroupResponse {
     if !context.allows(Operation::Read, Resource::group(&request.group_id)) {

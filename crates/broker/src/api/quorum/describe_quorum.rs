@@ -8,7 +8,7 @@ use security::{Operation, Resource};
 use types::ErrorCode;
 use wire::{DescribeQuorumRequest, DescribeQuorumResponse};
 
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
     if !context.allows(Operation::Describe, Resource::CLUSTER) {
@@ -17,7 +17,7 @@ pub(crate) async fn handle(context: Context, request: DescribeQuorumRequest) -> 
     if !Status::is_asked_by(&request) {
         return Status::refused(ErrorCode::UnknownTopicOrPartition);
     }
-    match context.node.cluster.ask_quorum(context.session.listener(), Request::DescribeQuorum).await {
+    match context.node.kraft.ask_quorum(context.session.listener(), Request::DescribeQuorum).await {
         Ok(Response::DescribeQuorum(status)) => status.to_wire(context.version()),
         Ok(_) => Status::refused(ErrorCode::UnknownServerError),
         Err(code) => Status::refused(code),

@@ -3,6 +3,7 @@
 //! Behaviour: −1 means the high watermark; an offset beyond it or negative is OFFSET_OUT_OF_RANGE; one at or before the log
 //! start changes nothing. A topic whose cleanup policy is `compact` alone refuses with POLICY_VIOLATION. The answer carries
 //! the new low watermark, and is sent when the log starts are on the disk: what was deleted does not come back after a crash.
+//! It also waits until the followers in the ISR have moved their log starts, for at most the request's timeout.
 //! Segments that hold nothing else go at once. Authorization: Delete on each topic.
 
 use std::sync::Arc;
@@ -14,14 +15,14 @@ use wire::{DeleteRecordsRequest, DeleteRecordsResponse};
 
 use crate::node::Node;
 use crate::partition::Partition;
-use crate::router::Context;
+use crate::request::Context;
 use crate::tasks;
 
 pub(crate) async fn handle(context: Context, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
-    let mut changed = Vec::new();
+    let (mut changed, deadline) = (Vec::new(), context.node.deadline_in(request.timeout_ms));
     let topics = request.topics.into_iter().map(|topic| {
         let allowed = context.allows(Operation::Delete, Resource::topic(&topic.name));
-        let found = context.node.partitions.topic(&topic.name);
+        let found = context.node.broker().partitions.topic(&topic.name);
         let partitions = topic.partitions.into_iter().map(|asked| {
             let partition = found.as_ref().and_then(|topic| topic.partition(asked.partition_index));
             let result = match partition {
@@ -61,14 +62,28 @@ pub(crate) async fn handle(context: Context, request: DeleteRecordsRequest) -> D
             }
         }
     }
+    await_followers(&context.node, &mut response, deadline).await;
     response
+}
+
+async fn await_followers(node: &Node, response: &mut DeleteRecordsResponse, deadline: tokio::time::Instant) {
+    for topic in &mut response.topics {
+        let Some(found) = node.broker().partitions.topic(&topic.name) else { continue };
+        for answer in topic.partitions.iter_mut().filter(|answer| answer.error_code == ErrorCode::None.code()) {
+            let Some(partition) = found.partition(answer.partition_index) else { continue };
+            let code = partition.deleted_on_followers(answer.low_watermark, deadline).await;
+            if !code.is_none() {
+                (answer.error_code, answer.low_watermark) = (code.code(), NO_OFFSET);
+            }
+        }
+    }
 }
 
 /// Makes the new log starts durable and lets go of the segments before them. Gives back the partitions whose start could not be
 /// written; other directories than theirs are left alone.
 fn settle(node: &Node, changed: &[Arc<Partition>]) -> Vec<TopicPartition> {
     let mut failed = Vec::new();
-    for (directory, logs) in node.directories.grouped(&node.partitions.all()) {
+    for (directory, logs) in node.directories.grouped(&node.broker().partitions.all()) {
         let here = |partition: &&Arc<Partition>| logs.iter().any(|log| Arc::ptr_eq(log, partition.log()));
         let concerned: Vec<_> = changed.iter().filter(here).collect();
         if concerned.is_empty() {

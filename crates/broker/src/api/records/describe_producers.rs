@@ -8,13 +8,13 @@ use wire::describe_producers_response::{ActiveProducer, Partition, Topic};
 use wire::{DescribeProducersRequest, DescribeProducersResponse};
 
 use crate::api::once::Seen;
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: DescribeProducersRequest) -> DescribeProducersResponse {
     let mut seen = Seen::default();
     let topics = request.topics.into_iter().map(|topic| {
         let allowed = context.allows(Operation::Read, Resource::topic(&topic.name));
-        let found = context.node.partitions.topic(&topic.name);
+        let found = context.node.broker().partitions.topic(&topic.name);
         let seen = seen.of(topic.name.clone());
         let numbers = topic.partition_indexes.into_iter().filter(|number| seen.insert(*number));
         let partitions = numbers.map(|number| {

@@ -6,7 +6,8 @@
 //! What exceeds the client's quota is withheld: the answer is empty, and the client pauses.
 //! Version notes: 7+ sessions (KIP-227); 9+ leader epochs are checked; 12+ divergence is told; 13+ topics by id.
 //! Authorization: Read on each topic; ClusterAction on the cluster for replicas.
-//! Skipped: reading from followers; this node is every partition's leader.
+//! Fetches of followers are in `replica_fetch.rs`, and fetches of the metadata log in `quorum/fetch.rs`.
+//! Skipped: consumers that read from followers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,22 +17,23 @@ use metadata::image::QuotaKey;
 use observe::Seldom;
 use runtime::FileSlice;
 use security::{Operation, Resource};
-use types::{ErrorCode, NO_EPOCH, NO_OFFSET};
+use types::{ErrorCode, NO_OFFSET};
 use wire::fetch_response::{AbortedTransaction, CurrentLeader, DivergingEpoch, Partition as Answer, Response};
 use wire::{FetchRequest, FetchResponse, Records};
 
-use super::fetch_session::{FetchContext, PartitionRef, SessionRequest, Told, TopicRef, Wanted};
+use super::{leader_hints, replica_fetch};
+use crate::fetch_sessions::{FetchContext, PartitionRef, SessionRequest, Told, TopicRef, Wanted};
 use crate::metrics::TopicCounts;
 use crate::node::Node;
 use crate::partition::{Isolation, Partition, Partitions, Read, ReadError, ReadRequest, Topic, Waiter};
 use crate::quotas::{Fetched, client};
-use crate::router::{Context, Outcome};
+use crate::request::{Context, Outcome};
 use crate::tasks;
 
 /// Slices up to this size are copied: one write for the whole answer costs less than one `sendfile` for each.
 const COPY_UP_TO: u32 = 16 * 1024;
 /// Nobody waits longer for records, whatever he asks for: the answer is empty then, and the client asks again.
-const LONGEST_WAIT: Duration = Duration::from_secs(5 * 60);
+pub(super) const LONGEST_WAIT: Duration = Duration::from_secs(5 * 60);
 
 /// A request may name so many partitions, and twice those that there are: an entry takes many times its bytes in memory.
 const NAMED_PARTITIONS: usize = 100_000;
@@ -43,6 +45,9 @@ const ALWAYS_WAITS: usize = 100;
 const NO_ROOM_TO_WAIT: Duration = Duration::from_millis(100);
 
 pub(crate) async fn handle(context: Context, mut request: FetchRequest) -> Outcome<FetchResponse> {
+    if context.session.is_for_controllers() {
+        return Box::pin(crate::api::quorum::fetch::handle(context, request)).await;
+    }
     let node = context.node.clone();
     let uses_ids = context.version() >= 13;
     if names_too_many(&context, &request) {
@@ -55,7 +60,9 @@ pub(crate) async fn handle(context: Context, mut request: FetchRequest) -> Outco
     }
     let from = match request.replica_id.max(request.replica_state.replica_id) {
         ..0 => Who::Consumer,
-        _ if context.allows(Operation::ClusterAction, Resource::CLUSTER) => Who::Replica,
+        _ if context.allows(Operation::ClusterAction, Resource::CLUSTER) => {
+            return Box::pin(replica_fetch::handle(context, request)).await;
+        }
         _ => Who::Stranger,
     };
     let asked = SessionRequest {
@@ -65,7 +72,7 @@ pub(crate) async fn handle(context: Context, mut request: FetchRequest) -> Outco
         partitions: wanted(&request, uses_ids),
         forgotten: std::mem::take(&mut request.forgotten_topics_data),
     };
-    let placed = match node.fetch_sessions.place(asked, node.clock.monotonic()) {
+    let placed = match node.broker().fetch_sessions.place(asked, node.clock.monotonic()) {
         Ok(placed) => placed,
         Err(code) => return top_error(code).into(),
     };
@@ -73,7 +80,7 @@ pub(crate) async fn handle(context: Context, mut request: FetchRequest) -> Outco
         FetchContext::Sessionless(partitions) | FetchContext::Full(partitions) => partitions,
         FetchContext::Incremental(_, partitions) => partitions,
     };
-    let limited = context.principal().filter(|_| from != Who::Replica && node.quotas.limit(QuotaKey::ConsumerByteRate));
+    let limited = context.principal().filter(|_| node.quotas.limit(QuotaKey::ConsumerByteRate));
     let limited = limited.map(|principal| client(principal.name(), context.client_id()));
     let room = limited.as_ref().map_or(u32::MAX, |client| node.quotas.fetch_room(client));
     let reader = Reader {
@@ -90,13 +97,13 @@ pub(crate) async fn handle(context: Context, mut request: FetchRequest) -> Outco
         return Outcome::Respond(no_news(&placed)).and_pause(pause);
     };
     let Some(client) = limited else {
-        reader.count(&node.partitions, &results);
+        reader.count(&node.broker().partitions, &results);
         return answer(&context, placed, results, uses_ids);
     };
     let bytes = results.iter().map(Found::length).sum();
     match node.quotas.fetched(&client, bytes, node.clock.monotonic()) {
         Fetched::Told(pause) => {
-            reader.count(&node.partitions, &results);
+            reader.count(&node.broker().partitions, &results);
             answer(&context, placed, results, uses_ids).and_pause(pause)
         }
         Fetched::Withheld(pause) => Outcome::Respond(no_news(&placed)).and_pause(pause),
@@ -113,17 +120,16 @@ fn no_news(placed: &FetchContext) -> FetchResponse {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Who {
     Consumer,
-    /// Another node.
-    Replica,
+
     /// Somebody who says that he is another node, and may not.
     Stranger,
 }
 
-fn top_error(code: ErrorCode) -> FetchResponse {
+pub(super) fn top_error(code: ErrorCode) -> FetchResponse {
     FetchResponse { error_code: code.code(), ..FetchResponse::default() }
 }
 
-fn wanted(request: &FetchRequest, uses_ids: bool) -> Vec<(PartitionRef, Wanted)> {
+pub(super) fn wanted(request: &FetchRequest, uses_ids: bool) -> Vec<(PartitionRef, Wanted)> {
     let topics = request.topics.iter().flat_map(|topic| {
         let name = if uses_ids { TopicRef::Id(topic.topic_id) } else { TopicRef::Name(topic.topic.detached()) };
         topic.partitions.iter().map(move |partition| {
@@ -151,6 +157,10 @@ fn wanted(request: &FetchRequest, uses_ids: bool) -> Vec<(PartitionRef, Wanted)>
 
 fn names_too_many(context: &Context, request: &FetchRequest) -> bool {
     let named: usize = request.topics.iter().map(|topic| topic.partitions.len()).sum();
+    are_too_many(context, named)
+}
+
+pub(super) fn are_too_many(context: &Context, named: usize) -> bool {
     named > NAMED_PARTITIONS && named - NAMED_PARTITIONS > 2 * context.node.cluster.image().partition_count()
 }
 
@@ -163,7 +173,7 @@ struct Target {
 }
 
 fn target(context: &Context, (topic, number): &PartitionRef, wanted: &Wanted, from: Who) -> Target {
-    let partitions = &context.node.partitions;
+    let partitions = &context.node.broker().partitions;
     let (found, unknown) = match topic {
         TopicRef::Id(id) => (partitions.topic_by_id(*id), ErrorCode::UnknownTopicId),
         TopicRef::Name(name) => (partitions.topic(name), ErrorCode::UnknownTopicOrPartition),
@@ -178,7 +188,7 @@ fn target(context: &Context, (topic, number): &PartitionRef, wanted: &Wanted, fr
     };
     let is_denied = match from {
         Who::Consumer => !context.allows(Operation::Read, Resource::topic(name)),
-        Who::Replica => false,
+
         Who::Stranger => true,
     };
     let partition = if is_denied {
@@ -186,27 +196,32 @@ fn target(context: &Context, (topic, number): &PartitionRef, wanted: &Wanted, fr
     } else {
         found.as_ref().ok_or(unknown).and_then(|topic| {
             let missing = || context.node.why_unreadable(topic.name(), *number);
-            let partition = topic.partition(*number).ok_or_else(missing)?;
-            // A node that holds no replica of the partition is told to look for its place again.
-            match from {
-                Who::Replica if wanted.current_leader_epoch == NO_EPOCH => Err(ErrorCode::NotLeaderOrFollower),
-                Who::Replica => Err(ErrorCode::UnknownLeaderEpoch),
-                _ => Ok(partition),
-            }
+            topic.partition(*number).ok_or_else(missing)
         })
     };
     Target { found: partition, wanted: wanted.clone(), topic: found }
 }
 
-enum Found {
+pub(super) enum Found {
     Data(Read),
     Failed(ErrorCode, Option<(i32, i32)>),
     Diverging(i32, i64),
 }
 
 impl Found {
+    pub(super) fn of(read: Result<Read, ReadError>, partition: Option<&Partition>) -> Found {
+        match read {
+            Ok(read) => Found::Data(read),
+            Err(ReadError::Diverging { epoch, end_offset }) => Found::Diverging(epoch, end_offset),
+            Err(ReadError::Refused(code)) => {
+                let moved = matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch);
+                Found::Failed(code, partition.filter(|_| moved).map(Partition::current_leader))
+            }
+        }
+    }
+
     /// Bytes of records.
-    fn length(&self) -> usize {
+    pub(super) fn length(&self) -> usize {
         match self {
             Found::Data(read) => read.slice.as_ref().map_or(0, |slice| slice.length as usize),
             Found::Failed(..) | Found::Diverging(..) => 0,
@@ -292,7 +307,7 @@ impl Reader {
                         current_leader_epoch: wanted.current_leader_epoch,
                         last_fetched_epoch: wanted.last_fetched_epoch,
                     };
-                    read_one(partition, &request)
+                    Found::of(partition.read(&request), Some(partition))
                 }
             };
             match &result {
@@ -310,25 +325,18 @@ impl Reader {
     }
 }
 
-fn read_one(partition: &Partition, request: &ReadRequest) -> Found {
-    match partition.read(request) {
-        Ok(read) => Found::Data(read),
-        Err(ReadError::Diverging { epoch, end_offset }) => Found::Diverging(epoch, end_offset),
-        Err(ReadError::Refused(code)) => {
-            let moved = matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch);
-            Found::Failed(code, moved.then(|| partition.current_leader()))
-        }
-    }
-}
-
 /// The data of an answer: what goes out by file, in the order of the deferred records.
-struct Slices {
-    deferred: Vec<FileSlice>,
+pub(super) struct Slices {
+    pub(super) deferred: Vec<FileSlice>,
     /// So many more bytes may be copied.
     room: usize,
 }
 
 impl Slices {
+    pub(super) fn of(node: &Node) -> Slices {
+        Slices { deferred: Vec::new(), room: node.memory.work.usual().bytes() / 2 }
+    }
+
     fn records(&mut self, slice: Option<FileSlice>) -> Result<Records, ErrorCode> {
         let Some(slice) = slice else { return Ok(Records::default()) };
         if slice.length <= COPY_UP_TO && slice.length as usize <= self.room {
@@ -349,7 +357,7 @@ impl Slices {
 
 fn answer(context: &Context, placed: FetchContext, results: Vec<Found>, uses_ids: bool) -> Outcome<FetchResponse> {
     let node = &context.node;
-    let mut slices = Slices { deferred: Vec::new(), room: node.memory.work.usual().bytes() / 2 };
+    let mut slices = Slices::of(node);
     let mut session_id = 0;
     let mut answers: Vec<(PartitionRef, Answer)> = Vec::with_capacity(results.len());
     match placed {
@@ -367,7 +375,7 @@ fn answer(context: &Context, placed: FetchContext, results: Vec<Found>, uses_ids
                 begun.push((partition.clone(), wanted, told.unwrap_or(untold)));
                 answers.push((partition, answer));
             }
-            session_id = node.fetch_sessions.begin(uses_ids, begun, node.clock.monotonic());
+            session_id = node.broker().fetch_sessions.begin(uses_ids, begun, node.clock.monotonic());
         }
         FetchContext::Incremental(session, partitions) => {
             session_id = session.id();
@@ -386,7 +394,8 @@ fn answer(context: &Context, placed: FetchContext, results: Vec<Found>, uses_ids
             session.move_to_end(&gave);
         }
     }
-    let response = FetchResponse { session_id, responses: by_topic(answers), ..FetchResponse::default() };
+    let mut response = FetchResponse { session_id, responses: by_topic(answers), ..FetchResponse::default() };
+    leader_hints::add_to_fetch(context, &mut response);
     Outcome::RespondWith(response, slices.deferred)
 }
 
@@ -401,7 +410,7 @@ fn told(result: &Found) -> Option<Told> {
     }
 }
 
-fn partition_answer(number: i32, result: Found, slices: &mut Slices) -> (Answer, Option<Told>) {
+pub(super) fn partition_answer(number: i32, result: Found, slices: &mut Slices) -> (Answer, Option<Told>) {
     let told = told(&result);
     let answer = match result {
         Found::Data(read) => match slices.records(read.slice) {
@@ -452,7 +461,7 @@ fn failed(number: i32, code: ErrorCode, leader: Option<(i32, i32)>) -> Answer {
 }
 
 /// Answers of one topic stand together, topics in the order in which they first appear.
-fn by_topic(answers: Vec<(PartitionRef, Answer)>) -> Vec<Response> {
+pub(super) fn by_topic(answers: Vec<(PartitionRef, Answer)>) -> Vec<Response> {
     let mut places: HashMap<TopicRef, usize> = HashMap::new();
     let mut responses: Vec<Response> = Vec::new();
     for ((topic, _), answer) in answers {

@@ -5,7 +5,7 @@
 //! remote storage −4 is the log start, −5 and −6 have no answer (−1). A timestamp gives the first record that is not
 //! older, looked for inside compressed batches. A special timestamp that the version does not know: UNSUPPORTED_VERSION.
 //! Version notes: 4+ leader epochs are checked and told. A partition that is named twice: INVALID_REQUEST.
-//! Authorization: Describe on each topic.
+//! Authorization: Describe on each topic, or ClusterAction on the cluster for a follower.
 
 use security::{Operation, Resource};
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_OFFSET, NO_TIMESTAMP, Offset, TimestampMs};
@@ -15,7 +15,7 @@ use wire::{ListOffsetsRequest, ListOffsetsResponse};
 
 use crate::api::once::Seen;
 use crate::partition::{Isolation, Partition};
-use crate::router::Context;
+use crate::request::Context;
 
 const LATEST: TimestampMs = -1;
 const EARLIEST: TimestampMs = -2;
@@ -28,11 +28,12 @@ const CONSUMER: i32 = -1;
 
 pub(crate) async fn handle(context: Context, request: ListOffsetsRequest) -> ListOffsetsResponse {
     let isolation = if request.isolation_level == 1 { Isolation::Committed } else { Isolation::Uncommitted };
+    let is_follower = request.replica_id >= 0 && context.would_allow(Operation::ClusterAction, Resource::CLUSTER);
     let mut seen = Seen::default();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
-        let allowed = context.allows(Operation::Describe, Resource::topic(&topic.name));
-        let found = context.node.partitions.topic(&topic.name);
+        let allowed = is_follower || context.allows(Operation::Describe, Resource::topic(&topic.name));
+        let found = context.node.broker().partitions.topic(&topic.name);
         let seen = seen.of(topic.name.clone());
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for asked in topic.partitions {

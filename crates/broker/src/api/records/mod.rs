@@ -3,8 +3,9 @@
 pub(crate) mod delete_records;
 pub(crate) mod describe_producers;
 pub(crate) mod fetch;
-pub(crate) mod fetch_session;
+mod leader_hints;
 pub(crate) mod list_offsets;
 pub(crate) mod offset_for_leader_epoch;
 pub(crate) mod produce;
 mod produce_transaction;
+mod replica_fetch;

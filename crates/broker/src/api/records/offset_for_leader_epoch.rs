@@ -9,20 +9,20 @@ use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_OFFSET, Offset};
 use wire::offset_for_leader_epoch_response::{Partition, Topic};
 use wire::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
     let node = context.would_allow(Operation::ClusterAction, Resource::CLUSTER);
     let topics = request.topics.into_iter().map(|topic| {
         let allowed = node || context.allows(Operation::Describe, Resource::topic(&topic.topic));
-        let found = context.node.partitions.topic(&topic.topic);
+        let found = context.node.broker().partitions.topic(&topic.topic);
         let partitions = topic.partitions.into_iter().map(|asked| {
             let partition = found.as_ref().and_then(|topic| topic.partition(asked.partition));
             let result = if allowed {
                 let missing = || context.node.why_missing(&topic.topic, asked.partition);
                 partition.ok_or_else(missing).and_then(|partition| {
                     partition.check_leader(asked.current_leader_epoch)?;
-                    Ok(partition.epoch_end(asked.leader_epoch))
+                    partition.epoch_end(asked.leader_epoch)
                 })
             } else {
                 Err(ErrorCode::TopicAuthorizationFailed)

@@ -15,14 +15,15 @@ use batch::BatchError;
 use observe::Seldom;
 use security::Operation;
 use storage::{StorageError, VerificationGuard};
-use types::{ErrorCode, NO_OFFSET, NO_TIMESTAMP, Offset};
+use types::{ErrorCode, NO_OFFSET, NO_TIMESTAMP};
 use wire::produce_request::{PartitionData, TopicData};
 use wire::produce_response::{CurrentLeader, PartitionResponse, RecordError, Response};
 use wire::{ProduceRequest, ProduceResponse, Records};
 
+use super::leader_hints;
 use super::produce_transaction::{self, Verified};
-use crate::partition::{AppendError, Partition, ProduceFrom, QueuedBatch, Topic};
-use crate::router::{Context, Outcome};
+use crate::partition::{AppendError, Partition, ProduceFrom, QueuedBatch, Topic, Unacknowledged};
+use crate::request::{Context, Outcome};
 
 /// Kafka's own tools use this client id where they may write to internal topics.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
@@ -49,14 +50,17 @@ struct Waiting {
     topic: usize,
     partition: usize,
     on: Arc<Partition>,
-    end: Offset,
-    /// All in-sync replicas must have them.
-    replicas: bool,
-    /// They must be on this node's disk.
-    disk: bool,
+    records: Unacknowledged,
 }
 
 pub(crate) async fn handle(mut context: Context, request: ProduceRequest) -> Outcome<ProduceResponse> {
+    // While this waits before it appends, no later request of the connection starts.
+    let session = context.session.clone();
+    let mut postponed = None;
+    if context.node.broker().handing_over.get() {
+        postponed = Some(session.postpone());
+        Box::pin(context.node.broker().handing_over.wait_for(|is_on| !is_on)).await;
+    }
     let from = ProduceFrom {
         acks: request.acks,
         allows_zstd: context.version() >= ZSTD_SINCE,
@@ -67,14 +71,16 @@ pub(crate) async fn handle(mut context: Context, request: ProduceRequest) -> Out
     let mut verified = Verified::default();
     if produce_transaction::is_transactional(&request) {
         // Waits are boxed: their state would be allocated and copied for every request that has none.
-        match Box::pin(produce_transaction::verify(&context, &request, &doors)).await {
+        match Box::pin(produce_transaction::verify(&context, &request, &doors, || postponed = Some(session.postpone())))
+            .await
+        {
             Ok(found) => verified = found,
             Err(code) => doors.iter_mut().for_each(|door| *door = Err(code)),
         }
     }
     let mut queue = Queue::of(&context, request, doors, &verified, &from);
-    if verified.has_waited() {
-        // The others of its connection did not wait for it: nobody comes by to write what it has queued.
+    if let Some(_postponed) = postponed {
+        // The connection has settled its other requests long ago, so this one writes what it has queued.
         queue.placed.iter().for_each(|placed| placed.on.write_queued(context.session.readers()));
     } else if !queue.placed.is_empty() {
         queue.placed.iter().for_each(|placed| context.session.has_queued_on(&placed.on));
@@ -93,7 +99,9 @@ pub(crate) async fn handle(mut context: Context, request: ProduceRequest) -> Out
         responses.iter_mut().for_each(|topic| topic.name = topic.name.detached());
         Box::pin(wait_until_safe(&context, waiting, timeout_ms, &mut responses)).await;
     }
-    Outcome::Respond(ProduceResponse { responses, ..ProduceResponse::default() })
+    let mut response = ProduceResponse { responses, ..ProduceResponse::default() };
+    leader_hints::add_to_produce(&context, &mut response);
+    Outcome::Respond(response)
 }
 
 /// A request whose records are queued or refused.
@@ -124,10 +132,12 @@ impl Queue {
         for (topic_index, (topic, door)) in request.topic_data.into_iter().zip(doors).enumerate() {
             let mut answers = Vec::with_capacity(topic.partition_data.len());
             queue.placed.reserve(topic.partition_data.len().min(USUAL_PARTITIONS));
-            let counts = door.as_ref().map_or(context.node.partitions.elsewhere(), |topic| topic.counts());
+            let counts = door.as_ref().map_or(context.node.broker().partitions.elsewhere(), |topic| topic.counts());
             counts.produce_requests.add(topic.partition_data.len() as u64);
             for data in topic.partition_data {
-                let answer = match (&door, verified.guard((topic_index, answers.len()))) {
+                let guard = verified.guard((topic_index, answers.len()));
+                keep_order(context, &door, &data, guard.is_err());
+                let answer = match (&door, guard) {
                     (Err(code), _) => Some(refused(data.index, *code)),
                     (Ok(_), Err(code)) => Some(refused(data.index, code)),
                     (Ok(topic), Ok(guard)) => queue.place(context, topic, answers.len(), data, from, guard),
@@ -185,7 +195,9 @@ impl Queue {
                 if error.code() == ErrorCode::MessageTooLarge {
                     topic.counts().bytes_rejected.add(records.len() as u64);
                 }
-                context.node.metrics.refusals.count(&error);
+                if let AppendError::Batch(error) = &error {
+                    context.node.metrics.refusals.count(error);
+                }
                 let record_errors = record_errors(&error, MAX_RECORD_ERRORS - self.record_errors);
                 self.record_errors += record_errors.len();
                 Some(PartitionResponse { record_errors, ..failure(context, data.index, &on, &error) })
@@ -212,10 +224,12 @@ impl Queue {
                         log_start_offset: appended.log_start_offset,
                         ..PartitionResponse::default()
                     };
-                    let replicas = from.acks == -1;
-                    let disk = on.awaits_disk(context.node.durability, replicas, from.now_ms);
-                    if from.acks != 0 && (replicas || disk) {
-                        waiting.push(Waiting { topic, partition, on, end: appended.end_offset, replicas, disk });
+                    let needs_isr = from.acks == -1;
+                    let needs_disk = on.awaits_disk(needs_isr, from.now_ms);
+                    if from.acks != 0 && (needs_isr || needs_disk) {
+                        let records =
+                            Unacknowledged { term: appended.term, end: appended.end_offset, needs_isr, needs_disk };
+                        waiting.push(Waiting { topic, partition, on, records });
                     }
                 }
                 Err(error) => {
@@ -240,12 +254,30 @@ impl Queue {
     }
 }
 
+/// A log accepts any sequence number from a producer that it does not know. So if this broker rejects a producer's first
+/// batch, for example because its metadata is behind, the log must learn of that before the second batch arrives.
+fn keep_order(context: &Context, door: &Door, data: &PartitionData, is_unverified: bool) {
+    let Some(Records::Bytes(records)) = &data.records else { return };
+    let rejected = context.session.rejected_batches();
+    match door.as_ref().ok().map(|topic| topic.partition_exists(data.index)) {
+        Some(true) if !is_unverified && rejected.is_empty() => {}
+        Some(true) => {
+            let Some(partition) = door.as_ref().ok().and_then(|topic| topic.partition(data.index)) else { return };
+            rejected.pass_to(&partition, records, context.node.clock.monotonic());
+            if is_unverified {
+                partition.note_rejected(records);
+            }
+        }
+        _ => rejected.note(data.index, records, context.node.clock.monotonic()),
+    }
+}
+
 pub(super) type Door = Result<Arc<Topic>, ErrorCode>;
 
 /// What holds for every partition of a topic.
 fn door(context: &Context, topic: &TopicData, acks: i16) -> Door {
     let by_id = context.version() >= 13;
-    let partitions = &context.node.partitions;
+    let partitions = &context.node.broker().partitions;
     let found = if by_id { partitions.topic_by_id(topic.topic_id) } else { partitions.topic(&topic.name) };
     let name = found.as_ref().map_or(topic.name.as_str(), |found| found.name());
     if !context.allows_partitions(Operation::Write, name, topic.partition_data.len()) {
@@ -285,16 +317,19 @@ fn failure(context: &Context, number: i32, partition: &Partition, error: &Append
             tracing::info!(%partition, limit, left_out, "refused a batch that unpacks to too much; the limit is at most a 64th of vltava.memory.bytes");
         });
     }
-    let (leader_id, leader_epoch) = partition.current_leader();
-    let names_leader = code == ErrorCode::NotLeaderOrFollower && context.version() >= 10;
     PartitionResponse {
         error_message: Some(error.to_string().into()),
-        current_leader: match names_leader {
-            true => CurrentLeader { leader_id, leader_epoch, ..CurrentLeader::default() },
-            false => CurrentLeader::default(),
-        },
+        current_leader: current_leader(context, code, partition),
         ..refused(number, code)
     }
+}
+
+fn current_leader(context: &Context, code: ErrorCode, partition: &Partition) -> CurrentLeader {
+    if code != ErrorCode::NotLeaderOrFollower || context.version() < 10 {
+        return CurrentLeader::default();
+    }
+    let (leader_id, leader_epoch) = partition.current_leader();
+    CurrentLeader { leader_id, leader_epoch, ..CurrentLeader::default() }
 }
 
 fn record_errors(error: &AppendError, most: usize) -> Vec<RecordError> {
@@ -311,20 +346,16 @@ async fn wait_until_safe(context: &Context, waiting: Vec<Waiting>, timeout_ms: i
     let delayed = &context.node.metrics.produces;
     let _held = delayed.hold();
     // All syncs run beside each other; only then each is waited for.
-    waiting.iter().filter(|waiting| waiting.disk).for_each(|waiting| waiting.on.begin_sync_up_to(waiting.end));
-    for Waiting { topic, partition, on, end, replicas, disk } in waiting {
-        let mut code = if replicas { on.committed(end, deadline).await } else { ErrorCode::None };
-        // The in-sync set may have shrunk to this node meanwhile.
-        let disk = disk || replicas && context.node.durability.needs_sync(on.in_sync_count());
-        if disk && code.is_none() {
-            code = on.synced(end, deadline).await;
-        }
+    waiting.iter().filter(|it| it.records.needs_disk).for_each(|it| it.on.begin_sync_up_to(it.records.end));
+    for Waiting { topic, partition, on, records } in waiting {
+        let code = on.acknowledged(records, deadline).await;
         if code == ErrorCode::RequestTimedOut {
             delayed.expire();
         }
         if !code.is_none() {
             let answer = &mut responses[topic].partition_responses[partition];
-            *answer = refused(answer.index, code);
+            *answer =
+                PartitionResponse { current_leader: current_leader(context, code, &on), ..refused(answer.index, code) };
         }
     }
 }

@@ -18,7 +18,7 @@ use wire::{ProduceRequest, Records};
 
 use super::produce::Door;
 use crate::api::transactions::inclusion::{Inclusion, include};
-use crate::router::Context;
+use crate::request::Context;
 
 /// A partition of a request: the indexes of its topic and its own.
 type Place = (usize, usize);
@@ -27,15 +27,9 @@ type Place = (usize, usize);
 #[derive(Debug, Default)]
 pub(super) struct Verified {
     guards: HashMap<Place, Result<VerificationGuard, ErrorCode>>,
-    asked: bool,
 }
 
 impl Verified {
-    /// Was a coordinator asked, and so perhaps waited for?
-    pub(super) fn has_waited(&self) -> bool {
-        self.asked
-    }
-
     /// The guard that the partition's records go with, if they need one.
     pub(super) fn guard(&self, place: Place) -> Result<Option<VerificationGuard>, ErrorCode> {
         self.guards.get(&place).copied().transpose()
@@ -48,8 +42,14 @@ pub(super) fn is_transactional(request: &ProduceRequest) -> bool {
     partitions.any(|data| first_batch(data).is_some_and(|batch| batch.is_transactional()))
 }
 
-/// Verifies the transaction of a request. An error is for all its partitions.
-pub(super) async fn verify(context: &Context, request: &ProduceRequest, doors: &[Door]) -> Result<Verified, ErrorCode> {
+/// Verifies the transaction of a request. An error is for all its partitions. `before_waiting` runs before a
+/// coordinator is asked.
+pub(super) async fn verify(
+    context: &Context,
+    request: &ProduceRequest,
+    doors: &[Door],
+    before_waiting: impl FnOnce(),
+) -> Result<Verified, ErrorCode> {
     let Some(transactional_id) = &request.transactional_id else {
         return Err(ErrorCode::TransactionalIdAuthorizationFailed);
     };
@@ -86,7 +86,7 @@ pub(super) async fn verify(context: &Context, request: &ProduceRequest, doors: &
         }
     }
     if let (Some(producer), false) = (producer, open.is_empty()) {
-        verified.asked = true;
+        before_waiting();
         let included = include(&context.node, transactional_id, producer, asked, inclusion).await;
         for (place, name, partition, sequence, guard) in open {
             let result = match included.code(&name, partition.number()) {

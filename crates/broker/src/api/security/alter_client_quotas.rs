@@ -12,7 +12,7 @@ use wire::alter_client_quotas_request::Entry;
 use wire::alter_client_quotas_response::{Entity as ToldEntity, Entry as Told};
 use wire::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: AlterClientQuotasRequest) -> AlterClientQuotasResponse {
     let entries: Vec<QuotaChanges> = request.entries.into_iter().map(read).collect();

@@ -13,7 +13,7 @@ use wire::alter_user_scram_credentials_request::Upsertion;
 use wire::alter_user_scram_credentials_response::Result as Altered;
 use wire::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
 
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(
     context: Context,

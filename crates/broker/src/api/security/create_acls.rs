@@ -11,7 +11,7 @@ use wire::create_acls_request::Creation;
 use wire::create_acls_response::Result as Created;
 use wire::{CreateAclsRequest, CreateAclsResponse};
 
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: CreateAclsRequest) -> CreateAclsResponse {
     let refuse_all = |code: ErrorCode, message: &'static str| CreateAclsResponse {

@@ -11,7 +11,7 @@ use types::{ErrorCode, Str, Uuid};
 use wire::{CreateDelegationTokenRequest, CreateDelegationTokenResponse};
 
 use super::tokens::{TELLS_REQUESTER_SINCE, may_ask};
-use crate::router::Context;
+use crate::request::Context;
 
 /// The only kind of principal that may renew a token.
 const USER: &str = "User";

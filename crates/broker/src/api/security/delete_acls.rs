@@ -11,7 +11,7 @@ use wire::delete_acls_request::Filter;
 use wire::delete_acls_response::{FilterResult, MatchingAcl};
 use wire::{DeleteAclsRequest, DeleteAclsResponse};
 
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: DeleteAclsRequest) -> DeleteAclsResponse {
     let refuse_all = |code: ErrorCode, message: &'static str| DeleteAclsResponse {

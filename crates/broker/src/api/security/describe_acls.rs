@@ -9,7 +9,7 @@ use types::{ErrorCode, Str};
 use wire::describe_acls_response::{Acl as AclDescription, Resource as Described};
 use wire::{DescribeAclsRequest, DescribeAclsResponse};
 
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: DescribeAclsRequest) -> DescribeAclsResponse {
     if !context.allows(Operation::Describe, Resource::CLUSTER) {

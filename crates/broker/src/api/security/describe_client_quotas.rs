@@ -14,7 +14,7 @@ use wire::describe_client_quotas_request::Component;
 use wire::describe_client_quotas_response::{Entity, Entry, Value};
 use wire::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
 
-use crate::router::Context;
+use crate::request::Context;
 
 /// What a component asks of an entity's name of its type.
 #[derive(Debug)]

@@ -13,7 +13,7 @@ use wire::describe_delegation_token_response::{Renewer, Token};
 use wire::{DescribeDelegationTokenRequest, DescribeDelegationTokenResponse};
 
 use super::tokens::{TELLS_REQUESTER_SINCE, may_ask};
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(
     context: Context,

@@ -10,7 +10,7 @@ use types::{ErrorCode, Str};
 use wire::describe_user_scram_credentials_response::{CredentialInfo, Result as Described};
 use wire::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
 
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(
     context: Context,

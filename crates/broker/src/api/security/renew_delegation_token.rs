@@ -7,7 +7,7 @@ use types::ErrorCode;
 use wire::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
 
 use super::tokens::change;
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: RenewDelegationTokenRequest) -> RenewDelegationTokenResponse {
     let told = |(code, expiry_timestamp_ms): (ErrorCode, i64)| RenewDelegationTokenResponse {

@@ -18,8 +18,8 @@ use wire::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 
 use crate::authentication::{Heard, TokenOwner};
 use crate::node::Node;
-use crate::router::{Context, Outcome};
-use crate::session::Session;
+use crate::request::Session;
+use crate::request::{Context, Outcome};
 
 /// Among so many credentials one is looked for whose form that of a user who does not exist can have: anybody can ask for this.
 const LOOKED_AT: usize = 1_000;

@@ -8,7 +8,7 @@ use types::{ErrorCode, Str};
 use wire::{SaslHandshakeRequest, SaslHandshakeResponse};
 
 use crate::authentication::Handshake;
-use crate::router::{Context, Outcome};
+use crate::request::{Context, Outcome};
 
 pub(crate) async fn handle(context: Context, request: SaslHandshakeRequest) -> Outcome<SaslHandshakeResponse> {
     let session = &context.session;

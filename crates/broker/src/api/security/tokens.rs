@@ -5,14 +5,18 @@ use metadata::controller::ChangeDelegationToken;
 use security::Principal;
 use types::ErrorCode;
 
-use crate::router::Context;
+use crate::request::Context;
 
 /// The first version of the answers that says who made a token (KIP-373).
 pub(super) const TELLS_REQUESTER_SINCE: i16 = 3;
 
 /// Has the client shown who it is, and not by a token? Tokens must not make others, or they would never end.
-pub(super) fn may_ask(context: &Context) -> bool {
+pub(crate) fn may_ask(context: &Context) -> bool {
     let is_anonymous = context.principal().is_none_or(|principal| *principal == Principal::anonymous());
+    if context.is_forwarded() {
+        // The broker has checked the protocol of the client's listener.
+        return !is_anonymous && !context.is_by_token();
+    }
     match context.session.door().protocol {
         SecurityProtocol::Plaintext => false,
         SecurityProtocol::Ssl => !is_anonymous,

@@ -12,8 +12,8 @@ use types::{ErrorCode, Str};
 use wire::create_partitions_response::Result as Told;
 use wire::{CreatePartitionsRequest, CreatePartitionsResponse};
 
-use crate::quotas::Mutations;
-use crate::router::{Context, Outcome};
+use crate::request::Mutations;
+use crate::request::{Context, Outcome};
 
 /// The first version that is refused what exceeds the quota.
 const STRICT_SINCE: i16 = 3;

@@ -15,8 +15,8 @@ use wire::create_topics_request::Topic as Asked;
 use wire::create_topics_response::{Config, Topic};
 use wire::{CreateTopicsRequest, CreateTopicsResponse};
 
-use crate::quotas::Mutations;
-use crate::router::{Context, Outcome};
+use crate::request::Mutations;
+use crate::request::{Context, Outcome};
 
 /// The first version that is refused what exceeds the quota.
 const STRICT_SINCE: i16 = 6;
@@ -85,7 +85,7 @@ fn new_partitions(context: &Context, topic: &Asked) -> usize {
     }
 }
 
-fn new_topic(topic: Asked) -> NewTopic {
+pub(super) fn new_topic(topic: Asked) -> NewTopic {
     let assignments = topic.assignments.into_iter();
     NewTopic {
         name: topic.name,

@@ -13,7 +13,7 @@ use wire::describe_topic_partitions_response as response;
 use wire::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
 
 use super::placement;
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(
     context: Context,

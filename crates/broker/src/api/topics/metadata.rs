@@ -16,11 +16,12 @@ use wire::metadata_request::Topic as Asked;
 use wire::metadata_response as response;
 use wire::{MetadataRequest, MetadataResponse};
 
+use super::auto_create::auto_create;
 use super::placement;
 use crate::api::once::once;
-use crate::cluster::AutoCreate;
-use crate::quotas::Mutations;
-use crate::router::Context;
+
+use crate::request::Context;
+use crate::request::Mutations;
 
 /// Topics can be asked for by id from this version on.
 const FIRST_BY_ID: i16 = 12;
@@ -32,6 +33,7 @@ pub(crate) async fn handle(context: Context, request: MetadataRequest) -> Metada
         Some(topics) => version == 0 && topics.is_empty(),
     };
     let may_create = request.allow_auto_topic_creation || version < 4;
+    context.node.lost_brokers.await_failover().await;
     let mut topics = Vec::new();
     if all {
         let image = context.node.cluster.image();
@@ -61,7 +63,7 @@ pub(crate) async fn handle(context: Context, request: MetadataRequest) -> Metada
     MetadataResponse {
         brokers: brokers.collect(),
         cluster_id: Some(context.node.cluster_id.clone()),
-        controller_id: context.node.id,
+        controller_id: context.node.advertised_controller(),
         topics,
         cluster_authorized_operations: cluster_operations(&context, &request),
         ..MetadataResponse::default()
@@ -103,19 +105,16 @@ async fn one(context: &Context, asked: &Asked, request: &MetadataRequest, may_cr
     {
         return refused(Some(name.clone()), ErrorCode::TopicAuthorizationFailed);
     }
-    // The node's own topics are made as the node needs them, not as a client's would be.
-    let wanted = match name.as_str() {
-        CONSUMER_OFFSETS => AutoCreate::consumer_offsets(&context.node),
-        name if types::is_internal(name) => return refused(asked.name.clone(), ErrorCode::UnknownTopicOrPartition),
-        _ => AutoCreate::topic(name, &context.node),
-    };
+    if types::is_internal(name) && name != CONSUMER_OFFSETS {
+        return refused(asked.name.clone(), ErrorCode::UnknownTopicOrPartition);
+    }
     let partitions = context.node.settings.get_int("num.partitions").max(1) as usize;
     let mut mutations = Mutations::of(context, 0);
     // Metadata has no word for it: the client asks again.
     if mutations.take(partitions).is_err() {
         return refused(Some(name.clone()), ErrorCode::UnknownTopicOrPartition);
     }
-    match context.node.cluster.auto_create(wanted).await {
+    match auto_create(context, name).await {
         ErrorCode::None => {
             let image = context.node.cluster.image();
             match image.topic(name) {

@@ -1,5 +1,6 @@
 //! Topics: what exists, where it is, making and removing.
 
+pub(crate) mod auto_create;
 pub(crate) mod create_partitions;
 pub(crate) mod create_topics;
 pub(crate) mod delete_topics;

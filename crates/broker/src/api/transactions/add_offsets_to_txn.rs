@@ -10,7 +10,7 @@ use wire::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
 use super::ask;
 use crate::coordinator::partition_of;
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: AddOffsetsToTxnRequest) -> AddOffsetsToTxnResponse {
     let code = match add(&context, request).await {

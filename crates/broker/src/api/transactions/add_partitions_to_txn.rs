@@ -17,7 +17,7 @@ use wire::add_partitions_to_txn_response::{
 use wire::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 
 use super::ask;
-use crate::router::Context;
+use crate::request::Context;
 
 /// One transaction of a request.
 struct Asked {

@@ -8,7 +8,7 @@ use crate::node::Node;
 /// Asks the coordinator of a transactional id and waits for its answer. What it decides is decided before the first wait.
 pub(super) async fn ask(node: &Node, transactional_id: &str, command: Command) -> Result<Answer, ErrorCode> {
     let partitions = node.cluster.image().topic(TRANSACTION_STATE).map(|topic| topic.partitions.len());
-    match node.transactions.ask(transactional_id, partitions, command)?.answer().await {
+    match node.broker().transactions.ask(transactional_id, partitions, command)?.answer().await {
         Answer::Done(code) if !code.is_none() => Err(code),
         answer => Ok(answer),
     }
@@ -24,7 +24,9 @@ pub(super) async fn ask_producer(
     loop {
         match ask(node, transactional_id, command(fresh)).await? {
             Answer::Producer(result) => return result,
-            Answer::NeedsProducerId if fresh.is_none() => fresh = Some(node.producer_ids.next(&node.cluster).await?),
+            Answer::NeedsProducerId if fresh.is_none() => {
+                fresh = Some(node.broker().producer_ids.next(&node.cluster).await?)
+            }
             _ => return Err(UNEXPECTED),
         }
     }

@@ -12,7 +12,7 @@ use wire::{DescribeTransactionsRequest, DescribeTransactionsResponse};
 use super::ask;
 use crate::api::once::once;
 use crate::api::together::{AT_ONCE, together};
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: DescribeTransactionsRequest) -> DescribeTransactionsResponse {
     let named = once(&request.transactional_ids, |id| id.as_str());

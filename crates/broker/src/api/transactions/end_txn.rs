@@ -10,7 +10,7 @@ use types::ErrorCode;
 use wire::{EndTxnRequest, EndTxnResponse};
 
 use super::ask;
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: EndTxnRequest) -> EndTxnResponse {
     let version = context.version();

@@ -7,9 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use transactions::{AddPartitions, Answer, Command, Partitions, Producer, VerifyPartitions};
-use types::{ErrorCode, Str};
+use types::{ErrorCode, NodeId, Str, TRANSACTION_STATE};
+use wire::AddPartitionsToTxnRequest;
+use wire::add_partitions_to_txn_request::{Topic, Transaction};
 
 use super::ask;
+use crate::coordinator::partition_of;
 use crate::node::Node;
 
 /// What the version of a request says about its client.
@@ -75,7 +78,7 @@ impl Included {
     }
 }
 
-/// Asks the coordinator. What it decides is decided before the first wait.
+/// Asks the coordinator, on this broker or on another.
 pub(crate) async fn include(
     node: &Node,
     transactional_id: &Str,
@@ -85,29 +88,92 @@ pub(crate) async fn include(
 ) -> Included {
     let began = node.clock.monotonic();
     let count: usize = partitions.values().map(BTreeSet::len).sum();
-    let id = transactional_id.clone();
-    let command = match inclusion {
-        Inclusion::Added => {
-            Command::AddPartitions(AddPartitions { transactional_id: id, producer, client_version: 2, partitions })
-        }
-        _ => Command::VerifyPartitions(VerifyPartitions { transactional_id: id, producer, partitions }),
-    };
-    let told = |code| match code {
-        // What producers expect in the answer to a write.
-        ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
-        ErrorCode::TransactionAbortable if inclusion == Inclusion::VerifiedOld => ErrorCode::InvalidTxnState,
-        code => code,
-    };
-    let included = match ask::ask(node, transactional_id, command).await {
-        Ok(Answer::Verified(verified)) => {
-            let each = verified.into_iter().map(|it| ((it.topic, it.partition), told(it.error)));
-            Included::Each(each.collect())
-        }
-        Ok(Answer::Done(_)) => Included::All(ErrorCode::None),
-        Ok(_) => Included::All(ask::UNEXPECTED),
-        Err(code) => Included::All(told(code)),
+    let included = match coordinator_of(node, transactional_id).filter(|&leader| leader != node.id) {
+        Some(leader) => ask_remote(node, leader, transactional_id, producer, partitions, inclusion).await,
+        None => ask_local(node, transactional_id, producer, partitions, inclusion).await,
     };
     let took = node.clock.monotonic().saturating_sub(began);
     node.metrics.verifications.record(took, included.failures(count));
     included
+}
+
+fn coordinator_of(node: &Node, transactional_id: &str) -> Option<NodeId> {
+    let image = node.cluster.image();
+    let partitions = image.topic(TRANSACTION_STATE)?.partitions.len();
+    image.leader_of(TRANSACTION_STATE, partition_of(transactional_id, partitions)).filter(|&leader| leader >= 0)
+}
+
+async fn ask_local(
+    node: &Node,
+    id: &Str,
+    producer: Producer,
+    partitions: Partitions,
+    inclusion: Inclusion,
+) -> Included {
+    let transactional_id = id.clone();
+    let command = match inclusion {
+        Inclusion::Added => {
+            Command::AddPartitions(AddPartitions { transactional_id, producer, client_version: 2, partitions })
+        }
+        _ => Command::VerifyPartitions(VerifyPartitions { transactional_id, producer, partitions }),
+    };
+    match ask::ask(node, id, command).await {
+        Ok(Answer::Verified(verified)) => Included::Each(
+            verified.into_iter().map(|it| ((it.topic, it.partition), for_producer(it.error, inclusion))).collect(),
+        ),
+        Ok(Answer::Done(_)) => Included::All(ErrorCode::None),
+        Ok(_) => Included::All(ask::UNEXPECTED),
+        Err(code) => Included::All(for_producer(code, inclusion)),
+    }
+}
+
+async fn ask_remote(
+    node: &Node,
+    leader: NodeId,
+    id: &Str,
+    producer: Producer,
+    partitions: Partitions,
+    inclusion: Inclusion,
+) -> Included {
+    let topics = partitions.into_iter().map(|(name, numbers)| Topic {
+        name,
+        partitions: numbers.into_iter().collect(),
+        ..Default::default()
+    });
+    let transaction = Transaction {
+        transactional_id: id.clone(),
+        producer_id: producer.id,
+        producer_epoch: producer.epoch,
+        verify_only: !inclusion.adds(),
+        topics: topics.collect(),
+        ..Default::default()
+    };
+    let request = AddPartitionsToTxnRequest { transactions: vec![transaction], ..Default::default() };
+    let Ok(response) = node.broker().coordinators.ask(leader, &request).await else {
+        return Included::All(ErrorCode::CoordinatorNotAvailable);
+    };
+    if response.error_code != ErrorCode::None.code() {
+        return Included::All(for_producer(ErrorCode::from_code(response.error_code), inclusion));
+    }
+    let mut codes = BTreeMap::new();
+    for topic in response.results_by_transaction.iter().flat_map(|transaction| &transaction.topic_results) {
+        for result in &topic.results_by_partition {
+            let code = for_producer(ErrorCode::from_code(result.partition_error_code), inclusion);
+            codes.insert((topic.name.detached(), result.partition_index), code);
+        }
+    }
+    Included::Each(codes)
+}
+
+/// A coordinator's error as producers expect it in the response to a write.
+fn for_producer(code: ErrorCode, inclusion: Inclusion) -> ErrorCode {
+    match code {
+        ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
+        ErrorCode::TransactionAbortable if inclusion == Inclusion::VerifiedOld => ErrorCode::InvalidTxnState,
+        // This broker's principal lacks ClusterAction, which is no error of the producer's principal.
+        ErrorCode::ClusterAuthorizationFailed => ErrorCode::InvalidTxnState,
+        // The coordinator's metadata is behind this broker's.
+        ErrorCode::UnknownTopicOrPartition | ErrorCode::OperationNotAttempted => ErrorCode::CoordinatorNotAvailable,
+        code => code,
+    }
 }

@@ -13,7 +13,7 @@ use types::ErrorCode;
 use wire::{InitProducerIdRequest, InitProducerIdResponse};
 
 use super::ask;
-use crate::router::Context;
+use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: InitProducerIdRequest) -> InitProducerIdResponse {
     let result = match allowed(&context, &request) {
@@ -51,7 +51,7 @@ fn allowed(context: &Context, request: &InitProducerIdRequest) -> Result<(), Err
 
 async fn producer(context: &Context, request: InitProducerIdRequest) -> Result<Producer, ErrorCode> {
     let Some(transactional_id) = request.transactional_id else {
-        let id = context.node.producer_ids.next(&context.node.cluster).await?;
+        let id = context.node.broker().producer_ids.next(&context.node.cluster).await?;
         return Ok(Producer { id, epoch: 0 });
     };
     if transactional_id.is_empty() {

@@ -17,7 +17,7 @@ use types::{ErrorCode, Str};
 use wire::list_transactions_response::TransactionState;
 use wire::{ListTransactionsRequest, ListTransactionsResponse};
 
-use crate::router::Context;
+use crate::request::Context;
 use crate::tasks;
 
 /// The most memory that a client's expression may take, in bytes.
@@ -43,7 +43,7 @@ pub(crate) async fn handle(context: Context, request: ListTransactionsRequest) -
         producer_ids: request.producer_id_filters.into_iter().collect(),
         longer_than_ms: (request.duration_filter >= 0).then_some(request.duration_filter),
     });
-    let (answers, loading) = context.node.transactions.ask_all(command).await;
+    let (answers, loading) = context.node.broker().transactions.ask_all(command).await;
     if loading {
         return refused(ErrorCode::CoordinatorLoadInProgress);
     }

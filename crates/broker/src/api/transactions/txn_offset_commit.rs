@@ -17,7 +17,7 @@ use wire::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 use super::ask::UNEXPECTED;
 use super::inclusion::{Inclusion, include};
 use crate::coordinator::{Terms, partition_of};
-use crate::router::Context;
+use crate::request::Context;
 
 /// Offsets carry no sequence number.
 const NO_SEQUENCE: i32 = -1;
@@ -107,7 +107,7 @@ async fn commit(
         transaction: Some(groups::Producer { id: producer.id, epoch: producer.epoch }),
         topics,
     });
-    let asked = node.groups.ask_at(number, command, &Terms { guard, transaction_version: 0 })?;
+    let asked = node.broker().groups.ask_at(number, command, &Terms { guard, transaction_version: 0 })?;
     match asked.answer().await {
         Answer::CommitOffsets(topics) => {
             let mut codes = Codes::new();
@@ -129,7 +129,7 @@ async fn open(
     number: i32,
 ) -> Result<Option<storage::VerificationGuard>, ErrorCode> {
     let inclusion = Inclusion::of_offset_commit(context.version());
-    let found = context.node.partitions.topic(CONSUMER_OFFSETS).and_then(|topic| topic.partition(number));
+    let found = context.node.broker().partitions.topic(CONSUMER_OFFSETS).and_then(|topic| topic.partition(number));
     let partition = found.ok_or(ErrorCode::NotCoordinator)?;
     let begin = || {
         let begun = partition.begin_verification((producer.id, producer.epoch), NO_SEQUENCE, inclusion.adds());

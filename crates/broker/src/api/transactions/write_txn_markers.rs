@@ -13,7 +13,7 @@ use wire::write_txn_markers_response::{Marker as Told, Partition, Topic};
 use wire::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
 use crate::coordinator::{Marker, Written};
-use crate::router::Context;
+use crate::request::Context;
 
 /// One try waits so long for replicas and disks; the coordinator asks again.
 const TIMEOUT_MS: i32 = 30_000;
@@ -27,7 +27,7 @@ pub(crate) async fn handle(context: Context, request: WriteTxnMarkersRequest) ->
     for (asked, begun) in begun {
         let codes = match begun {
             Begun::Refused(code) => vec![code; asked.topics.iter().map(|it| it.partition_indexes.len()).sum()],
-            Begun::Written(written) => context.node.markers.finish(written, deadline).await,
+            Begun::Written(written) => context.node.broker().markers.finish(written, deadline).await,
         };
         markers.push(respond(asked, codes));
     }
@@ -56,7 +56,7 @@ fn begin(context: &Context, asked: Asked, allowed: bool) -> (Asked, Begun) {
         // No transaction ever includes the other internal topics.
         Begun::Refused(ErrorCode::InvalidTopicException)
     } else {
-        Begun::Written(context.node.markers.begin(&marker, &places))
+        Begun::Written(context.node.broker().markers.begin(&marker, &places))
     };
     (asked, begun)
 }

@@ -1,0 +1,56 @@
+//! AlterPartition (56), versions 2–3: a leader changes the ISRs of its partitions (KIP-497).
+//!
+//! Version notes: 3 carries the broker epoch of each member (KIP-903).
+
+use metadata::controller::{AlterPartition, AlterPartitionTopic, AlteredPartition, IsrMember, NewPartitionState};
+use metadata::{Answer, Command};
+use wire::alter_partition_response::{Partition, Topic};
+use wire::{AlterPartitionRequest, AlterPartitionResponse, alter_partition_request};
+
+use crate::request::Context;
+
+pub(crate) async fn handle(context: Context, request: AlterPartitionRequest) -> AlterPartitionResponse {
+    let topics = request.topics.into_iter().map(|topic| AlterPartitionTopic {
+        topic_id: topic.topic_id,
+        partitions: topic.partitions.into_iter().map(new_state).collect(),
+    });
+    let command =
+        AlterPartition { broker_id: request.broker_id, broker_epoch: request.broker_epoch, topics: topics.collect() };
+    let pick = |answer| if let Answer::AlterPartition(result) = answer { Some(result) } else { None };
+    let result = super::submit(&context, Command::AlterPartition(command), pick).await;
+    let error_code = super::code_of(&result);
+    let topics = result.unwrap_or_default().into_iter().map(|topic| Topic {
+        topic_id: topic.topic_id,
+        partitions: topic.partitions.into_iter().map(altered).collect(),
+        ..Default::default()
+    });
+    AlterPartitionResponse { error_code, topics: topics.collect(), ..Default::default() }
+}
+
+fn new_state(partition: alter_partition_request::Partition) -> NewPartitionState {
+    let without_epochs = partition.new_isr.iter().map(|&broker_id| IsrMember { broker_id, broker_epoch: -1 });
+    let with_epochs = partition
+        .new_isr_with_epochs
+        .iter()
+        .map(|it| IsrMember { broker_id: it.broker_id, broker_epoch: it.broker_epoch });
+    NewPartitionState {
+        partition: partition.partition_index,
+        leader_epoch: partition.leader_epoch,
+        partition_epoch: partition.partition_epoch,
+        isr: without_epochs.chain(with_epochs).collect(),
+        leader_recovery_state: partition.leader_recovery_state,
+    }
+}
+
+fn altered(AlteredPartition { partition, result }: AlteredPartition) -> Partition {
+    let failed = Partition { partition_index: partition, error_code: super::code_of(&result), ..Default::default() };
+    let Ok(state) = result else { return failed };
+    Partition {
+        leader_id: state.leader,
+        leader_epoch: state.leader_epoch,
+        isr: state.isr,
+        leader_recovery_state: state.leader_recovery_state.code(),
+        partition_epoch: state.partition_epoch,
+        ..failed
+    }
+}

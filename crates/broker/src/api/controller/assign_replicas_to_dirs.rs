@@ -1,0 +1,38 @@
+//! AssignReplicasToDirs (73), version 0: a broker reports the log directory of each replica (KIP-858).
+
+use metadata::controller::{AssignReplicasToDirs, AssignedTopic, DirectoryAssignment, TopicAssignment};
+use metadata::{Answer, Command};
+use wire::assign_replicas_to_dirs_response::{Directory, Partition, Topic};
+use wire::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse};
+
+use crate::request::Context;
+
+pub(crate) async fn handle(context: Context, request: AssignReplicasToDirsRequest) -> AssignReplicasToDirsResponse {
+    let directories = request.directories.into_iter().map(|directory| {
+        let topics = directory.topics.into_iter().map(|topic| TopicAssignment {
+            topic_id: topic.topic_id,
+            partitions: topic.partitions.iter().map(|partition| partition.partition_index).collect(),
+        });
+        DirectoryAssignment { directory: directory.id, topics: topics.collect() }
+    });
+    let (broker_id, broker_epoch) = (request.broker_id, request.broker_epoch);
+    let command = AssignReplicasToDirs { broker_id, broker_epoch, directories: directories.collect() };
+    let pick = |answer| if let Answer::AssignReplicasToDirs(result) = answer { Some(result) } else { None };
+    let result = super::submit(&context, Command::AssignReplicasToDirs(command), pick).await;
+    let error_code = super::code_of(&result);
+    let directories = result.unwrap_or_default().into_iter().map(|it| Directory {
+        id: it.directory,
+        topics: it.topics.iter().map(assigned).collect(),
+        ..Default::default()
+    });
+    AssignReplicasToDirsResponse { error_code, directories: directories.collect(), ..Default::default() }
+}
+
+fn assigned(topic: &AssignedTopic) -> Topic {
+    let partitions = topic.partitions.iter().map(|(number, result)| Partition {
+        partition_index: *number,
+        error_code: super::code_of(result),
+        ..Default::default()
+    });
+    Topic { topic_id: topic.topic_id, partitions: partitions.collect(), ..Default::default() }
+}

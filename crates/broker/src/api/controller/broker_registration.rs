@@ -1,0 +1,63 @@
+//! BrokerRegistration (62), versions 0–4: a broker process registers and gets its broker epoch (KIP-631).
+//!
+//! Version notes: 2+ log directories; 3+ the epoch of a clean shutdown; 4 features whose lowest level is 0.
+
+use metadata::controller::RegisterBroker;
+use metadata::image::{Endpoint, FeatureRange};
+use metadata::{Answer, Command};
+use observe::Seldom;
+use types::ErrorCode;
+use wire::{BrokerRegistrationRequest, BrokerRegistrationResponse};
+
+use crate::request::Context;
+
+/// Listeners, features or log directories of one node. The metadata log keeps them for good.
+pub(super) const MAX_ENTRIES: usize = 1_000;
+
+pub(crate) async fn handle(context: Context, request: BrokerRegistrationRequest) -> BrokerRegistrationResponse {
+    let rejected = |code: ErrorCode| BrokerRegistrationResponse { error_code: code.code(), ..Default::default() };
+    if let Err(code) = context.require_cluster_action() {
+        return rejected(code);
+    }
+    if request.is_migrating_zk_broker {
+        return rejected(ErrorCode::BrokerIdNotRegistered);
+    }
+    if request.listeners.len().max(request.features.len()).max(request.log_dirs.len()) > MAX_ENTRIES {
+        return rejected(ErrorCode::InvalidRegistration);
+    }
+    let endpoints = request.listeners.iter().map(|it| Endpoint {
+        listener: it.name.detached(),
+        host: it.host.detached(),
+        port: it.port,
+        security_protocol: it.security_protocol,
+    });
+    let features = request.features.iter().map(|it| FeatureRange {
+        name: it.name.detached(),
+        minimum: it.min_supported_version,
+        maximum: it.max_supported_version,
+    });
+    let command = RegisterBroker {
+        broker_id: request.broker_id,
+        cluster_id: request.cluster_id,
+        incarnation_id: request.incarnation_id,
+        endpoints: endpoints.collect(),
+        features: features.collect(),
+        rack: request.rack.map(|rack| rack.detached()),
+        log_dirs: request.log_dirs,
+        previous_broker_epoch: request.previous_broker_epoch,
+        next_offset: 0,
+    };
+    let pick = |answer| if let Answer::RegisterBroker(result) = answer { Some(result) } else { None };
+    match super::submit(&context, Command::RegisterBroker(command), pick).await {
+        Ok(broker_epoch) => BrokerRegistrationResponse { broker_epoch, ..Default::default() },
+        Err(refusal) if refusal.code == ErrorCode::NotController => rejected(refusal.code),
+        Err(refusal) => {
+            // The response has no field for the reason.
+            static LINE: Seldom = Seldom::new();
+            LINE.say(context.node.clock.monotonic(), |left_out| {
+                tracing::warn!(broker = request.broker_id, reason = ?refusal.message, left_out, "rejected a broker's registration");
+            });
+            rejected(refusal.code)
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! ControllerRegistration (70), version 0: a controller process registers its listeners and features (KIP-919).
+
+use metadata::controller::RegisterController;
+use metadata::image::{Endpoint, FeatureRange};
+use metadata::{Answer, Command};
+use types::ErrorCode;
+use wire::{ControllerRegistrationRequest, ControllerRegistrationResponse};
+
+use super::broker_registration::MAX_ENTRIES;
+use crate::request::Context;
+
+pub(crate) async fn handle(context: Context, request: ControllerRegistrationRequest) -> ControllerRegistrationResponse {
+    if request.listeners.len().max(request.features.len()) > MAX_ENTRIES {
+        let code = context.require_cluster_action().err().unwrap_or(ErrorCode::InvalidRegistration);
+        return ControllerRegistrationResponse { error_code: code.code(), ..Default::default() };
+    }
+    let endpoints = request.listeners.iter().map(|it| Endpoint {
+        listener: it.name.detached(),
+        host: it.host.detached(),
+        port: it.port,
+        security_protocol: it.security_protocol,
+    });
+    let features = request.features.iter().map(|it| FeatureRange {
+        name: it.name.detached(),
+        minimum: it.min_supported_version,
+        maximum: it.max_supported_version,
+    });
+    let command = RegisterController {
+        controller_id: request.controller_id,
+        incarnation_id: request.incarnation_id,
+        endpoints: endpoints.collect(),
+        features: features.collect(),
+    };
+    let pick = |answer| if let Answer::RegisterController(result) = answer { Some(result) } else { None };
+    let result = super::submit(&context, Command::RegisterController(command), pick).await;
+    ControllerRegistrationResponse {
+        error_code: super::code_of(&result),
+        error_message: result.err().map(|refusal| refusal.message),
+        ..Default::default()
+    }
+}

@@ -1,0 +1,86 @@
+//! Envelope (58), version 0: a broker forwards a client's request to the active controller (KIP-590).
+//!
+//! Behaviour: the inner request runs through its usual handler with the client's principal and host. A throttle time
+//! stays in the inner response, so the client waits and the broker's connection does not.
+//! Authorization: ClusterAction on the cluster, and then whatever the inner request needs.
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use net::{Answer, Reply, Segment};
+use types::ErrorCode;
+use wire::frame::{self, LENGTH_SIZE};
+use wire::{ApiKey, EnvelopeRequest, EnvelopeResponse};
+
+use crate::request::{Context, Forwarded};
+
+pub(crate) async fn handle(context: Context, request: EnvelopeRequest) -> EnvelopeResponse {
+    let rejected = |code: ErrorCode| EnvelopeResponse { error_code: code.code(), ..Default::default() };
+    match start(&context, request) {
+        Ok((forwarded, reply)) => {
+            inner_response(reply.await).map_or_else(|| rejected(ErrorCode::InvalidRequest), |it| forwarded.respond(it))
+        }
+        Err(code) => rejected(code),
+    }
+}
+
+fn start(context: &Context, request: EnvelopeRequest) -> Result<(Arc<Forwarded>, Reply), ErrorCode> {
+    context.require_cluster_action()?;
+    let forwarded = Arc::new(Forwarded::of(&request)?);
+    let bytes = request.request_data.len();
+    let (api, header, body) =
+        frame::decode_request_header(request.request_data).map_err(|_| ErrorCode::InvalidRequest)?;
+    let row = crate::api::row(api).filter(|_| is_forwardable(api)).ok_or(ErrorCode::InvalidRequest)?;
+    if !api.stable_versions().contains(&header.request_api_version) {
+        return Err(ErrorCode::UnsupportedVersion);
+    }
+    if !context.node.kraft.is_active_here() {
+        return Err(ErrorCode::NotController);
+    }
+    let inner =
+        Context::new(context.node.clone(), context.session.clone(), api, header, bytes, context.node.clock.monotonic());
+    Ok((forwarded.clone(), row.call(inner.on_behalf_of(forwarded), body)))
+}
+
+fn is_forwardable(api: ApiKey) -> bool {
+    use ApiKey::*;
+    matches!(
+        api,
+        CreateTopics
+            | DeleteTopics
+            | CreatePartitions
+            | CreateAcls
+            | DeleteAcls
+            | AlterConfigs
+            | IncrementalAlterConfigs
+            | CreateDelegationToken
+            | RenewDelegationToken
+            | ExpireDelegationToken
+            | ElectLeaders
+            | AlterPartitionReassignments
+            | ListPartitionReassignments
+            | AlterClientQuotas
+            | AlterUserScramCredentials
+            | DescribeQuorum
+            | UpdateFeatures
+            | UnregisterBroker
+            | AddRaftVoter
+            | RemoveRaftVoter
+    )
+}
+
+/// The header and body of the inner response; `None` if the inner request was malformed.
+fn inner_response(answer: Answer) -> Option<Bytes> {
+    match answer {
+        Answer::Pause(answer, _) => inner_response(*answer),
+        Answer::Send(segments) => {
+            let mut frame = BytesMut::new();
+            for segment in segments {
+                let Segment::Bytes(bytes) = segment else { return None };
+                frame.extend_from_slice(&bytes);
+            }
+            Some(frame.freeze().slice(LENGTH_SIZE..))
+        }
+        Answer::Last(_) | Answer::Nothing | Answer::Close => None,
+    }
+}

@@ -1,0 +1,32 @@
+//! The APIs with which brokers and controllers reach the active controller. Each needs ClusterAction on the cluster,
+//! and fails with NOT_CONTROLLER on any other node. `controller_link/messages.rs` has the opposite direction.
+
+pub(crate) mod allocate_producer_ids;
+pub(crate) mod alter_partition;
+pub(crate) mod assign_replicas_to_dirs;
+pub(crate) mod broker_heartbeat;
+pub(crate) mod broker_registration;
+pub(crate) mod controller_registration;
+pub(crate) mod envelope;
+
+use metadata::{Answer, Command, Refusal};
+use types::ErrorCode;
+
+use crate::request::Context;
+
+/// Authorizes and submits a command. `pick` takes the result out of its answer.
+async fn submit<T>(
+    context: &Context,
+    command: Command,
+    pick: fn(Answer) -> Option<Result<T, Refusal>>,
+) -> Result<T, Refusal> {
+    let failed = |code: ErrorCode| Refusal::new(code, code.to_string());
+    context.require_cluster_action().map_err(failed)?;
+    // These commands take no share of the memory for administrative requests, so they never wait behind those.
+    let (answer, _) = context.node.kraft.ask_controller(command, None).await.map_err(failed)?;
+    pick(answer).unwrap_or_else(|| Err(failed(ErrorCode::UnknownServerError)))
+}
+
+fn code_of<T>(result: &Result<T, Refusal>) -> i16 {
+    result.as_ref().map_or_else(|refusal| refusal.code, |_| ErrorCode::None).code()
+}

@@ -1,0 +1,54 @@
+//! Fetch (1) on a controller listener and FetchSnapshot (59): the replication of the metadata log.
+//!
+//! Authorization: ClusterAction on the cluster.
+
+use quorum::message::{self, FetchedRecords, Request, Response, SnapshotBytes};
+use types::ErrorCode;
+use wire::{FetchRequest, FetchResponse, FetchSnapshotRequest, FetchSnapshotResponse, Records};
+
+use super::{ask, failure};
+use crate::request::{Context, Outcome};
+
+/// The first version of Fetch that can carry the quorum's fields.
+const MIN_VERSION: i16 = 12;
+
+pub(crate) async fn handle(context: Context, request: FetchRequest) -> Outcome<FetchResponse> {
+    let version = context.version();
+    let fetch = if version < MIN_VERSION {
+        Err(ErrorCode::InvalidRequest)
+    } else {
+        message::FetchRequest::from_wire(&request, version)
+    };
+    // A parked fetch must not hold the buffer that it came in.
+    drop(request);
+    let fetch = context.require_cluster_action().and(fetch).map(|mut fetch| {
+        if fetch.cluster_id.as_ref().is_none_or(|id| *id == context.node.cluster_id) {
+            context.session.peer().shows_presence(|| context.node.liveness.attach(fetch.replica.id));
+        }
+        fetch.cluster_id = fetch.cluster_id.map(|id| id.detached());
+        Request::Fetch(fetch)
+    });
+    match ask(&context, fetch).await {
+        Ok(Response::Fetch(response)) => {
+            let records = match &response.records {
+                FetchedRecords::Received(batches) => Some(Records::Bytes(batches.bytes.clone())),
+                _ => None,
+            };
+            response.to_wire(version, records).into()
+        }
+        other => failure(other, message::FetchResponse::refused),
+    }
+}
+
+pub(crate) async fn snapshot(context: Context, request: FetchSnapshotRequest) -> Outcome<FetchSnapshotResponse> {
+    match ask(&context, message::FetchSnapshotRequest::from_wire(&request).map(Request::FetchSnapshot)).await {
+        Ok(Response::FetchSnapshot(response)) => {
+            let records = match &response.bytes {
+                SnapshotBytes::Received(bytes) => Some(Records::Bytes(bytes.clone())),
+                _ => None,
+            };
+            response.to_wire(context.version(), records).into()
+        }
+        other => failure(other, message::FetchSnapshotResponse::refused),
+    }
+}

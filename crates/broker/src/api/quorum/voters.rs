@@ -1,0 +1,44 @@
+//! AddRaftVoter (80), RemoveRaftVoter (81) and UpdateRaftVoter (82): changes of a dynamic quorum's voters (KIP-853).
+//!
+//! Authorization: Alter on the cluster to add or remove a voter; ClusterAction for a voter's update of its listeners.
+
+use quorum::message::{self, Request, Response};
+use security::{Operation, Resource};
+use types::ErrorCode;
+use wire::{AddRaftVoterRequest, AddRaftVoterResponse, RemoveRaftVoterRequest, RemoveRaftVoterResponse};
+use wire::{UpdateRaftVoterRequest, UpdateRaftVoterResponse};
+
+use super::{ask, failure};
+use crate::request::{Context, Outcome};
+
+pub(crate) async fn add(context: Context, request: AddRaftVoterRequest) -> AddRaftVoterResponse {
+    match alter(&context, Request::AddVoter(message::AddVoterRequest::from_wire(&request))).await {
+        Ok(Response::AddVoter(response)) => response.to_wire(),
+        other => AddRaftVoterResponse { error_code: code_of(other), ..Default::default() },
+    }
+}
+
+pub(crate) async fn remove(context: Context, request: RemoveRaftVoterRequest) -> RemoveRaftVoterResponse {
+    match alter(&context, Request::RemoveVoter(message::RemoveVoterRequest::from_wire(&request))).await {
+        Ok(Response::RemoveVoter(response)) => response.to_wire(),
+        other => RemoveRaftVoterResponse { error_code: code_of(other), ..Default::default() },
+    }
+}
+
+pub(crate) async fn update(context: Context, request: UpdateRaftVoterRequest) -> Outcome<UpdateRaftVoterResponse> {
+    match ask(&context, Ok(Request::UpdateVoter(message::UpdateVoterRequest::from_wire(&request)))).await {
+        Ok(Response::UpdateVoter(response)) => response.to_wire().into(),
+        other => failure(other, message::UpdateVoterResponse::refused),
+    }
+}
+
+async fn alter(context: &Context, request: Request) -> Result<Response, ErrorCode> {
+    if !context.allows(Operation::Alter, Resource::CLUSTER) {
+        return Err(ErrorCode::ClusterAuthorizationFailed);
+    }
+    context.node.kraft.ask_quorum(context.session.listener(), request).await
+}
+
+fn code_of(result: Result<Response, ErrorCode>) -> i16 {
+    result.err().unwrap_or(ErrorCode::UnknownServerError).code()
+}

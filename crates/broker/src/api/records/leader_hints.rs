@@ -1,0 +1,77 @@
+//! Leader hints (KIP-951): a response that rejects a partition names its current leader and that leader's address, so
+//! that the client can retry at once without a Metadata request.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use metadata::ClusterImage;
+use metadata::image::Topic;
+use types::{ErrorCode, LeaderEpoch, NodeId, Str};
+use wire::{FetchResponse, ProduceResponse, fetch_response, produce_response};
+
+use crate::request::Context;
+
+const PRODUCE_SINCE: i16 = 10;
+const FETCH_SINCE: i16 = 12;
+const FETCH_ENDPOINTS_SINCE: i16 = 16;
+
+pub(super) fn add_to_produce(context: &Context, response: &mut ProduceResponse) {
+    if context.version() < PRODUCE_SINCE {
+        return;
+    }
+    let mut leaders = BTreeSet::new();
+    for topic in &mut response.responses {
+        for partition in topic.partition_responses.iter_mut().filter(|it| has_moved(it.error_code)) {
+            let image = context.node.cluster.image();
+            let found = image.topic_by_id(topic.topic_id).or_else(|| image.topic(&topic.name));
+            let hint = &mut partition.current_leader;
+            (hint.leader_id, hint.leader_epoch) = newest((hint.leader_id, hint.leader_epoch), found, partition.index);
+            leaders.insert(hint.leader_id);
+        }
+    }
+    let endpoint = |(node_id, host, port, rack)| produce_response::NodeEndpoint {
+        node_id,
+        host,
+        port,
+        rack,
+        ..Default::default()
+    };
+    response.node_endpoints = leaders.into_iter().filter_map(|id| endpoint_of(context, id)).map(endpoint).collect();
+}
+
+pub(super) fn add_to_fetch(context: &Context, response: &mut FetchResponse) {
+    if context.version() < FETCH_SINCE {
+        return;
+    }
+    let mut leaders = BTreeSet::new();
+    for topic in &mut response.responses {
+        for partition in topic.partitions.iter_mut().filter(|it| has_moved(it.error_code)) {
+            let image = context.node.cluster.image();
+            let found = image.topic_by_id(topic.topic_id).or_else(|| image.topic(&topic.topic));
+            let hint = &mut partition.current_leader;
+            (hint.leader_id, hint.leader_epoch) =
+                newest((hint.leader_id, hint.leader_epoch), found, partition.partition_index);
+            leaders.extend((context.version() >= FETCH_ENDPOINTS_SINCE).then_some(hint.leader_id));
+        }
+    }
+    let endpoint =
+        |(node_id, host, port, rack)| fetch_response::NodeEndpoint { node_id, host, port, rack, ..Default::default() };
+    response.node_endpoints = leaders.into_iter().filter_map(|id| endpoint_of(context, id)).map(endpoint).collect();
+}
+
+fn has_moved(code: i16) -> bool {
+    code == ErrorCode::NotLeaderOrFollower.code() || code == ErrorCode::FencedLeaderEpoch.code()
+}
+
+/// A local replica learns of a new leader just before the image is published; without one, only the image knows.
+fn newest(local: (NodeId, LeaderEpoch), topic: Option<&Arc<Topic>>, number: i32) -> (NodeId, LeaderEpoch) {
+    let registered = topic.and_then(|topic| topic.partitions.get(&number));
+    registered.filter(|it| it.leader_epoch > local.1).map_or(local, |it| (it.leader, it.leader_epoch))
+}
+
+fn endpoint_of(context: &Context, id: NodeId) -> Option<(NodeId, Str, i32, Option<Str>)> {
+    let image: &ClusterImage = &context.node.cluster.image();
+    let broker = image.broker(id)?;
+    let endpoint = broker.endpoint(context.session.listener())?;
+    Some((id, endpoint.host.clone(), endpoint.port.into(), broker.rack.clone()))
+}

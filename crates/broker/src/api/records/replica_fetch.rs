@@ -1,0 +1,202 @@
+//! Fetch (1) from a follower: the fetch offsets acknowledge records, and the response carries records up to the log end.
+//!
+//! Behaviour: the fetch is parked until an append, an error, `max_wait_ms`, or another request on its connection. A
+//! follower sends such a request when it has new partitions to fetch. If the follower's metadata is ahead of this
+//! broker's, the response waits briefly for the metadata, because Apache Kafka's followers back off for a second after
+//! an error. No quota applies.
+//! Authorization: ClusterAction on the cluster, checked by `fetch.rs`.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use replication::FollowerFetch;
+use types::ErrorCode;
+use wire::{FetchRequest, FetchResponse};
+
+use super::fetch::{self, Found, Slices};
+use crate::fetch_sessions::{ReplicaSession, Slot, TopicRef};
+use crate::node::Node;
+use crate::partition::{ChangedSlots, ReadError};
+use crate::request::{Context, Outcome};
+use crate::tasks;
+
+/// How long a response waits for metadata that the follower already has.
+const METADATA_TIMEOUT: Duration = Duration::from_millis(100);
+
+pub(super) async fn handle(context: Context, request: FetchRequest) -> Outcome<FetchResponse> {
+    let node = &*context.node;
+    let mut session = match open_session(&context, &request) {
+        Ok(session) => session,
+        Err(code) => return fetch::top_error(code).into(),
+    };
+    let (follower, broker_epoch) =
+        (request.replica_id.max(request.replica_state.replica_id), request.replica_state.replica_epoch);
+    context.session.peer().serves_follower(follower);
+    let image = node.cluster.image();
+    let is_eligible = image.broker(follower).is_some_and(|it| it.is_active() && [-1, it.epoch].contains(&broker_epoch));
+    drop(image);
+    let fetch = FollowerFetch {
+        node: follower,
+        broker_epoch,
+        connection: context.session.id(),
+        is_eligible,
+        offset: 0,
+        log_start: 0,
+    };
+    let max_bytes = request.max_bytes.min(node.settings.get_int("fetch.max.bytes")).max(0) as u32;
+    let min_bytes = request.min_bytes.max(0) as usize;
+    let (max_wait, is_full) = (tasks::millis(request.max_wait_ms).min(fetch::LONGEST_WAIT), request.session_epoch <= 0);
+    drop(request);
+
+    let (arrivals, began) = (context.session.arrivals(), tasks::now());
+    let changed = session.changed.clone();
+    let mut parked = None;
+    let results = loop {
+        let published = node.cluster.published_offset();
+        let pass = read_active(node, &mut session, &fetch, max_bytes);
+        let is_ready = pass.is_urgent || pass.bytes >= min_bytes;
+        let deadline = began + if pass.lacks_metadata { METADATA_TIMEOUT.min(max_wait) } else { max_wait };
+        if is_ready || context.session.arrivals() > arrivals {
+            break pass.results;
+        }
+        parked.get_or_insert_with(|| node.metrics.replication.parked_fetches.hold());
+        tokio::select! {
+            biased;
+            () = tasks::sleep_until(deadline) => {
+                node.metrics.replication.parked_fetches.expire();
+                break read_active(node, &mut session, &fetch, max_bytes).results;
+            }
+            () = changed.marked() => {}
+            () = context.session.another_after(arrivals) => {}
+            () = node.cluster.reached(published + 1), if pass.lacks_metadata => {}
+        }
+    };
+    let outcome = respond(node, &mut session, results, is_full);
+    if session.id != 0 {
+        context.session.peer().keep_replica_session(session);
+    }
+    outcome
+}
+
+/// The connection's session with the request's changes applied, or a new one.
+fn open_session(context: &Context, request: &FetchRequest) -> Result<ReplicaSession, ErrorCode> {
+    let mut session = match (context.session.peer().take_replica_session(), request.session_epoch) {
+        (_, -1) => ReplicaSession::default(),
+        (_, 0) => ReplicaSession::with_id((context.node.random.next_u64() as i32 & i32::MAX).max(1)),
+        (Some(session), epoch) if session.id == request.session_id && session.next_epoch == epoch => session,
+        (Some(session), _) if session.id == request.session_id => return Err(ErrorCode::InvalidFetchSessionEpoch),
+        _ => return Err(ErrorCode::FetchSessionIdNotFound),
+    };
+    session.next_epoch = request.session_epoch.checked_add(1).unwrap_or(1);
+    let uses_ids = context.version() >= 13;
+    let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| {
+        let name = if uses_ids { TopicRef::Id(topic.topic_id) } else { TopicRef::Name(topic.topic.clone()) };
+        topic.partitions.iter().map(move |&number| (name.clone(), number))
+    });
+    let named = fetch::wanted(request, uses_ids);
+    if named.iter().any(|(key, _)| crate::fetch_sessions::is_too_long(key)) {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    session.update(named, forgotten);
+    if fetch::are_too_many(context, session.len()) { Err(ErrorCode::InvalidRequest) } else { Ok(session) }
+}
+
+/// One read of all active slots.
+#[derive(Default)]
+struct Pass {
+    /// In the order of the active slots.
+    results: Vec<Found>,
+    bytes: usize,
+    /// The follower must hear of something now.
+    is_urgent: bool,
+    /// A partition failed because this broker's metadata may be behind the follower's.
+    lacks_metadata: bool,
+}
+
+fn read_active(node: &Node, session: &mut ReplicaSession, fetch: &FollowerFetch, max_bytes: u32) -> Pass {
+    session.take_changes();
+    let (mut pass, changed) = (Pass::default(), session.changed.clone());
+    session.each_active(|slot| {
+        let room = max_bytes.saturating_sub(pass.bytes as u32).min(slot.wanted.max_bytes.max(0) as u32);
+        let read = check(node, slot, &changed, fetch).and_then(|_| {
+            let partition = &slot.subscription.as_ref().ok_or(ErrorCode::NotLeaderOrFollower)?.partition;
+            partition.read_for_follower(
+                slot.wanted.current_leader_epoch,
+                slot.wanted.fetch_offset,
+                room,
+                pass.bytes == 0,
+            )
+        });
+        let found = Found::of(read, slot.subscription.as_ref().map(|it| &*it.partition));
+        match &found {
+            Found::Data(read) => {
+                pass.is_urgent |= read.is_cut || read.log_start_offset > slot.sent.1.max(slot.wanted.log_start_offset)
+            }
+            Found::Failed(code, _) => {
+                use ErrorCode::{NotLeaderOrFollower, UnknownLeaderEpoch, UnknownTopicId, UnknownTopicOrPartition};
+                let is_unknown = slot.subscription.is_none()
+                    && matches!(code, UnknownTopicId | UnknownTopicOrPartition | NotLeaderOrFollower);
+                let may_pass = is_unknown || *code == UnknownLeaderEpoch;
+                (pass.lacks_metadata, pass.is_urgent) = (pass.lacks_metadata || may_pass, pass.is_urgent || !may_pass);
+                // The replica may be removed and created again, so the next pass looks it up anew.
+                (slot.subscription, slot.checked) = (None, None);
+            }
+            Found::Diverging(..) => pass.is_urgent = true,
+        }
+        pass.bytes += found.length();
+        pass.results.push(found);
+    });
+    pass
+}
+
+/// Finds the slot's partition and passes the follower's position to it, once for each request.
+fn check(node: &Node, slot: &mut Slot, changed: &Arc<ChangedSlots>, fetch: &FollowerFetch) -> Result<bool, ReadError> {
+    if let Some(checked) = slot.checked {
+        return checked;
+    }
+    let subscription = match slot.subscription.take() {
+        Some(subscription) => subscription,
+        None => {
+            let (partitions, (topic, number)) = (&node.broker().partitions, &slot.key);
+            let topic = match topic {
+                TopicRef::Id(id) => partitions.topic_by_id(*id).ok_or(ErrorCode::UnknownTopicId)?,
+                TopicRef::Name(name) => partitions.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)?,
+            };
+            let partition = topic.partition(*number).ok_or_else(|| node.why_unreadable(topic.name(), *number))?;
+            partition.subscribe(changed, slot.number)
+        }
+    };
+    let wanted = &slot.wanted;
+    let fetch = FollowerFetch { offset: wanted.fetch_offset, log_start: wanted.log_start_offset, ..*fetch };
+    let partition = &slot.subscription.insert(subscription).partition;
+    *slot.checked.insert(partition.follower_fetched(&fetch, wanted.current_leader_epoch, wanted.last_fetched_epoch))
+}
+
+fn respond(node: &Node, session: &mut ReplicaSession, results: Vec<Found>, is_full: bool) -> Outcome<FetchResponse> {
+    let (mut slices, mut results, mut partitions) = (Slices::of(node), results.into_iter(), Vec::new());
+    let (mut settled, mut sent_records) = (BTreeSet::new(), BTreeSet::new());
+    session.each_active(|slot| {
+        let Some(found) = results.next() else { return };
+        let mut is_news = true;
+        if let Found::Data(read) = &found {
+            let marks = (read.high_watermark, read.log_start_offset);
+            is_news = std::mem::replace(&mut slot.sent, marks) != marks || read.slice.is_some() || is_full;
+            let has_all =
+                slot.subscription.as_ref().is_some_and(|it| it.partition.log_end() == slot.wanted.fetch_offset);
+            if read.slice.is_some() {
+                sent_records.insert(slot.number);
+            } else if has_all && read.high_watermark == slot.wanted.fetch_offset && slot.checked == Some(Ok(true)) {
+                settled.insert(slot.number);
+            }
+        }
+        node.metrics.replication.bytes_out.add(found.length() as u64);
+        if is_news {
+            partitions.push((slot.key.clone(), fetch::partition_answer(slot.key.1, found, &mut slices).0));
+        }
+    });
+    session.responded(&settled, &sent_records);
+    let response =
+        FetchResponse { session_id: session.id, responses: fetch::by_topic(partitions), ..Default::default() };
+    Outcome::RespondWith(response, slices.deferred)
+}

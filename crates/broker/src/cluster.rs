@@ -1,0 +1,96 @@
+//! `Cluster`: the read-only view of the published metadata (Kafka's metadata cache).
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI16, AtomicI64, Ordering};
+
+use arc_swap::ArcSwap;
+use metadata::ClusterImage;
+use metadata::features::KRAFT_VERSION;
+use metadata::image::FeatureRange;
+use types::{NO_OFFSET, Offset, Str};
+
+use crate::tasks::Watched;
+
+/// The metadata that this node has applied. Clones are the same view.
+#[derive(Clone, Debug)]
+pub(crate) struct Cluster(Arc<Published>);
+
+#[derive(Debug)]
+struct Published {
+    image: ArcSwap<ClusterImage>,
+    offset: Watched<Offset>,
+    kraft_version: AtomicI16,
+    broker_epoch: AtomicI64,
+    supported: Vec<FeatureRange>,
+}
+
+impl Cluster {
+    /// An empty view on a node that supports these features.
+    pub(crate) fn new(supported: Vec<FeatureRange>) -> Cluster {
+        Cluster(Arc::new(Published {
+            image: ArcSwap::from_pointee(ClusterImage::new()),
+            offset: Watched::new(NO_OFFSET),
+            kraft_version: AtomicI16::new(0),
+            broker_epoch: AtomicI64::new(-1),
+            supported,
+        }))
+    }
+
+    /// The last published image.
+    pub(crate) fn image(&self) -> arc_swap::Guard<Arc<ClusterImage>> {
+        self.0.image.load()
+    }
+
+    /// The offset of the last published record; -1 until the node has caught up with the metadata log.
+    pub(crate) fn published_offset(&self) -> Offset {
+        self.0.offset.get()
+    }
+
+    /// Returns when the record at this offset is published.
+    pub(crate) async fn reached(&self, offset: Offset) {
+        self.0.offset.wait_for(|&published| published >= offset).await;
+    }
+
+    /// Returns when the published image passes the test.
+    pub(crate) async fn wait_for(&self, mut test: impl FnMut(&ClusterImage) -> bool) {
+        self.0.offset.wait_for(|_| test(&self.image())).await;
+    }
+
+    /// The finalized level of `kraft.version`. From level 1 on, the metadata log lists the voters.
+    pub(crate) fn kraft_version(&self) -> i16 {
+        self.0.kraft_version.load(Ordering::Acquire)
+    }
+
+    /// The finalized feature levels, including `kraft.version`, which the image does not hold.
+    pub(crate) fn finalized_features(&self) -> Vec<(Str, i16)> {
+        let image = self.image();
+        let quorum = (Str::from_static(KRAFT_VERSION), self.kraft_version());
+        let others = image.features().iter().map(|(name, &level)| (name.clone(), level));
+        others.chain([quorum]).filter(|(_, level)| *level > 0).collect()
+    }
+
+    /// The features that this node supports.
+    pub(crate) fn supported_features(&self) -> impl Iterator<Item = &FeatureRange> {
+        self.0.supported.iter()
+    }
+
+    /// The epoch of this broker; -1 before it is registered.
+    pub(crate) fn broker_epoch(&self) -> i64 {
+        self.0.broker_epoch.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_broker_epoch(&self, epoch: i64) {
+        self.0.broker_epoch.store(epoch, Ordering::Release);
+    }
+
+    /// Makes an image visible. Only the publisher calls this, and [`Cluster::announce`] after it.
+    pub(crate) fn show(&self, image: Arc<ClusterImage>, kraft_version: i16) {
+        self.0.image.store(image);
+        self.0.kraft_version.store(kraft_version, Ordering::Release);
+    }
+
+    /// Wakes the tasks that wait for the metadata up to this offset.
+    pub(crate) fn announce(&self, offset: Offset) {
+        self.0.offset.set(offset);
+    }
+}

@@ -1,0 +1,103 @@
+//! A follower's fetch session on the leader (KIP-227). It belongs to the connection, so consumers cannot evict it.
+//!
+//! Only active slots are read: those that the request names, that an append has marked, or that still have something to
+//! send. A moved high watermark goes out with the next response and causes none of its own.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use types::{NO_OFFSET, Offset};
+
+use super::{PartitionRef, Wanted};
+use crate::partition::{ChangedSlots, ReadError, Subscription};
+
+/// About what one partition of a session takes in memory.
+const SLOT_BYTES: usize = 300;
+
+/// One partition of a session.
+#[derive(Debug)]
+pub(crate) struct Slot {
+    pub(crate) number: u64,
+    pub(crate) key: PartitionRef,
+    pub(crate) wanted: Wanted,
+    pub(crate) subscription: Option<Subscription>,
+    /// The result of checking the follower's position, once for each request: is it in the ISR?
+    pub(crate) checked: Option<Result<bool, ReadError>>,
+    /// The high watermark and the log start offset of the last response.
+    pub(crate) sent: (Offset, Offset),
+    is_active: bool,
+}
+
+/// A follower's fetch session.
+#[derive(Debug, Default)]
+pub(crate) struct ReplicaSession {
+    /// 0 if the follower asked for no session.
+    pub(crate) id: i32,
+    pub(crate) next_epoch: i32,
+    pub(crate) changed: Arc<ChangedSlots>,
+    numbers: BTreeMap<PartitionRef, u64>,
+    slots: BTreeMap<u64, Slot>,
+    /// The active slots, in the order in which they are read.
+    active: VecDeque<u64>,
+    next_number: u64,
+}
+
+impl ReplicaSession {
+    pub(crate) fn with_id(id: i32) -> ReplicaSession {
+        ReplicaSession { id, ..ReplicaSession::default() }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.slots.len()
+    }
+
+    pub(crate) fn memory(&self) -> usize {
+        self.len() * SLOT_BYTES
+    }
+
+    /// Applies the partitions of a request.
+    pub(crate) fn update(&mut self, named: Vec<(PartitionRef, Wanted)>, forgotten: impl Iterator<Item = PartitionRef>) {
+        for key in forgotten {
+            if let Some(number) = self.numbers.remove(&key) {
+                self.slots.remove(&number);
+            }
+        }
+        for (key, wanted) in named {
+            self.next_number += 1;
+            let number = *self.numbers.entry(key.clone()).or_insert(self.next_number);
+            let (subscription, checked, sent) = (None, None, (NO_OFFSET, NO_OFFSET));
+            let new = || Slot { number, key, wanted: wanted.clone(), subscription, checked, sent, is_active: false };
+            self.slots.entry(number).or_insert_with(new).wanted = wanted.clone();
+            self.activate(number);
+        }
+        self.active.retain(|number| self.slots.contains_key(number));
+        self.each_active(|slot| slot.checked = None);
+    }
+
+    /// Activates the slots whose partitions have changed since the last call.
+    pub(crate) fn take_changes(&mut self) {
+        self.changed.take().into_iter().for_each(|number| self.activate(number));
+    }
+
+    fn activate(&mut self, number: u64) {
+        if let Some(slot) = self.slots.get_mut(&number).filter(|slot| !slot.is_active) {
+            (slot.is_active, slot.checked) = (true, None);
+            self.active.push_back(number);
+        }
+    }
+
+    /// Visits the active slots in their order.
+    pub(crate) fn each_active(&mut self, mut visit: impl FnMut(&mut Slot)) {
+        for number in &self.active {
+            self.slots.get_mut(number).map(&mut visit);
+        }
+    }
+
+    /// After a response: settled slots become inactive, and slots that sent records move behind the others, so that no
+    /// partition starves when the responses are full.
+    pub(crate) fn responded(&mut self, settled: &BTreeSet<u64>, sent_records: &BTreeSet<u64>) {
+        self.each_active(|slot| slot.is_active = !settled.contains(&slot.number));
+        self.active.retain(|number| !settled.contains(number) && !sent_records.contains(number));
+        self.active.extend(sent_records);
+    }
+}

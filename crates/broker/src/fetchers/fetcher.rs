@@ -1,0 +1,290 @@
+//! One replica fetcher. It sends a fetch, appends the response and fetches again, all in one task.
+//!
+//! The fetch offset is the acknowledgement, so only one fetch is in flight.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use observe::Seldom;
+use replication::{FetchSession, SessionFetch};
+use types::{ErrorCode, NodeId};
+use wire::{ApiKey, ApiVersionsRequest, FetchRequest, FetchResponse, Records, fetch_response};
+
+use super::{FetcherParts, Followed, Key, Mailbox, messages};
+use crate::partition::{AppendError, Durability};
+use crate::peers::{Address, Connection, PeerError, Role};
+use crate::tasks;
+
+/// The backoff after the second connection failure in a row; the first is retried at once. It doubles from there.
+const FIRST_BACKOFF: Duration = Duration::from_millis(2);
+/// Errors in a row after which a failure is logged. Fewer are normal during a change of leader.
+const ERRORS_BEFORE_WARNING: u32 = 10;
+
+/// Fetches partitions from one leader.
+pub(super) struct Fetcher {
+    parts: Arc<FetcherParts>,
+    leader: NodeId,
+    mailbox: Arc<Mailbox>,
+    partitions: BTreeMap<Key, Followed>,
+    session: FetchSession<Key>,
+    connection: Option<Connection>,
+}
+
+/// Why one partition of a response was not applied.
+#[derive(Debug, thiserror::Error)]
+enum PartitionError {
+    #[error("the leader returned {0}")]
+    Leader(ErrorCode),
+    #[error(transparent)]
+    Local(#[from] AppendError),
+    #[error("the response does not continue this replica's log")]
+    NoProgress,
+}
+
+impl Fetcher {
+    pub(super) fn new(parts: Arc<FetcherParts>, leader: NodeId, mailbox: Arc<Mailbox>) -> Fetcher {
+        Fetcher {
+            parts,
+            leader,
+            mailbox,
+            partitions: BTreeMap::new(),
+            session: FetchSession::default(),
+            connection: None,
+        }
+    }
+
+    pub(super) async fn run(mut self) {
+        let mut failures = 0;
+        loop {
+            self.apply_changes();
+            if self.connection.as_ref().is_none_or(Connection::is_expiring) {
+                self.session.reset();
+            }
+            let now = self.parts.clock.monotonic();
+            let fetch = self.session.next_fetch(now);
+            self.mailbox.failed.store(self.session.delayed_count(), Ordering::Relaxed);
+            let next_retry = self.session.deadline().map(|due| due.saturating_sub(now));
+            let Some(fetch) = fetch else {
+                self.rest(next_retry).await;
+                continue;
+            };
+            let Err(error) = self.fetch(fetch, next_retry).await else {
+                failures = 0;
+                continue;
+            };
+            failures += 1;
+            self.back_off(&error, failures).await;
+        }
+    }
+
+    fn apply_changes(&mut self) {
+        let changes = std::mem::take(&mut *self.mailbox.changes.lock());
+        for (key, change) in changes {
+            // A partition starts without its backoff under a new epoch.
+            self.session.remove(&key);
+            self.partitions.remove(&key);
+            if let Some((partition, epoch)) = change {
+                self.session.set(key, partition.position(epoch));
+                self.partitions.insert(key, (partition, epoch));
+            }
+        }
+    }
+
+    /// Waits while no partition can be fetched.
+    async fn rest(&mut self, next_retry: Option<Duration>) {
+        self.mailbox.max_lag.store(0, Ordering::Relaxed);
+        match next_retry {
+            Some(wait) => drop(tasks::timeout(wait, self.mailbox.changed.notified()).await),
+            None => {
+                self.connection = None;
+                self.mailbox.changed.notified().await;
+            }
+        }
+    }
+
+    async fn back_off(&mut self, error: &PeerError, failures: u32) {
+        self.connection = None;
+        if matches!(error, PeerError::Closed | PeerError::Refused) {
+            self.parts.lost.lost(self.leader, *error == PeerError::Refused);
+        }
+        if failures == ERRORS_BEFORE_WARNING
+            || failures == 1 && matches!(error, PeerError::TimedOut | PeerError::Malformed(_))
+        {
+            tracing::warn!(leader = self.leader, %error, "cannot fetch from a leader; retrying");
+        }
+        if failures > 1 {
+            let backoff = (FIRST_BACKOFF * (1 << (failures - 2).min(16))).min(self.parts.options.max_backoff);
+            tasks::timeout(backoff, self.mailbox.changed.notified()).await;
+        }
+    }
+
+    async fn fetch(&mut self, fetch: SessionFetch<Key>, next_retry: Option<Duration>) -> Result<(), PeerError> {
+        fsync_if_required(&self.parts, &self.partitions, &fetch).await;
+        let (max_wait, socket_timeout) = (self.parts.options.max_wait, self.parts.options.socket_timeout);
+        let max_wait = next_retry.map_or(max_wait, |due| max_wait.min(due + Duration::from_millis(1)));
+        let exchange = tasks::timeout(max_wait + socket_timeout, self.exchange(&fetch, max_wait)).await;
+        let Some(response) = exchange.ok_or(PeerError::TimedOut)?? else {
+            self.connection = None;
+            return Ok(());
+        };
+        match ErrorCode::from_code(response.error_code) {
+            ErrorCode::None => self.session.accepted(response.session_id),
+            ErrorCode::FetchSessionIdNotFound | ErrorCode::InvalidFetchSessionEpoch if fetch.session_epoch != 0 => {
+                self.session.reset();
+                return Ok(());
+            }
+            code => return Err(PeerError::Unreachable(format!("the leader returned {code}"))),
+        }
+        self.apply(response).await
+    }
+
+    /// Sends the fetch and waits for the response. `None` means that the fetch was abandoned for new partitions.
+    async fn exchange(
+        &mut self,
+        fetch: &SessionFetch<Key>,
+        max_wait: Duration,
+    ) -> Result<Option<FetchResponse>, PeerError> {
+        let (parts, mailbox) = (&self.parts, &self.mailbox);
+        let connection = match &mut self.connection {
+            Some(connection) if fetch.session_epoch != 0 || !connection.is_expiring() => connection,
+            // An expiring connection stays open until its successor is, or the leader would suspect this follower.
+            current => {
+                let address = Address::of_broker(&parts.cluster.image(), self.leader, &parts.options.listener)?;
+                let connection = tokio::select! {
+                    biased;
+                    connection = parts.peers.connect(Role::Broker, &address) => connection?,
+                    () = has_new_partitions(mailbox) => return Ok(None),
+                };
+                parts.lost.found(self.leader);
+                current.insert(connection)
+            }
+        };
+        let version = connection.version(ApiKey::Fetch)?;
+        if version < messages::MIN_FETCH_VERSION {
+            return Err(PeerError::Unsupported(ApiKey::Fetch));
+        }
+        let request = messages::fetch_request(fetch, &parts.options, parts.cluster.broker_epoch(), max_wait, version);
+        connection.send(version, &request).await?;
+        tokio::select! {
+            biased;
+            response = connection.receive::<FetchRequest>(version) => return response.map(Some),
+            () = has_new_partitions(mailbox) => {}
+        }
+        // A parked fetch would hide the new partitions. Vltava releases it when another request arrives.
+        if !connection.is_vltava() {
+            return Ok(None);
+        }
+        connection.send(0, &ApiVersionsRequest::default()).await?;
+        let response = connection.receive::<FetchRequest>(version).await?;
+        connection.receive::<ApiVersionsRequest>(0).await?;
+        Ok(Some(response))
+    }
+
+    async fn apply(&mut self, response: FetchResponse) -> Result<(), PeerError> {
+        let (mut bytes, mut max_lag) = (0, 0);
+        for topic in response.responses {
+            for fetched in topic.partitions {
+                let key = (topic.topic_id, fetched.partition_index);
+                let Some(followed) = self.partitions.get(&key).cloned() else { continue };
+                let result = match ErrorCode::from_code(fetched.error_code) {
+                    ErrorCode::None => self.append(&followed, &fetched).map(|appended| bytes += appended),
+                    ErrorCode::OffsetOutOfRange => self.move_into_range(&followed).await?,
+                    code => Err(PartitionError::Leader(code)),
+                };
+                max_lag = max_lag.max(fetched.high_watermark.saturating_sub(followed.0.log_end()));
+                self.note_result(key, &followed, result);
+            }
+        }
+        self.parts.metrics.bytes_in.add(bytes as u64);
+        self.parts.metrics.fetches.add(1);
+        self.mailbox.max_lag.store(max_lag, Ordering::Relaxed);
+        if let (0, Some(connection)) = (bytes, &mut self.connection) {
+            connection.release_buffer();
+        }
+        Ok(())
+    }
+
+    /// Appends the records of one partition, or truncates where the leader says. Returns the bytes appended.
+    fn append(
+        &self,
+        (partition, epoch): &Followed,
+        fetched: &fetch_response::Partition,
+    ) -> Result<usize, PartitionError> {
+        let directory = self.parts.directories.at(partition.directory()).ok_or(PartitionError::NoProgress)?;
+        let (before, diverging) = (partition.position(*epoch), &fetched.diverging_epoch);
+        let records = match &fetched.records {
+            Some(Records::Bytes(records)) => records,
+            _ => &Bytes::new(),
+        };
+        if diverging.epoch >= 0 {
+            let common = (diverging.epoch, diverging.end_offset);
+            tasks::block_in_place(|| partition.truncate_diverging(*epoch, directory, common))?;
+        } else {
+            partition.append_fetched(*epoch, directory, records, (fetched.log_start_offset, fetched.high_watermark))?;
+        }
+        let must_move = diverging.epoch >= 0 || !records.is_empty();
+        if must_move && partition.position(*epoch) == before {
+            Err(PartitionError::NoProgress)
+        } else {
+            Ok(records.len())
+        }
+    }
+
+    async fn move_into_range(
+        &mut self,
+        (partition, epoch): &Followed,
+    ) -> Result<Result<(), PartitionError>, PeerError> {
+        let (parts, connection) = (&self.parts, self.connection.as_mut().ok_or(PeerError::Closed)?);
+        let range = messages::offset_range(connection, parts.options.node, partition, *epoch);
+        let range = tasks::timeout(parts.options.socket_timeout, range).await.ok_or(PeerError::TimedOut)??;
+        Ok(range.map_err(PartitionError::Leader).and_then(|range| {
+            let directory = parts.directories.at(partition.directory()).ok_or(PartitionError::NoProgress)?;
+            let before = partition.log_end();
+            tasks::block_in_place(|| partition.move_into_range(*epoch, directory, range))?;
+            if partition.log_end() == before { Err(PartitionError::NoProgress) } else { Ok(()) }
+        }))
+    }
+
+    fn note_result(&mut self, key: Key, (partition, epoch): &Followed, result: Result<(), PartitionError>) {
+        let position = partition.position(*epoch);
+        let Err(error) = result else { return self.session.set(key, position) };
+        let now = self.parts.clock.monotonic();
+        if self.session.delay(&key, position, self.parts.options.max_backoff, now) >= ERRORS_BEFORE_WARNING {
+            static LINE: Seldom = Seldom::new();
+            let remedy = match error {
+                PartitionError::Leader(ErrorCode::TopicAuthorizationFailed) => {
+                    "; this broker's principal needs ClusterAction"
+                }
+                _ => "",
+            };
+            LINE.say(now, |left_out| {
+                tracing::warn!(%partition, leader = self.leader, %error, left_out, "cannot replicate a partition{remedy}");
+            });
+        }
+    }
+}
+
+/// Returns when a partition has been added, or has a new epoch.
+async fn has_new_partitions(mailbox: &Mailbox) {
+    while !mailbox.changes.lock().values().any(Option::is_some) {
+        mailbox.changed.notified().await;
+    }
+}
+
+/// With `vltava.durability=synced` or a flush rule, a follower acknowledges only what is on its disk.
+async fn fsync_if_required(parts: &FetcherParts, partitions: &BTreeMap<Key, Followed>, fetch: &SessionFetch<Key>) {
+    let always = parts.durability == Durability::Synced && !types::canary::planted("follower-skips-fsync");
+    let now_ms = parts.clock.now_ms();
+    let named = fetch.partitions.iter().filter_map(|(key, _)| partitions.get(key));
+    let due: Vec<_> =
+        named.map(|(partition, _)| partition).filter(|it| always || it.log().needs_sync(now_ms)).collect();
+    due.iter().for_each(|partition| partition.begin_sync_up_to(partition.log_end()));
+    for partition in due {
+        // A failed fsync takes the directory offline. The controller then removes its replicas from the ISRs.
+        let deadline = || tasks::now() + parts.options.socket_timeout;
+        while partition.synced(partition.log_end(), deadline()).await == ErrorCode::RequestTimedOut {}
+    }
+}

@@ -1,0 +1,24 @@
+//! Memory that clients make the node take, and how much of it there may be.
+
+use observe::Page;
+
+use crate::node::Node;
+
+pub(super) fn print(node: &Node, page: &mut Page) {
+    node.memory.print(page);
+    let groups = node.broker().groups.usage();
+    let counted = [
+        ("metadata", node.cluster.image().entry_bytes(), "vltava.metadata.memory.bytes"),
+        ("members", groups.member_bytes(), "vltava.group.memory.bytes"),
+        ("offsets", groups.offset_bytes(), "vltava.offset.memory.bytes"),
+        ("transactions", node.broker().markers.remembered().get(), "vltava.transaction.memory.bytes"),
+        ("producers", node.memory.logs.producer_bytes(), "vltava.producer.memory.bytes"),
+        ("indexes", node.memory.logs.index_bytes(), "vltava.index.memory.bytes"),
+        ("connections", node.memory.connections.used(), "vltava.connection.memory.bytes"),
+        ("node", runtime::resident_bytes().unwrap_or(0) as usize, "vltava.memory.bytes"),
+    ];
+    for (kind, bytes, limit) in counted {
+        page.gauge("vltava_memory_used_bytes", &[("for", kind)], bytes as f64);
+        page.gauge("vltava_memory_limit_bytes", &[("for", kind)], node.settings.get_long(limit) as f64);
+    }
+}

@@ -1,0 +1,199 @@
+//! The cluster as the controller sees it, and how the metadata log and its quorum fare.
+
+use std::time::Duration;
+
+use observe::{Page, Recent};
+use quorum::RoleName;
+
+use crate::node::Node;
+
+/// States of a broker as Kafka counts them.
+const RECOVERY: f64 = 2.0;
+const RUNNING: f64 = 3.0;
+
+/// How fast things went lately.
+#[derive(Debug, Default)]
+pub(super) struct Pace {
+    idle: Recent,
+    records: Recent,
+    fetched: Recent,
+    commits: Recent,
+}
+
+/// What the metadata says.
+pub(super) fn cluster(node: &Node, page: &mut Page) {
+    let image = node.cluster.image();
+    let active = image.brokers().values().filter(|broker| broker.is_active()).count();
+    let leaving = image.brokers().values().filter(|broker| !broker.fenced && broker.in_controlled_shutdown).count();
+    let (mut leaderless, mut elsewhere) = (0, 0);
+    for partition in image.topics().flat_map(|topic| topic.partitions.values()) {
+        leaderless += usize::from(!partition.has_leader());
+        elsewhere += usize::from(partition.preferred_leader().is_some_and(|preferred| preferred != partition.leader));
+    }
+    let mut gauge = |name: &str, value: usize| {
+        page.gauge(&format!("kafka_controller_kafkacontroller_{name}"), &[], value as f64);
+    };
+    gauge("activecontrollercount", node.kraft.is_active_here().into());
+    gauge("activebrokercount", active);
+    gauge("fencedbrokercount", image.brokers().len() - active - leaving);
+    gauge("controlledshutdownbrokercount", leaving);
+    gauge("globaltopiccount", image.topic_count());
+    gauge("globalpartitioncount", image.partition_count());
+    gauge("offlinepartitionscount", leaderless);
+    gauge("preferredreplicaimbalancecount", elsewhere);
+    for broker in image.brokers().values() {
+        let (id, state) = (broker.id.to_string(), registration_state(broker.fenced, broker.in_controlled_shutdown));
+        page.gauge("kafka_controller_kafkacontroller_brokerregistrationstate", &[("broker", id.as_str())], state);
+    }
+    let version = f64::from(image.metadata_version().level());
+    page.gauge("kafka_server_metadataloader_currentmetadataversion", &[], version);
+    page.gauge(
+        "kafka_server_metadataloader_currentcontrollerid",
+        &[],
+        f64::from(node.kraft.status().report().leader_id.unwrap_or(types::NO_NODE)),
+    );
+    for (name, level) in image.features().iter() {
+        page.gauge("kafka_server_metadataloader_finalizedlevel", &[("featureName", name)], f64::from(*level));
+    }
+    for range in node.cluster.supported_features() {
+        let labels = [("feature_name", range.name.as_str())];
+        for (end, level) in [("minimum", range.minimum), ("maximum", range.maximum)] {
+            page.gauge(&format!("kafka_server_node_metrics_{end}_supported_level"), &labels, f64::from(level));
+        }
+    }
+    let state = if image.is_active(node.id) { RUNNING } else { RECOVERY };
+    page.gauge("kafka_server_kafkaserver_brokerstate", &[], state);
+}
+
+/// Kafka's numbers for the states of a registration.
+fn registration_state(fenced: bool, leaving: bool) -> f64 {
+    match (fenced, leaving) {
+        (true, _) => 10.0,
+        (false, true) => 20.0,
+        (false, false) => 30.0,
+    }
+}
+
+impl Pace {
+    /// How the thread of the metadata log fares: for the quorum, the controller, and the broker that reads the log.
+    pub(super) fn print(&self, node: &Node, page: &mut Page) {
+        let (status, now) = (node.kraft.status(), node.clock.monotonic());
+        let idle = self.idle.ratio(now, status.idle().as_secs_f64(), now.as_secs_f64()).clamp(0.0, 1.0);
+        for bean in ["controller_controllereventmanager", "server_metadataloader"] {
+            page.gauge(&format!("kafka_{bean}_avgidleratio"), &[], idle);
+        }
+        page.times("kafka_controller_controllereventmanager_eventqueueprocessingtimems", &[], &status.turns);
+        page.times("kafka_controller_controllereventmanager_eventqueuetimems", &[], &status.waits);
+        self.quorum(node, idle, now, page);
+        controller(node, page);
+        heartbeats(node, now, page);
+        loader(node, page);
+        let snapshot = status.report();
+        let age = now.saturating_sub(snapshot.snapshot_at);
+        page.gauge("kafka_server_snapshotemitter_latestsnapshotgeneratedbytes", &[], snapshot.snapshot_bytes as f64);
+        page.gauge("kafka_server_snapshotemitter_latestsnapshotgeneratedagems", &[], age.as_millis() as f64);
+    }
+
+    fn quorum(&self, node: &Node, idle: f64, now: Duration, page: &mut Page) {
+        let (status, report) = (node.kraft.status(), node.kraft.status().report());
+        let state = [("current_state", report.role.map_or("unattached", role_name))];
+        page.gauge("kafka_server_raftmetrics_current_state", &state, 1.0);
+        let mut gauge = |name: &str, value: f64| page.gauge(&format!("kafka_server_raftmetrics_{name}"), &[], value);
+        gauge("current_leader", f64::from(report.leader_id.unwrap_or(types::NO_NODE)));
+        gauge("current_vote", f64::from(report.voted_id.unwrap_or(types::NO_NODE)));
+        gauge("current_epoch", f64::from(report.epoch));
+        gauge("high_watermark", report.high_watermark as f64);
+        gauge("log_end_offset", report.log_end as f64);
+        gauge("log_end_epoch", f64::from(report.log_end_epoch));
+        gauge("number_of_voters", report.voters as f64);
+        // The only voter is this node: nobody else fetches, votes or is looked for.
+        for name in ["number_of_observers", "number_unknown_voter_connections", "uncommitted_voter_change"] {
+            gauge(name, 0.0);
+        }
+        // It has elected itself before it serves, and needs to do so only once.
+        for name in ["election_latency_avg", "election_latency_max"] {
+            gauge(name, 0.0);
+        }
+        gauge("fetch_records_rate", self.fetched.ratio(now, status.fetched_records.value() as f64, now.as_secs_f64()));
+        gauge("append_records_rate", self.records.ratio(now, status.records.value() as f64, now.as_secs_f64()));
+        let commits = (status.commits.sum() as f64 / 1_000.0, status.commits.count() as f64);
+        gauge("commit_latency_avg", self.commits.ratio(now, commits.0, commits.1));
+        gauge("commit_latency_max", status.commits.largest() as f64 / 1_000.0);
+        gauge("poll_idle_ratio_avg", idle);
+        for name in ["incoming_byte", "outgoing_byte", "request", "response"] {
+            page.counter(&format!("kafka_server_raftchannelmetrics_{name}_total"), &[], 0);
+        }
+    }
+}
+
+/// The heartbeats that the active controller has received.
+fn heartbeats(node: &Node, now: Duration, page: &mut Page) {
+    let status = node.kraft.status();
+    for &broker in node.cluster.image().brokers().keys().filter(|_| node.kraft.is_active_here()) {
+        let Some(last) = status.last_heartbeat(broker) else { continue };
+        let (id, silence_ms) = (broker.to_string(), now.saturating_sub(last).as_millis() as f64);
+        page.gauge(
+            "kafka_controller_kafkacontroller_timesincelastheartbeatreceivedms",
+            &[("broker", id.as_str())],
+            silence_ms,
+        );
+    }
+    let lost = status.lost_heartbeats.value() as f64;
+    page.gauge("kafka_controller_kafkacontroller_timedoutbrokerheartbeatcount", &[], lost);
+}
+
+/// How the node takes in what is committed.
+fn loader(node: &Node, page: &mut Page) {
+    let status = node.kraft.status();
+    let snapshots = status.report().snapshots_read as f64;
+    page.gauge("kafka_server_metadataloader_handleloadsnapshotcount", &[], snapshots);
+    page.sizes("kafka_server_brokermetadatalistener_metadatabatchsizes", &[], &status.batches);
+    // The only times that Kafka tells in microseconds.
+    page.sizes("kafka_server_brokermetadatalistener_metadatabatchprocessingtimeus", &[], &status.applications);
+    let ignores_voters = node.cluster.kraft_version() > 0 && !node.settings.quorum_voters().is_empty();
+    let ignores_voters = f64::from(u8::from(ignores_voters));
+    page.gauge("kafka_controller_kafkacontroller_ignoredstaticvoters", &[], ignores_voters);
+    page.gauge("kafka_server_brokermetadatametrics_ignored_static_voters", &[], ignores_voters);
+}
+
+fn controller(node: &Node, page: &mut Page) {
+    let (status, report) = (node.kraft.status(), node.kraft.status().report());
+    let published = node.cluster.published_offset() as f64;
+    let mut gauge = |name: &str, value: f64| {
+        page.gauge(&format!("kafka_controller_kafkacontroller_{name}"), &[], value);
+    };
+    gauge("lastcommittedrecordoffset", published.max(0.0));
+    gauge("lastappliedrecordoffset", published.max(0.0));
+    gauge("lastappliedrecordtimestamp", report.applied_ms as f64);
+    gauge("newactivecontrollerscount", report.activations as f64);
+    gauge("eventqueueoperationsstartedcount", status.commands.value() as f64);
+    gauge("eventqueueoperationstimedoutcount", status.refused.value() as f64);
+    let mut metadata = |name: &str, value: f64| {
+        page.gauge(&format!("kafka_server_brokermetadatametrics_{name}"), &[], value);
+    };
+    metadata("last_applied_record_offset", published);
+    metadata("last_applied_record_timestamp", report.applied_ms as f64);
+    // The broker acts on a record before it counts as committed, and a record that it cannot apply ends the node.
+    metadata("last_applied_record_lag_ms", 0.0);
+    metadata("metadata_load_error_count", 0.0);
+    metadata("metadata_apply_error_count", 0.0);
+    page.gauge("kafka_controller_kafkacontroller_lastappliedrecordlagms", &[], 0.0);
+    page.gauge("kafka_controller_kafkacontroller_metadataerrorcount", &[], 0.0);
+    let mut elections = |name: &str, count: u64| {
+        page.counter(&format!("kafka_controller_controllerstats_{name}_total"), &[], count);
+    };
+    elections("uncleanleaderelections", status.unclean_elections.value());
+    elections("electionfromeligibleleaderreplicas", status.eligible_elections.value());
+}
+
+/// Kafka's name for a role in the quorum.
+fn role_name(role: RoleName) -> &'static str {
+    match role {
+        RoleName::Unattached => "unattached",
+        RoleName::Prospective => "prospective",
+        RoleName::Candidate => "candidate",
+        RoleName::Leader => "leader",
+        RoleName::Follower => "follower",
+        RoleName::Resigned => "resigned",
+    }
+}

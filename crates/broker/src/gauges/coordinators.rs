@@ -1,0 +1,101 @@
+//! Groups and transactions, as the coordinators of this node have them.
+
+use std::time::Duration;
+
+use groups::{ConsumerGroupState, GroupState};
+use observe::{Page, Summary};
+use transactions::TransactionState;
+use wire::ApiKey;
+
+use super::rates::Rates;
+use crate::node::Node;
+
+/// What members of groups ask for, and what they commit.
+const OF_GROUPS: [ApiKey; 7] = [
+    ApiKey::JoinGroup,
+    ApiKey::SyncGroup,
+    ApiKey::Heartbeat,
+    ApiKey::LeaveGroup,
+    ApiKey::ConsumerGroupHeartbeat,
+    ApiKey::OffsetCommit,
+    ApiKey::TxnOffsetCommit,
+];
+
+pub(super) fn groups(node: &Node, rates: &Rates, now: Duration, page: &mut Page) {
+    const GROUP: &str = "kafka_server_group_coordinator_metrics";
+    let census = node.broker().groups.census();
+    // Kafka's older names speak of groups of the classic protocol only.
+    let mut classic = |name: &str, count: usize| {
+        page.gauge(&format!("kafka_coordinator_group_groupmetadatamanager_num{name}"), &[], count as f64);
+    };
+    classic("groups", census.classic());
+    for state in GroupState::ALL {
+        classic(&format!("groups{}", state.name().to_ascii_lowercase()), census.classic_in(state));
+    }
+    classic("offsets", census.offsets);
+    for state in GroupState::ALL {
+        let labels = [("state", state.name())];
+        page.gauge(&format!("{GROUP}_classic_group_count"), &labels, census.classic_in(state) as f64);
+    }
+    for state in ConsumerGroupState::ALL {
+        let labels = [("state", state.name())];
+        page.gauge(&format!("{GROUP}_consumer_group_count"), &labels, census.consumer_in(state) as f64);
+    }
+    for (protocol, count) in [("classic", census.classic()), ("consumer", census.consumer())] {
+        page.gauge(&format!("{GROUP}_group_count"), &[("protocol", protocol)], count as f64);
+    }
+    for (protocol, count) in [("classic", census.classic_members), ("consumer", census.consumer_members)] {
+        page.gauge("vltava_groups_members", &[("protocol", protocol)], count as f64);
+    }
+    page.gauge("vltava_groups_member_bytes", &[], node.broker().groups.usage().member_bytes() as f64);
+    for (phase, count) in node.broker().groups.phases() {
+        page.gauge(&format!("{GROUP}_num_partitions"), &[("state", phase)], count as f64);
+    }
+    let counted = node.broker().groups.counted();
+    for (name, count) in counted.decisions.named() {
+        page.counter(&format!("{GROUP}_{name}_count"), &[], count);
+        rates.print(&format!("{GROUP}_{name}_rate"), &[], now, count, page);
+    }
+    load_times(GROUP, &counted.loads, page);
+    // A coordinator decides on the thread that has read the request.
+    page.gauge(&format!("{GROUP}_event_queue_size"), &[], 0.0);
+    percentiles(&format!("{GROUP}_event_queue_time_ms"), &Summary::default(), page);
+    percentiles(&format!("{GROUP}_event_processing_time_ms"), &node.metrics.requests.work_on(&OF_GROUPS), page);
+}
+
+/// Prints times as Kafka's coordinators do: each measure is a name.
+fn percentiles(name: &str, times: &Summary, page: &mut Page) {
+    let quantiles = [("p50", 0.5), ("p95", 0.95), ("p99", 0.99), ("p999", 0.999)];
+    let measures = quantiles.map(|(measure, quantile)| (measure, times.quantile(quantile)));
+    for (measure, micros) in measures.into_iter().chain([("max", times.largest())]) {
+        page.gauge(&format!("{name}_{measure}"), &[], micros as f64 / 1_000.0);
+    }
+}
+
+pub(super) fn transactions(node: &Node, page: &mut Page) {
+    let counts = node.broker().transactions.count_by_state();
+    for (state, count) in TransactionState::ALL.into_iter().zip(counts) {
+        page.gauge("vltava_transactions_in_state", &[("state", state.name())], count as f64);
+    }
+    let mut transactions = |name: &str, value: usize| {
+        page.gauge(&format!("vltava_transactions_{name}"), &[], value as f64);
+    };
+    transactions("ids", counts.iter().sum());
+    transactions("open", counts[TransactionState::Ongoing as usize]);
+    transactions("ending", node.broker().markers.in_work());
+    let mut markers = |name: &str, value: usize| {
+        let name = format!("kafka_coordinator_transaction_transactionmarkerchannelmanager_{name}");
+        page.gauge(&name, &[], value as f64);
+    };
+    markers("unknowndestinationqueuesize", node.broker().markers.unplaced());
+    markers("logappendretryqueuesize", node.broker().markers.unreported());
+    load_times("kafka_server_transaction_coordinator_metrics", &node.broker().transactions.counted().loads, page);
+    node.metrics.verifications.print(page);
+}
+
+/// How long coordinators took to read their logs since the node started.
+fn load_times(group: &str, loads: &Summary, page: &mut Page) {
+    let average_ms = loads.sum() as f64 / loads.count().max(1) as f64 / 1_000.0;
+    page.gauge(&format!("{group}_partition_load_time_avg"), &[], average_ms);
+    page.gauge(&format!("{group}_partition_load_time_max"), &[], loads.largest() as f64 / 1_000.0);
+}

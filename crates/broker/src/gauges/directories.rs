@@ -1,0 +1,53 @@
+//! Log directories: whether they can be written to, their room, and what moves between them.
+
+use std::sync::Arc;
+
+use observe::Page;
+
+use crate::moves;
+use crate::node::Node;
+use crate::partition::Partition;
+
+pub(super) fn print(node: &Node, partitions: &[Arc<Partition>], page: &mut Page) {
+    let (image, mut offline, mut cordoned) = (node.cluster.image(), 0, 0);
+    let is_cordoned = |id| image.broker(node.id).is_some_and(|broker| broker.cordoned_log_dirs.contains(&id));
+    for directory in node.directories.iter() {
+        let path = directory.path().display().to_string();
+        offline += usize::from(directory.is_offline());
+        let labels = [("logDirectory", path.as_str())];
+        page.gauge("kafka_log_logmanager_logdirectoryoffline", &labels, f64::from(u8::from(directory.is_offline())));
+        let closed = u8::from(is_cordoned(directory.id()));
+        cordoned += usize::from(closed);
+        page.gauge("kafka_log_logmanager_logdirectorycordoned", &labels, f64::from(closed));
+        if let Ok(space) = directory.space() {
+            page.gauge("vltava_log_directory_available_bytes", &labels, space.available as f64);
+        }
+        page.gauge("vltava_log_directory_marks_passed", &labels, f64::from(directory.marks_passed()));
+        page.gauge("vltava_log_directory_reserve", &labels, f64::from(u8::from(directory.has_reserve())));
+    }
+    page.gauge("kafka_log_logmanager_offlinelogdirectorycount", &[], offline as f64);
+    page.gauge("kafka_log_logmanager_cordonedlogdirectorycount", &[], cordoned as f64);
+    moving(node, partitions, page);
+}
+
+/// What moves between directories, and what the controller has yet to hear of that.
+fn moving(node: &Node, partitions: &[Arc<Partition>], page: &mut Page) {
+    page.gauge("vltava_log_directory_moves", &[], node.broker().moves.count() as f64);
+    page.gauge("vltava_log_directory_moves_failed", &[], node.broker().moves.failed() as f64);
+    let unreported = moves::unreported(&node.broker().moves) as f64;
+    page.gauge("kafka_server_assignmentsmanager_queuedreplicatodirassignments", &[], unreported);
+    let lag = |partition: &Arc<Partition>| {
+        let moving = node.broker().moves.under_way(partition)?;
+        Some((partition.log_end() - moving.progress.end()).max(0))
+    };
+    let failed = partitions.iter().filter(|partition| node.broker().moves.has_left_behind(partition.log().partition()));
+    let mut gauge = |name: &str, value: f64| {
+        let name = format!("kafka_server_replicaalterlogdirsmanager_{name}");
+        page.gauge(&name, &[("clientId", "ReplicaAlterLogDirs")], value);
+    };
+    gauge("maxlag", partitions.iter().filter_map(lag).max().unwrap_or(0) as f64);
+    gauge("failedpartitionscount", failed.count() as f64);
+    // Files are copied: nothing is fetched, and no thread is there that could die.
+    gauge("minfetchrate", 0.0);
+    gauge("deadthreadcount", 0.0);
+}

@@ -1,0 +1,99 @@
+//! Numbers that are looked up when metrics are printed.
+
+mod budgets;
+mod controller;
+mod coordinators;
+mod directories;
+mod partitions;
+mod process;
+mod rates;
+mod sockets;
+
+use std::sync::{Arc, Weak};
+
+use observe::{Page, Summary};
+use types::TimestampMs;
+
+use crate::metrics::Delayed;
+use crate::node::Node;
+use controller::Pace;
+use process::Threads;
+use rates::Rates;
+
+/// What the printer remembers between two pages.
+struct Printer {
+    started_ms: TimestampMs,
+    threads: Threads,
+    pace: Pace,
+    rates: Rates,
+    /// How long logs were synced, in microseconds.
+    syncs: Arc<Summary>,
+}
+
+/// Registers what is known where it arises. Must be called on the node's runtime.
+pub(crate) fn register(node: &Arc<Node>) {
+    let syncs = Arc::new(Summary::default());
+    for directory in node.directories.with_metadata() {
+        let syncs = syncs.clone();
+        directory.watch_syncs(move |time| syncs.record(time.as_micros() as u64));
+    }
+    let started_ms = node.clock.now_ms();
+    let (threads, pace, rates) = (Threads::of_this_runtime(), Pace::default(), Rates::default());
+    let printer = Printer { started_ms, threads, pace, rates, syncs };
+    let weak: Weak<Node> = Arc::downgrade(node);
+    node.metrics.registry.collect_with(move |page| {
+        if let Some(node) = weak.upgrade() {
+            printer.print(&node, page);
+        }
+    });
+}
+
+impl Printer {
+    fn print(&self, node: &Node, page: &mut Page) {
+        let now = node.clock.monotonic();
+        let all = node.all_partitions();
+        if let Some(broker) = &node.broker {
+            partitions::replica_manager(node, &all, page);
+            all.iter().for_each(|partition| partitions::one(partition, page));
+            partitions::topics(node, page);
+            coordinators::groups(node, &self.rates, now, page);
+            coordinators::transactions(node, page);
+            directories::print(node, &all, page);
+            broker.compaction.stats.print(&broker.compaction, page);
+            broker.fetch_sessions.print(page);
+        }
+        controller::cluster(node, page);
+        self.pace.print(node, page);
+        page.times("kafka_log_logflushstats_logflushrateandtimems", &[], &self.syncs);
+
+        requests(node, page);
+        sockets::print(node, &self.rates, now, page);
+        budgets::print(node, page);
+        node.quotas.print(now, page);
+        self.threads.print(now, page);
+        process::print(node, self.started_ms, page);
+    }
+}
+
+/// What happens between the sockets and the handlers.
+fn requests(node: &Node, page: &mut Page) {
+    let metrics = &node.metrics;
+    metrics.requests.print(page);
+    metrics.conversions.print(page);
+    metrics.fetches.print("Fetch", page);
+    metrics.produces.print("Produce", page);
+    // Nobody else has to follow before these are answered.
+    for operation in ["AlterAcls", "DeleteRecords"] {
+        Delayed::default().print(operation, page);
+    }
+
+    for (kind, expired) in
+        [("consumer", metrics.fetches.expired()), ("follower", metrics.replication.parked_fetches.expired())]
+    {
+        page.counter("kafka_server_delayedfetchmetrics_expires_total", &[("fetcherType", kind)], expired);
+    }
+    page.counter("kafka_server_delayedproducemetrics_expires_total", &[], metrics.produces.expired());
+    // A request is worked on where it was read: no queue stands in between.
+    page.gauge("kafka_network_requestchannel_requestqueuesize", &[], 0.0);
+    page.gauge("kafka_network_requestchannel_responsequeuesize", &[], 0.0);
+}

@@ -1,0 +1,117 @@
+//! Topics and partitions: what the node holds, how the replicas are, and what passes through.
+
+use std::sync::Arc;
+
+use metadata::image::Topic;
+use observe::Page;
+use types::TimestampMs;
+
+use crate::metrics::TopicCounts;
+use crate::node::Node;
+use crate::partition::{Partition, Replicas};
+
+pub(super) fn replica_manager(node: &Node, partitions: &[Arc<Partition>], page: &mut Page) {
+    let offline: Vec<bool> = node.directories.iter().map(|directory| directory.is_offline()).collect();
+    let is_offline = |partition: &Partition| offline.get(partition.directory()).copied().unwrap_or(false);
+    let late = late_before(node);
+    let image = node.cluster.image();
+    let is_reassigning = |partition: &Partition| {
+        let now = image.topic_by_id(partition.topic_id()).and_then(|topic| topic.partitions.get(&partition.number()));
+        partition.is_leader() && now.is_some_and(|now| now.is_reassigning())
+    };
+    let mut gauge = |name: &str, test: &dyn Fn(&Partition) -> bool| {
+        let count = partitions.iter().filter(|partition| test(partition)).count();
+        page.gauge(&format!("kafka_server_replicamanager_{name}"), &[], count as f64);
+    };
+    let led = |test: fn(Replicas) -> bool| move |partition: &Partition| partition.replicas().is_some_and(test);
+    gauge("partitioncount", &|_| true);
+    gauge("leadercount", &|partition| partition.is_leader());
+    gauge("underreplicatedpartitions", &led(|replicas| replicas.in_sync < replicas.all));
+    gauge("underminisrpartitioncount", &led(|replicas| replicas.in_sync < replicas.required));
+    gauge("atminisrpartitioncount", &led(|replicas| replicas.in_sync == replicas.required));
+    gauge("partitionswithlatetransactionscount", &|partition| partition.has_transaction_before(late));
+    gauge("reassigningpartitions", &is_reassigning);
+    let offline = partitions.iter().filter(|partition| is_offline(partition)).count() + missing(node);
+    page.gauge("kafka_server_replicamanager_offlinereplicacount", &[], offline as f64);
+    let producers: usize = partitions.iter().map(|partition| partition.log().producer_count()).sum();
+    page.gauge("kafka_server_replicamanager_produceridcount", &[], producers as f64);
+    let (counts, fetchers) = (&node.metrics.replication, &node.broker().fetchers);
+    for (name, count) in [
+        ("isrshrinks", &counts.isr_shrinks),
+        ("isrexpands", &counts.isr_expands),
+        ("failedisrupdates", &counts.failed_isr_updates),
+    ] {
+        page.counter(&format!("kafka_server_replicamanager_{name}_total"), &[], count.value());
+    }
+    let (max_lag, failed) = (fetchers.max_lag() as f64, fetchers.failed_partitions() as f64);
+    for (name, value) in
+        [("maxlag", max_lag), ("minfetchrate", 0.0), ("failedpartitionscount", failed), ("deadthreadcount", 0.0)]
+    {
+        page.gauge(&format!("kafka_server_replicafetchermanager_{name}"), &[("clientId", "Replica")], value);
+    }
+    let damaged = partitions.iter().filter(|partition| partition.is_damaged()).count();
+    page.gauge("vltava_log_damaged", &[], (damaged + node.directories.damaged_count()) as f64);
+}
+
+/// Replicas that this node should have and could not open, apart from damaged ones: their directory has failed or is missing.
+fn missing(node: &Node) -> usize {
+    let image = node.cluster.image();
+    let of_topic = |topic: &Arc<Topic>| {
+        let here = node.broker().partitions.topic_by_id(topic.id);
+        let placed = topic.partitions.iter().filter(|(_, partition)| partition.replicas.contains(&node.id));
+        placed.filter(|(number, _)| here.as_ref().is_none_or(|here| here.partition(**number).is_none())).count()
+    };
+    image.topics().map(of_topic).sum::<usize>().saturating_sub(node.directories.damaged_count())
+}
+
+pub(super) fn one(partition: &Partition, page: &mut Page) {
+    let number = partition.number().to_string();
+    let labels = [("topic", partition.topic_name()), ("partition", number.as_str())];
+    let (size, limit) = (partition.size_on_disk() as f64, partition.log().options().retention_bytes as f64);
+    page.gauge("kafka_log_log_size", &labels, size);
+    page.gauge("kafka_log_log_logendoffset", &labels, partition.log_end() as f64);
+    page.gauge("kafka_log_log_logstartoffset", &labels, partition.log_start() as f64);
+    page.gauge("kafka_log_log_numlogsegments", &labels, partition.log().segment_count() as f64);
+    page.gauge("vltava_log_producers", &labels, partition.log().producer_count() as f64);
+    if limit > 0.0 {
+        page.gauge("kafka_log_log_retentionsizein_percent", &labels, (100.0 * size / limit).trunc());
+    }
+    let Some(replicas) = partition.replicas() else { return };
+    let lag = partition.high_watermark() - partition.log().last_stable_offset();
+    let mut gauge = |name: &str, value: f64| page.gauge(&format!("kafka_cluster_partition_{name}"), &labels, value);
+    gauge("replicascount", replicas.all as f64);
+    gauge("insyncreplicascount", replicas.in_sync as f64);
+    gauge("underreplicated", f64::from(u8::from(replicas.in_sync < replicas.all)));
+    gauge("underminisr", f64::from(u8::from(replicas.in_sync < replicas.required)));
+    gauge("atminisr", f64::from(u8::from(replicas.in_sync == replicas.required)));
+    gauge("laststableoffsetlag", lag.max(0) as f64);
+}
+
+/// What was written, read and refused: of all topics together, and of each that was used.
+pub(super) fn topics(node: &Node, page: &mut Page) {
+    let all: TopicCounts = node.broker().partitions.counts_of_all();
+    all.print(&[], page);
+    for topic in node.broker().partitions.topics() {
+        if !topic.counts().is_zero() {
+            topic.counts().print(&[("topic", topic.name())], page);
+        }
+    }
+    let replication = &node.metrics.replication;
+    for (name, count) in [
+        // Fetched records are sent as they are stored.
+        ("fetchmessageconversions", 0),
+        ("replicationbytesin", replication.bytes_in.value()),
+        ("replicationbytesout", replication.bytes_out.value()),
+        ("reassignmentbytesin", 0),
+        ("reassignmentbytesout", 0),
+    ] {
+        page.counter(&format!("kafka_server_brokertopicmetrics_{name}_total"), &[], count);
+    }
+}
+
+/// A transaction that has written nothing since then is late: it should have been aborted long ago. Kafka allows five minutes.
+fn late_before(node: &Node) -> TimestampMs {
+    const ALLOWANCE_MS: TimestampMs = 5 * 60_000;
+    let longest = TimestampMs::from(node.settings.get_int("transaction.max.timeout.ms"));
+    node.clock.now_ms().saturating_sub(longest + ALLOWANCE_MS)
+}

@@ -1,0 +1,112 @@
+//! The controller while this node is the active one: it decides commands, writes their records, and replies when the
+//! records are committed. A decision sees the records of all earlier ones, committed or not.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use machine::{Decision, Ledger, Now};
+use metadata::{Answer, ClusterImage, Command, Controller, ControllerOptions, Soft};
+use records::MetadataRecord;
+use tokio::sync::oneshot;
+use types::{ErrorCode, LeaderEpoch, Offset};
+
+use super::Decided;
+use super::events::{self, Cause};
+
+/// The records of one decision, each with the version to write.
+pub(super) type Draft = Vec<(MetadataRecord, i16)>;
+
+/// The active controller. Dropping it fails the commands that wait with NOT_CONTROLLER.
+pub(super) struct Active {
+    pub(super) epoch: LeaderEpoch,
+    ledger: Controller,
+    soft: Soft,
+    /// Decisions that are not in the log yet.
+    drafts: Vec<Draft>,
+    drafted_records: usize,
+    /// Answers that wait until the log is committed up to an offset.
+    waiting: VecDeque<(Offset, Answer, oneshot::Sender<Decided>)>,
+}
+
+impl Active {
+    pub(super) fn new(epoch: LeaderEpoch, options: ControllerOptions, image: ClusterImage) -> Active {
+        let (ledger, soft) = (Controller::from_image(options, image), Soft::default());
+        Active { epoch, ledger, soft, drafts: Vec::new(), drafted_records: 0, waiting: VecDeque::new() }
+    }
+
+    pub(super) fn image(&self) -> &ClusterImage {
+        self.ledger.image()
+    }
+
+    /// When [`Active::expire`] has work.
+    pub(super) fn deadline(&self) -> Option<Duration> {
+        self.ledger.deadline(&self.soft)
+    }
+
+    /// Decides a command. `log_end` is the end of the log without the drafts.
+    pub(super) fn decide(
+        &mut self,
+        mut command: Command,
+        reply: Option<oneshot::Sender<Decided>>,
+        log_end: Offset,
+        now: Now,
+    ) {
+        let next_offset = log_end + self.drafted_records as Offset;
+        match &mut command {
+            Command::RegisterBroker(register) => register.next_offset = next_offset,
+            Command::BrokerHeartbeat(heartbeat) => heartbeat.next_offset = next_offset,
+            _ => {}
+        }
+        let cause = Cause::of(&command);
+        let Decision { records, mut answers } = self.ledger.decide(&mut self.soft, now, 0, command);
+        self.draft(records, cause);
+        if let Some(((_, answer), reply)) = answers.pop().zip(reply) {
+            self.waiting.push_back((log_end + self.drafted_records as Offset, answer, reply));
+        }
+    }
+
+    /// Fences brokers whose session has expired, and runs the periodic work.
+    pub(super) fn expire(&mut self, now: Now) {
+        let decision = self.ledger.expire(&mut self.soft, now);
+        self.draft(decision.records, Cause::Timer);
+    }
+
+    fn draft(&mut self, records: Vec<MetadataRecord>, cause: Cause) {
+        if records.is_empty() {
+            return;
+        }
+        let before = self.ledger.image().clone();
+        let mut draft = Vec::with_capacity(records.len());
+        for record in records {
+            let version = record.highest_version(self.ledger.image().metadata_version().level());
+            self.ledger.apply(&record);
+            draft.push((record, version));
+        }
+        events::log(&before, self.ledger.image(), cause);
+        self.drafted_records += draft.len();
+        self.drafts.push(draft);
+    }
+
+    /// Takes the decisions that the caller must now append.
+    pub(super) fn take_drafts(&mut self) -> Vec<Draft> {
+        self.drafted_records = 0;
+        std::mem::take(&mut self.drafts)
+    }
+
+    /// The disk is full, so the decisions past `log_end` did not happen. `image` is what the log holds.
+    pub(super) fn take_back(&mut self, image: ClusterImage, log_end: Offset) {
+        self.ledger = Controller::from_image(self.ledger.options().clone(), image);
+        while let Some((_, answer, reply)) = self.waiting.pop_back_if(|(end, ..)| *end > log_end) {
+            // The client may have disconnected.
+            let _ = reply.send(Ok((Controller::refuse(answer, ErrorCode::KafkaStorageError), types::NO_OFFSET)));
+        }
+    }
+
+    /// Replies to the commands whose records are committed.
+    pub(super) fn committed(&mut self, high_watermark: Offset) {
+        while let Some((end, answer, reply)) = self.waiting.pop_front_if(|(end, ..)| *end <= high_watermark) {
+            // The client may have disconnected.
+            let _ = reply.send(Ok((answer, end - 1)));
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! The controller's log lines: fencing, elections and ISR changes, each with its reason.
+
+use std::fmt;
+
+use metadata::{Changes, ClusterImage, Command};
+use types::NodeId;
+
+/// Partitions that one decision logs at INFO. The others are logged at DEBUG, and counted in one line.
+const MAX_PARTITION_LINES: usize = 20;
+
+/// What led to a decision.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Cause {
+    Registration(NodeId),
+    Heartbeat(NodeId),
+    Shutdown(NodeId),
+    Disconnect(NodeId),
+    AlterPartition(NodeId),
+    Timer,
+    Request,
+}
+
+impl Cause {
+    pub(super) fn of(command: &Command) -> Cause {
+        match command {
+            Command::RegisterBroker(it) => Cause::Registration(it.broker_id),
+            Command::BrokerHeartbeat(it) if it.want_shut_down => Cause::Shutdown(it.broker_id),
+            Command::BrokerHeartbeat(it) => Cause::Heartbeat(it.broker_id),
+            Command::FenceBroker(it) => Cause::Disconnect(it.broker_id),
+            Command::AlterPartition(it) => Cause::AlterPartition(it.broker_id),
+            _ => Cause::Request,
+        }
+    }
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Cause::Registration(id) => write!(f, "broker {id} registered"),
+            Cause::Heartbeat(id) => write!(f, "a heartbeat of broker {id}"),
+            Cause::Shutdown(id) => write!(f, "controlled shutdown of broker {id}"),
+            Cause::Disconnect(id) => write!(f, "broker {id} closed its connections and did not return"),
+            Cause::AlterPartition(id) => write!(f, "AlterPartition from leader {id}"),
+            Cause::Timer => f.write_str("the controller's periodic election"),
+            Cause::Request => f.write_str("an administrative request"),
+        }
+    }
+}
+
+/// Logs what a decision changed. A cluster with one broker has no failover, so nothing is logged there.
+pub(super) fn log(before: &ClusterImage, after: &ClusterImage, cause: Cause) {
+    if after.brokers().len() < 2 {
+        return;
+    }
+    let changes = Changes::between(before, after);
+    let mut reason = cause.to_string();
+    for &broker in &changes.brokers {
+        let Some(new) = after.broker(broker) else { continue };
+        match before.broker(broker).filter(|old| old.epoch == new.epoch) {
+            None => tracing::info!(broker, broker_epoch = new.epoch, "registered a broker"),
+            Some(old) if new.fenced && !old.fenced => {
+                if matches!(cause, Cause::Timer) {
+                    reason = format!("broker {broker} sent no heartbeat within broker.session.timeout.ms");
+                }
+                tracing::info!(broker, reason, "fenced a broker");
+            }
+            Some(old) if old.fenced && !new.fenced => tracing::info!(broker, reason, "unfenced a broker"),
+            Some(_) => {}
+        }
+    }
+    log_partitions(&changes, before, after, &reason);
+}
+
+fn log_partitions(changes: &Changes, before: &ClusterImage, after: &ClusterImage, reason: &str) {
+    let mut changed = 0;
+    for change in &changes.topics {
+        let Some((old, new)) = before.topic_by_id(change.id).zip(after.topic_by_id(change.id)) else { continue };
+        for number in &change.partitions {
+            let Some((old, new)) = old.partitions.get(number).zip(new.partitions.get(number)) else { continue };
+            let is_unclean = !old.isr.contains(&new.leader) && !old.eligible_leader_replicas.contains(&new.leader);
+            let what = match new.leader {
+                _ if new.leader == old.leader && new.isr == old.isr => continue,
+                _ if new.leader == old.leader => "changed an ISR",
+                types::NO_NODE => "a partition has no leader",
+                _ if is_unclean => "elected a leader from outside the ISR; records may be lost",
+                _ => "elected a leader",
+            };
+            changed += 1;
+            let (partition, leader, epoch) = (format!("{}-{number}", change.name), new.leader, new.leader_epoch);
+            if changed <= MAX_PARTITION_LINES {
+                tracing::info!(partition, leader, epoch, isr = ?new.isr, was = ?old.isr, reason, "{what}");
+            } else {
+                tracing::debug!(partition, leader, epoch, isr = ?new.isr, was = ?old.isr, reason, "{what}");
+            }
+        }
+    }
+    if changed > MAX_PARTITION_LINES {
+        let partitions = changed - MAX_PARTITION_LINES;
+        tracing::info!(partitions, reason, "changed the leader or ISR of further partitions");
+    }
+}

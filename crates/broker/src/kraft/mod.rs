@@ -1,0 +1,217 @@
+//! The metadata quorum on this node (KRaft): its replica of the metadata log, and the controller while it leads.
+//!
+//! ```text
+//!  votes, fetches, responses ─┐                          ┌─▶ network: requests to the other voters
+//!  heartbeats ────────────────┼─▶ driver (one thread) ───┼─▶ log: append, fsync, snapshots
+//!  administrative commands ───┘   quorum + controller    └─▶ the committed image, for the publisher
+//! ```
+//!
+//! The driver takes its three queues in that order, so that administrative load cannot cause an election or a fencing.
+
+pub(crate) mod checkpoint;
+mod controller;
+#[cfg(test)]
+mod crash_tests;
+mod driver;
+mod events;
+mod fetched;
+mod liveness;
+mod log;
+mod network;
+mod rules;
+mod snapshots;
+mod status;
+
+pub(crate) use driver::{Driver, DriverParts};
+pub(crate) use liveness::{Liveness, Presence};
+pub(crate) use log::{damaged, inspect};
+pub(crate) use network::Contact;
+pub(crate) use rules::KeyTable;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use metadata::{Answer, ClusterImage, Command};
+use parking_lot::Mutex;
+use quorum::Input;
+use quorum::message::{Request, Response};
+use runtime::{Clock, Permit};
+use tokio::sync::oneshot;
+use types::{ErrorCode, LeaderEpoch, NodeId, Offset, Str, Uuid};
+
+use crate::peers::Address;
+use crate::tasks::{Wakeup, Watched};
+use status::Status;
+
+/// The length of each of the driver's queues. Further requests fail with an error that clients retry.
+const MAX_QUEUED: usize = 10_000;
+
+/// The controller's answer, and the metadata offset that includes its effect.
+pub(crate) type Decided = Result<(Answer, Offset), ErrorCode>;
+
+/// A command that waits for the controller.
+#[derive(Debug)]
+struct QueuedCommand {
+    command: Box<Command>,
+    queued_at: Duration,
+    /// The memory of a client's request, held until the controller has decided.
+    _memory: Option<Arc<Permit>>,
+    reply: oneshot::Sender<Decided>,
+}
+
+#[derive(Debug)]
+enum QuorumMessage {
+    /// A request, and the listener on which it arrived.
+    Request(Str, Request, oneshot::Sender<Result<Response, ErrorCode>>),
+    Input(Input),
+}
+
+#[derive(Debug, Default)]
+struct Inbox {
+    quorum: VecDeque<QuorumMessage>,
+    /// Commands on which the liveness of brokers and partitions depends.
+    urgent: VecDeque<QueuedCommand>,
+    ordinary: VecDeque<QueuedCommand>,
+    is_closed: bool,
+}
+
+/// Where the active controller is, as far as this node knows.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ActiveController {
+    /// An election is in progress, or this node has not found the leader.
+    #[default]
+    Unknown,
+    /// This node leads this epoch and takes commands.
+    Here(LeaderEpoch),
+    /// Another node leads.
+    At { id: NodeId, epoch: LeaderEpoch, address: Address },
+    /// The driver has ended.
+    Stopped,
+}
+
+/// The latest committed metadata that the publisher has not taken yet.
+#[derive(Debug)]
+pub(crate) struct Committed {
+    pub(crate) image: Arc<ClusterImage>,
+    /// The offset of the last record in it.
+    pub(crate) offset: Offset,
+    pub(crate) kraft_version: i16,
+    /// The topics that records deleted since the previous one.
+    pub(crate) deleted_topics: Vec<Uuid>,
+}
+
+/// The handle of the driver. Clones are the same handle.
+#[derive(Clone, Debug)]
+pub(crate) struct Kraft(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    clock: Clock,
+    inbox: Mutex<Inbox>,
+    driver: Arc<Wakeup>,
+    active: Watched<ActiveController>,
+    committed: Mutex<Option<Committed>>,
+    publisher: Arc<Wakeup>,
+    /// The result of the last request to each voter or bootstrap server.
+    contacts: Mutex<BTreeMap<NodeId, Contact>>,
+    status: Status,
+}
+
+impl Kraft {
+    pub(crate) fn new(clock: Clock) -> Kraft {
+        Kraft(Arc::new(Shared {
+            clock,
+            inbox: Mutex::default(),
+            driver: Arc::default(),
+            active: Watched::default(),
+            committed: Mutex::default(),
+            publisher: Arc::default(),
+            contacts: Mutex::default(),
+            status: Status::default(),
+        }))
+    }
+
+    /// The driver's state and counters.
+    pub(crate) fn status(&self) -> &Status {
+        &self.0.status
+    }
+
+    /// Where the active controller is.
+    pub(crate) fn active(&self) -> &Watched<ActiveController> {
+        &self.0.active
+    }
+
+    /// Is this node the active controller?
+    pub(crate) fn is_active_here(&self) -> bool {
+        matches!(self.0.active.get(), ActiveController::Here(_))
+    }
+
+    /// The result of the last request to each voter or bootstrap server.
+    pub(crate) fn contacts(&self) -> Vec<Contact> {
+        self.0.contacts.lock().values().cloned().collect()
+    }
+
+    /// Woken when [`Kraft::take_committed`] has something.
+    pub(crate) fn publisher_wakeup(&self) -> Arc<Wakeup> {
+        self.0.publisher.clone()
+    }
+
+    /// Takes the latest committed metadata. There is none until this node has caught up with the leader once.
+    pub(crate) fn take_committed(&self) -> Option<Committed> {
+        self.0.committed.lock().take()
+    }
+
+    /// Submits a command to this node's controller, and waits until its records are committed. Fails with
+    /// NOT_CONTROLLER if the controller is not active or resigns first; the records may still commit in that case.
+    pub(crate) async fn ask_controller(&self, command: Command, memory: Option<Arc<Permit>>) -> Decided {
+        let (reply, decided) = oneshot::channel();
+        self.enqueue(QueuedCommand {
+            command: Box::new(command),
+            queued_at: self.0.clock.monotonic(),
+            _memory: memory,
+            reply,
+        })?;
+        decided.await.unwrap_or(Err(ErrorCode::NotController))
+    }
+
+    fn enqueue(&self, queued: QueuedCommand) -> Result<(), ErrorCode> {
+        let mut inbox = self.0.inbox.lock();
+        if inbox.is_closed {
+            return Err(ErrorCode::NotController);
+        }
+        let is_heartbeat = matches!(*queued.command, Command::BrokerHeartbeat(_));
+        let is_urgent = is_heartbeat || matches!(*queued.command, Command::FenceBroker(_) | Command::AlterPartition(_));
+        let queue = if is_urgent { &mut inbox.urgent } else { &mut inbox.ordinary };
+        if queue.len() >= MAX_QUEUED {
+            self.0.status.refused.add(1);
+            self.0.status.lost_heartbeats.add(is_heartbeat.into());
+            return Err(ErrorCode::RequestTimedOut);
+        }
+        queue.push_back(queued);
+        self.0.driver.wake();
+        Ok(())
+    }
+
+    /// Passes a request to the quorum. A response with records or snapshot bytes holds them as `Received`.
+    /// BROKER_NOT_AVAILABLE means that the driver has ended or is overloaded.
+    pub(crate) async fn ask_quorum(&self, listener: &str, request: Request) -> Result<Response, ErrorCode> {
+        let (reply, response) = oneshot::channel();
+        self.post(QuorumMessage::Request(listener.into(), request, reply));
+        response.await.unwrap_or(Err(ErrorCode::BrokerNotAvailable))
+    }
+
+    /// Makes the driver hand over its leadership, if it has it, and end.
+    pub(crate) fn shut_down(&self) {
+        self.post(QuorumMessage::Input(Input::Shutdown));
+    }
+
+    fn post(&self, message: QuorumMessage) {
+        let mut inbox = self.0.inbox.lock();
+        // Inputs come from this node, and their number follows its own requests.
+        if !inbox.is_closed && (inbox.quorum.len() < MAX_QUEUED || matches!(message, QuorumMessage::Input(_))) {
+            inbox.quorum.push_back(message);
+            self.0.driver.wake();
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! `Status`: how the thread of the metadata log fares: its role in the quorum, its log, its snapshots, and how busy it is.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use machine::Now;
+use metadata::{Changes, ClusterImage};
+use observe::{Counter, Summary};
+use parking_lot::Mutex;
+use quorum::{Quorum, RoleName, SnapshotFacts};
+use types::{LeaderEpoch, NodeId, Offset, TimestampMs};
+
+/// What the driver lets others see of itself.
+#[derive(Debug, Default)]
+pub(crate) struct Status {
+    report: Mutex<Report>,
+    /// When each broker last sent a heartbeat to this controller, on the monotonic clock.
+    heartbeats: Mutex<BTreeMap<NodeId, Duration>>,
+    /// Records that were fetched from the leader.
+    pub(crate) fetched_records: Counter,
+    /// Nanoseconds in which there was nothing to do.
+    idle_ns: Counter,
+    /// What the controller was asked.
+    pub(crate) commands: Counter,
+    /// What it was not asked, because too many questions waited.
+    pub(crate) refused: Counter,
+    /// Heartbeats of brokers that the controller never saw, for the same reason.
+    pub(crate) lost_heartbeats: Counter,
+    /// Microseconds that questions to the controller waited for their turn.
+    pub(crate) waits: Summary,
+    /// Records that were written.
+    pub(crate) records: Counter,
+    /// Microseconds from a write until it was committed.
+    pub(crate) commits: Summary,
+    /// Microseconds of work at a time.
+    pub(crate) turns: Summary,
+    /// Records that were committed together.
+    pub(crate) batches: Summary,
+    /// Microseconds that it took to act on them.
+    pub(crate) applications: Summary,
+    /// Leaders that were elected although they may lack records.
+    pub(crate) unclean_elections: Counter,
+    /// Leaders that were out of the in-sync set and lack nothing (KIP-966).
+    pub(crate) eligible_elections: Counter,
+}
+
+/// How things stood after the last piece of work.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Report {
+    /// The part this node plays in the quorum; none before the first piece of work.
+    pub(crate) role: Option<RoleName>,
+    pub(crate) epoch: LeaderEpoch,
+    pub(crate) leader_id: Option<NodeId>,
+    pub(crate) voted_id: Option<NodeId>,
+    pub(crate) voters: usize,
+    pub(crate) high_watermark: Offset,
+    pub(crate) log_end: Offset,
+    pub(crate) log_end_epoch: LeaderEpoch,
+    /// When the last record was written that is in the image.
+    pub(crate) applied_ms: TimestampMs,
+    /// How often this node became the active controller.
+    pub(crate) activations: u64,
+    /// This node has reached the leader's high watermark once.
+    pub(crate) has_caught_up: bool,
+    /// Snapshots that were read since the start.
+    pub(crate) snapshots_read: u64,
+    /// Bytes of the latest snapshot.
+    pub(crate) snapshot_bytes: i64,
+    /// When it was made, on the monotonic clock; zero: before the start.
+    pub(crate) snapshot_at: Duration,
+}
+
+impl Status {
+    /// How things stood after the last piece of work.
+    pub(crate) fn report(&self) -> Report {
+        *self.report.lock()
+    }
+
+    /// When a broker last sent a heartbeat to this controller.
+    pub(crate) fn last_heartbeat(&self, broker: NodeId) -> Option<Duration> {
+        self.heartbeats.lock().get(&broker).copied()
+    }
+
+    pub(super) fn heard(&self, broker: NodeId, now: Duration) {
+        self.heartbeats.lock().insert(broker, now);
+    }
+
+    /// Counts elections whose winner was not in sync.
+    pub(crate) fn count_elections(&self, changes: &Changes, before: &ClusterImage, image: &ClusterImage) {
+        for change in &changes.topics {
+            let (Some(old), Some(new)) = (before.topic_by_id(change.id), image.topic_by_id(change.id)) else {
+                continue;
+            };
+            for number in &change.partitions {
+                let (Some(old), Some(new)) = (old.partitions.get(number), new.partitions.get(number)) else { continue };
+                if !new.has_leader() || new.leader == old.leader || old.isr.contains(&new.leader) {
+                    continue;
+                }
+                let is_eligible = old.eligible_leader_replicas.contains(&new.leader);
+                let elections = if is_eligible { &self.eligible_elections } else { &self.unclean_elections };
+                elections.add(1);
+            }
+        }
+    }
+
+    /// There was nothing to do for so long.
+    pub(super) fn rested(&self, time: Duration) {
+        self.idle_ns.add(time.as_nanos() as u64);
+    }
+
+    /// Time in which there was nothing to do.
+    pub(crate) fn idle(&self) -> Duration {
+        Duration::from_nanos(self.idle_ns.value())
+    }
+}
+
+/// What the driver notes while it works.
+#[derive(Debug, Default)]
+pub(super) struct Notes {
+    report: Report,
+    /// Writes that are not committed: where they end, and when they were made.
+    written: VecDeque<(Offset, Now)>,
+}
+
+impl Notes {
+    /// Begins with what the log says: when its last record was written, and its latest snapshot.
+    pub(super) fn of(last_ms: TimestampMs, snapshots: &[SnapshotFacts]) -> Notes {
+        let latest = snapshots.iter().max_by_key(|snapshot| snapshot.id);
+        let report = Report {
+            applied_ms: last_ms,
+            snapshot_bytes: latest.map_or(0, |snapshot| snapshot.size_bytes),
+            snapshots_read: u64::from(latest.is_some()),
+            ..Report::default()
+        };
+        Notes { report, written: VecDeque::new() }
+    }
+
+    /// Records were written, up to here.
+    pub(super) fn wrote(&mut self, end: Offset, now: Now) {
+        self.written.push_back((end, now));
+    }
+
+    /// Everything below is committed and applied.
+    pub(super) fn committed(&mut self, high_watermark: Offset, now: Duration, status: &Status) {
+        while let Some((_, wrote)) = self.written.pop_front_if(|(end, _)| *end <= high_watermark) {
+            status.commits.record(now.saturating_sub(wrote.monotonic).as_micros() as u64);
+            self.report.applied_ms = wrote.wall_ms;
+        }
+    }
+
+    pub(super) fn caught_up(&mut self) {
+        self.report.has_caught_up = true;
+    }
+
+    pub(super) fn installed_snapshot(&mut self) {
+        self.report.snapshots_read += 1;
+    }
+
+    pub(super) fn activated(&mut self) {
+        self.report.activations += 1;
+    }
+
+    pub(super) fn snapshot(&mut self, bytes: i64, now: Duration) {
+        (self.report.snapshot_bytes, self.report.snapshot_at) = (bytes, now);
+    }
+
+    /// Lets others see how things stand.
+    pub(super) fn tell(&mut self, quorum: &Quorum, status: &Status) {
+        self.report = Report {
+            role: Some(quorum.role()),
+            epoch: quorum.epoch(),
+            leader_id: quorum.leader_id(),
+            voted_id: quorum.voted_id(),
+            voters: quorum.voters().len(),
+            high_watermark: quorum.high_watermark().unwrap_or(types::NO_OFFSET),
+            log_end: quorum.log_end_offset(),
+            log_end_epoch: quorum.log_end_epoch(),
+            ..self.report
+        };
+        *status.report.lock() = self.report;
+    }
+}

@@ -1,0 +1,54 @@
+//! Takes memory back from logs: producers that have fallen silent are forgotten early, and segments with large indexes are closed early.
+
+use std::cmp::Reverse;
+
+use observe::Seldom;
+use storage::StorageError;
+
+use crate::node::Node;
+
+/// Clients give a batch up after two to five minutes by default. One that is sent again after more than this would be written twice.
+const SILENT_MS: i64 = 60 * 60 * 1000;
+
+/// Forgets silent producers where memory gets short, so that new ones need not be refused.
+pub(crate) fn forget_producers(node: &Node) {
+    let limit = node.settings.get_long("vltava.producer.memory.bytes") as usize;
+    if node.memory.logs.producer_bytes() > limit / 4 * 3 {
+        node.all_partitions().iter().for_each(|partition| partition.log().expire_producers_after(SILENT_MS));
+    }
+}
+
+/// Where indexes take too much, closes the segments with the largest ones until a quarter is free. Waits for the disk.
+pub(crate) fn close_segments(node: &Node) {
+    let (memory, limit) = (&node.memory.logs, node.settings.get_long("vltava.index.memory.bytes") as usize);
+    if memory.index_bytes() <= limit {
+        return;
+    }
+    let mut partitions = node.all_partitions();
+    partitions.sort_by_cached_key(|partition| Reverse(partition.log().index_bytes()));
+    for partition in
+        partitions.iter().take_while(|it| memory.index_bytes() > limit / 4 * 3 && it.log().index_bytes() > 0)
+    {
+        match partition.log().roll() {
+            Ok(())
+            | Err(
+                StorageError::Offline { .. }
+                | StorageError::Deleted { .. }
+                | StorageError::DiskFull { .. }
+                | StorageError::TooManyFiles,
+            ) => {}
+            Err(error) => tracing::error!(%partition, %error, "a segment cannot be closed"),
+        }
+    }
+}
+
+/// Says so while logs keep writing to segments that their topics would have closed.
+pub(crate) fn warn_of_segments(node: &Node) {
+    static LINE: Seldom = Seldom::new();
+    if node.memory.logs.has_too_many_segments() {
+        LINE.say(node.clock.monotonic(), |_| {
+            let segments = node.memory.logs.segments();
+            tracing::warn!(segments, "there are as many segments as vltava.max.segments allows: small ones are not closed, so retention and compaction come later");
+        });
+    }
+}

@@ -1,0 +1,244 @@
+//! A node's membership in the cluster: its registrations, the broker's heartbeats, and its controlled shutdown.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use metadata::controller::{BrokerHeartbeat, HeartbeatReply, RegisterBroker, RegisterController};
+use metadata::image::Endpoint;
+use metadata::{Answer, ClusterImage, Command, Refusal};
+use observe::Seldom;
+use types::ErrorCode;
+
+use super::advertised::advertised;
+use crate::format::controller_endpoints;
+use crate::kraft::ActiveController;
+use crate::node::Node;
+use crate::tasks;
+
+/// The pause between requests while the broker waits for its state to change. New metadata ends the pause early.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// A controlled shutdown gives up if no controller responds to a heartbeat within this time.
+const SHUTDOWN_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Failures that pass by themselves: a full queue, a full disk, a change of the controller.
+const RETRIABLE: [ErrorCode; 3] = [ErrorCode::RequestTimedOut, ErrorCode::KafkaStorageError, ErrorCode::NotController];
+
+/// Registers this controller's listeners and features (KIP-919).
+pub(super) async fn register_controller(node: &Node) -> Result<(), String> {
+    let endpoints = controller_endpoints(&node.settings);
+    let endpoints = endpoints.iter().map(|endpoint| Endpoint {
+        listener: endpoint.name.clone(),
+        host: endpoint.host.clone(),
+        port: endpoint.port,
+        security_protocol: node.settings.listeners().protocol_of(&endpoint.name).map_or(0, |it| it.code()),
+    });
+    let command = Command::RegisterController(RegisterController {
+        controller_id: node.id,
+        incarnation_id: node.incarnation_id,
+        endpoints: endpoints.collect(),
+        features: node.cluster.supported_features().cloned().collect(),
+    });
+    loop {
+        match submit(node, &command).await? {
+            Answer::RegisterController(Ok(())) => break,
+            // Before metadata.version 3.7, controllers do not register.
+            Answer::RegisterController(Err(refusal)) if refusal.code == ErrorCode::UnsupportedVersion => return Ok(()),
+            Answer::RegisterController(Err(refusal)) if !may_pass(node, &refusal) => {
+                return Err(explain(node, &refusal));
+            }
+            _ => tasks::sleep(RETRY_INTERVAL).await,
+        }
+    }
+    let is_own = |image: &ClusterImage| {
+        image.controllers().get(&node.id).is_some_and(|it| it.incarnation_id == node.incarnation_id)
+    };
+    node.cluster.wait_for(is_own).await;
+    Ok(())
+}
+
+/// The registration of this broker process. `previous_broker_epoch` is that of a clean shutdown, or -1.
+pub(super) fn registration(
+    node: &Node,
+    addresses: &[(String, SocketAddr)],
+    previous_broker_epoch: i64,
+) -> RegisterBroker {
+    let endpoints = advertised(&node.settings, addresses).into_iter().map(|(listener, host, port)| Endpoint {
+        listener: listener.name.into(),
+        host,
+        port,
+        security_protocol: listener.security_protocol.code(),
+    });
+    RegisterBroker {
+        broker_id: node.id,
+        cluster_id: node.cluster_id.clone(),
+        incarnation_id: node.incarnation_id,
+        endpoints: endpoints.collect(),
+        features: node.cluster.supported_features().cloned().collect(),
+        rack: node.settings.get_optional_str("broker.rack").map(Into::into),
+        log_dirs: node.directories.ids_where(false),
+        previous_broker_epoch,
+        next_offset: 0,
+    }
+}
+
+/// Registers the broker, and stores its epoch.
+pub(super) async fn register_broker(node: &Node, registration: &RegisterBroker) -> Result<(), String> {
+    let command = Command::RegisterBroker(registration.clone());
+    let mut duplicate_until = None;
+    loop {
+        match submit(node, &command).await? {
+            Answer::RegisterBroker(Ok(epoch)) => {
+                node.cluster.set_broker_epoch(epoch);
+                return Ok(());
+            }
+            // An earlier process of this broker holds the id until its session expires.
+            Answer::RegisterBroker(Err(refusal)) if refusal.code == ErrorCode::DuplicateBrokerRegistration => {
+                let until = *duplicate_until.get_or_insert_with(|| {
+                    tracing::info!(
+                        broker = node.id,
+                        "waiting for the session of another process with this node.id to expire"
+                    );
+                    tasks::now() + 2 * tasks::millis(node.settings.get_int("broker.session.timeout.ms"))
+                });
+                if tasks::now() >= until {
+                    return Err(explain(node, &refusal));
+                }
+            }
+            Answer::RegisterBroker(Err(refusal)) if !may_pass(node, &refusal) => return Err(explain(node, &refusal)),
+            _ => {}
+        }
+        tasks::sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// Submits a command until a controller answers.
+async fn submit(node: &Node, command: &Command) -> Result<Answer, String> {
+    loop {
+        match node.controller.ask(command.clone()).await {
+            Ok(answer) => return Ok(answer),
+            Err(code) if RETRIABLE.contains(&code) => tasks::sleep(RETRY_INTERVAL).await,
+            Err(code) => return Err(format!("cannot register with the controller: {code}")),
+        }
+    }
+}
+
+fn may_pass(node: &Node, refusal: &Refusal) -> bool {
+    // With its own controller's disk full, a node reports that instead of waiting silently.
+    RETRIABLE.contains(&refusal.code) && !(refusal.code == ErrorCode::KafkaStorageError && node.kraft.is_active_here())
+}
+
+fn explain(node: &Node, refusal: &Refusal) -> String {
+    let remedy = match refusal.code {
+        ErrorCode::DuplicateBrokerRegistration => {
+            return format!(
+                "another running broker has node.id {}: give each node its own node.id, or stop the other one",
+                node.id
+            );
+        }
+        ErrorCode::InconsistentClusterId => "; format all nodes with the same cluster id",
+        ErrorCode::ClusterAuthorizationFailed => "; give this node's principal ClusterAction, or add it to super.users",
+        ErrorCode::UnsupportedVersion => "; the cluster uses a feature level that this version does not support",
+        ErrorCode::InvalidRegistration => "; the active controller's log has the reason",
+        _ => "",
+    };
+    format!("the controller rejected this node's registration: {}{remedy}", refusal.message.trim_end_matches('.'))
+}
+
+/// Sends heartbeats as long as the broker runs. The first that follows the registration's publication unfences it.
+pub(super) async fn send_heartbeats(node: Arc<Node>) {
+    let interval = tasks::millis(node.settings.get_int("broker.heartbeat.interval.ms").max(1));
+    let timeout = tasks::millis(node.settings.get_int("broker.session.timeout.ms") / 2).max(interval);
+    node.cluster.wait_for(|image| is_registered(&node, image)).await;
+    loop {
+        let (offset, controller) = (node.cluster.published_offset(), node.kraft.active().get());
+        let pause = match heartbeat(&node, false, timeout).await {
+            Ok(reply) if !reply.is_fenced => interval,
+            Ok(_) => RETRY_INTERVAL.min(interval),
+            Err(code) => match recover(&node, code).await {
+                Ok(()) => RETRY_INTERVAL.min(interval),
+                Err(reason) => return node.fail(reason),
+            },
+        };
+        // A broker that shuts down waits until the others report that they have seen its partitions move.
+        let is_awaited = |image: &ClusterImage| {
+            let is_leaving = image.brokers().values().any(|it| it.in_controlled_shutdown && !it.fenced);
+            node.cluster.published_offset() > offset && (is_leaving || !image.is_active(node.id))
+        };
+        tokio::select! {
+            biased;
+            () = tasks::sleep(pause) => {}
+            () = node.cluster.wait_for(is_awaited) => {}
+            _ = node.kraft.active().wait_for(|now| *now != controller && *now != ActiveController::Unknown) => {}
+        }
+    }
+}
+
+fn is_registered(node: &Node, image: &ClusterImage) -> bool {
+    image.broker(node.id).is_some_and(|it| it.incarnation_id == node.incarnation_id)
+}
+
+/// Reacts to a failed heartbeat. An error means that the broker must stop.
+async fn recover(node: &Node, code: ErrorCode) -> Result<(), String> {
+    let successor = node.cluster.image().broker(node.id).map(|it| it.incarnation_id != node.incarnation_id);
+    match (code, successor) {
+        (ErrorCode::StaleBrokerEpoch, Some(true)) => Err(format!(
+            "another process has registered with node.id {}: give each node its own node.id and its own directories",
+            node.id
+        )),
+        (ErrorCode::StaleBrokerEpoch | ErrorCode::BrokerIdNotRegistered, None) => {
+            static LINE: Seldom = Seldom::new();
+            LINE.say(node.clock.monotonic(), |_| {
+                tracing::warn!(
+                    broker = node.id,
+                    "this broker has been unregistered and leads nothing; stop it, or restart it to register again"
+                );
+            });
+            tasks::sleep(tasks::millis(node.settings.get_int("broker.heartbeat.interval.ms"))).await;
+            Ok(())
+        }
+        _ => {
+            static LINE: Seldom = Seldom::new();
+            LINE.say(
+                node.clock.monotonic(),
+                |left_out| tracing::warn!(%code, left_out, "a heartbeat to the controller failed"),
+            );
+            Ok(())
+        }
+    }
+}
+
+/// Asks the controller to move this broker's leaderships and to fence it. The next process on these directories can
+/// then register at once.
+pub(super) async fn controlled_shutdown(node: &Node) {
+    // Another broker that is frozen delays the end until its own session expires.
+    let deadline =
+        tasks::now() + tasks::millis(node.settings.get_int("broker.session.timeout.ms")) + SHUTDOWN_HEARTBEAT_TIMEOUT;
+    let mut pause = Duration::from_millis(1);
+    let code = loop {
+        match heartbeat(node, true, SHUTDOWN_HEARTBEAT_TIMEOUT).await {
+            Ok(reply) if reply.should_shut_down => return,
+            Ok(_) if tasks::now() < deadline => tasks::sleep(pause).await,
+            Ok(_) => break ErrorCode::RequestTimedOut,
+            Err(code) => break code,
+        }
+        pause = (pause * 2).min(RETRY_INTERVAL);
+    };
+    tracing::info!(%code, "controlled shutdown failed; the broker session will time out");
+}
+
+async fn heartbeat(node: &Node, want_shut_down: bool, timeout: Duration) -> Result<HeartbeatReply, ErrorCode> {
+    let heartbeat = BrokerHeartbeat {
+        broker_id: node.id,
+        broker_epoch: node.cluster.broker_epoch(),
+        current_metadata_offset: node.cluster.published_offset(),
+        want_fence: false,
+        want_shut_down,
+        offline_log_dirs: node.directories.ids_where(true),
+        cordoned_log_dirs: None,
+        next_offset: 0,
+    };
+    match node.controller.ask_within(timeout, Command::BrokerHeartbeat(heartbeat)).await? {
+        Answer::BrokerHeartbeat(result) => result.map_err(|refusal| refusal.code),
+        _ => Err(ErrorCode::UnknownServerError),
+    }
+}

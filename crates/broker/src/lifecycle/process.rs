@@ -1,0 +1,172 @@
+//! `Process`: the start and the controlled shutdown of an assembled node. Production and the simulation share this
+//! code, and differ only in their `Listeners`.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+
+use super::assemble::Assembled;
+use super::{StartError, background, membership, quorum_wait};
+use crate::moves;
+use crate::node::{Broker, Node};
+use crate::peers::Role;
+use crate::tasks::{self, BoxFuture, Group};
+
+/// Before a handover, followers get this long to fetch the leader's last records.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(50);
+/// Produce requests wait at most this long for the new leaders.
+const HANDOVER_TIMEOUT: Duration = Duration::from_millis(500);
+/// After a handover the broker keeps serving for this long, so that clients get leader hints instead of a disconnect.
+const LINGER: Duration = Duration::from_millis(250);
+/// How long a stop waits for each of its other steps.
+const STEP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The listeners of a node, by role.
+pub(crate) trait Listeners: Send {
+    /// Starts to serve.
+    fn open(&mut self, node: &Arc<Node>, role: Role);
+
+    /// Stops accepting connections and requests, and returns when the connections have ended.
+    fn close(&mut self, role: Role) -> BoxFuture<'_, ()>;
+}
+
+/// A node that runs.
+#[derive(Debug)]
+pub(crate) struct Process {
+    pub(crate) node: Arc<Node>,
+    /// Coordinators, fetchers and all periodic work.
+    pub(crate) background: Group,
+    heartbeats: Group,
+    /// Complete when the driver and the publisher have ended.
+    loops: [oneshot::Receiver<()>; 2],
+    clean_broker_epoch: i64,
+}
+
+impl Process {
+    /// Joins the cluster, and returns when the node serves. After an error or a cancellation, which gives `None`, the
+    /// node has been stopped.
+    pub(crate) async fn start(
+        assembled: Assembled,
+        addresses: &[(String, SocketAddr)],
+        listeners: &mut dyn Listeners,
+        cancelled: BoxFuture<'_, ()>,
+    ) -> Result<Option<Process>, StartError> {
+        let Assembled { node, driver, publisher, background, isr_changes, clean_broker_epoch } = assembled;
+        let spawned = |result: std::io::Result<_>| result.map_err(|error| StartError::Metadata(error.to_string()));
+        let loops = [spawned(driver.spawn())?, spawned(publisher.spawn())?];
+        background::start_services(&node, &background, isr_changes);
+        // The quorum needs the controller listeners before anything else can happen.
+        listeners.open(&node, Role::Controller);
+        let process = Process { node, background, heartbeats: Group::default(), loops, clean_broker_epoch };
+        let joined = tokio::select! {
+            biased;
+            reason = process.node.failure() => Some(Err(StartError::Metadata(reason))),
+            joined = process.join(addresses) => Some(joined.map_err(StartError::Metadata)),
+            reason = quorum_wait::watch(&process.node) => Some(Err(StartError::Configuration(reason))),
+            () = cancelled => None,
+        };
+        if let Some(Ok(())) = joined {
+            listeners.open(&process.node, Role::Broker);
+            background::start_periodic_work(&process.node, &process.background);
+            return Ok(Some(process));
+        }
+        if let Err(error) = process.stop(listeners).await {
+            tracing::warn!(%error, "cannot close the logs after an incomplete start");
+        }
+        joined.transpose().map(|_| None)
+    }
+
+    async fn join(&self, addresses: &[(String, SocketAddr)]) -> Result<(), String> {
+        let node = &self.node;
+        // A node that has not read the metadata log yet would hold its registration while it catches up.
+        node.cluster.reached(0).await;
+        if node.settings.is_controller() {
+            membership::register_controller(node).await?;
+        }
+        if node.broker.is_some() {
+            membership::register_broker(node, &membership::registration(node, addresses, self.clean_broker_epoch))
+                .await?;
+            self.heartbeats.spawn(membership::send_heartbeats(node.clone()));
+            let epoch = node.cluster.broker_epoch();
+            node.cluster
+                .wait_for(|image| image.broker(node.id).is_some_and(|it| it.epoch == epoch && !it.fenced))
+                .await;
+        }
+        Ok(())
+    }
+
+    /// Stops cleanly. An error means that a log could not be closed; the next start recovers it.
+    pub(crate) async fn stop(self, listeners: &mut dyn Listeners) -> Result<(), String> {
+        if let Some(broker) = &self.node.broker {
+            self.stop_broker(broker, listeners).await;
+        }
+        self.stop_background().await;
+        // The quorum comes last, because the controlled shutdown needs it.
+        self.node.kraft.shut_down();
+        for ended in self.loops {
+            // The sender is only ever dropped.
+            let _ = ended.await;
+        }
+        listeners.close(Role::Controller).await;
+        // A broker that never registered has changed no log, so its last clean shutdown still counts.
+        let epoch =
+            Some(self.node.cluster.broker_epoch()).filter(|&epoch| epoch >= 0).unwrap_or(self.clean_broker_epoch);
+        let node = self.node;
+        tasks::blocking(move || close_logs(&node, epoch)).await.unwrap_or_else(|error| Err(error.to_string()))
+    }
+
+    async fn stop_broker(&self, broker: &Broker, listeners: &mut dyn Listeners) {
+        let node = &*self.node;
+        let has_successors = node.cluster.image().brokers().values().any(|it| it.id != node.id && it.is_active());
+        // The only broker finishes its requests first, because no other could take them.
+        if !has_successors {
+            listeners.close(Role::Broker).await;
+        }
+        broker.moves.stop().await;
+        if node.cluster.broker_epoch() >= 0 {
+            tasks::timeout(HANDOVER_TIMEOUT, moves::report_now(&broker.moves)).await;
+            self.heartbeats.stop().await;
+            if has_successors { hand_over(node, broker).await } else { membership::controlled_shutdown(node).await }
+        }
+        listeners.close(Role::Broker).await;
+    }
+
+    async fn stop_background(&self) {
+        if tasks::timeout(STEP_TIMEOUT, self.background.stop()).await.is_none() {
+            tracing::warn!("background work did not end in time");
+        }
+    }
+}
+
+/// Moves this broker's leaderships to other brokers while it still serves. Produce requests that arrive meanwhile wait,
+/// and are then rejected with the new leader's address.
+async fn hand_over(node: &Node, broker: &Broker) {
+    let led: Vec<_> =
+        broker.partitions.all().into_iter().filter(|it| it.replicas().is_some_and(|it| it.in_sync > 1)).collect();
+    broker.handing_over.set(true);
+    let deadline = tasks::now() + CATCH_UP_TIMEOUT;
+    for partition in &led {
+        partition.wait_until(deadline, || (partition.high_watermark() >= partition.log_end()).then_some(())).await;
+    }
+    let release = async {
+        tasks::timeout(HANDOVER_TIMEOUT, node.cluster.wait_for(|image| !image.is_active(node.id))).await;
+        broker.handing_over.set(false);
+        if !led.is_empty() {
+            tasks::sleep(LINGER).await;
+        }
+    };
+    tokio::join!(biased; membership::controlled_shutdown(node), release);
+}
+
+fn close_logs(node: &Node, broker_epoch: i64) -> Result<(), String> {
+    node.directories.remove_waiting();
+    let threads = node.settings.get_int("num.recovery.threads.per.data.dir").max(1) as usize;
+    let grouped = node.directories.grouped(&node.all_partitions());
+    let closed = grouped.iter().map(|(directory, logs)| {
+        directory.close(logs, broker_epoch, threads).map_err(|error| format!("{}: {error}", directory.path().display()))
+    });
+    // All directories are closed before the first failure is reported.
+    closed.collect::<Vec<_>>().into_iter().collect()
+}

@@ -1,0 +1,67 @@
+//! While a node starts, this reports whom it waits for, and ends a wait that a wrong setting makes hopeless.
+
+use std::time::Duration;
+
+use crate::kraft::{ActiveController, Contact};
+use crate::node::Node;
+use crate::tasks;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// The first report comes after an ordinary election would be over.
+const FIRST_REPORT: Duration = Duration::from_secs(3);
+const REPORT_INTERVAL: Duration = Duration::from_secs(15);
+
+/// Returns only if the node cannot join its quorum, with the cause and the remedy.
+pub(super) async fn watch(node: &Node) -> String {
+    let mut next_report = tasks::now() + FIRST_REPORT;
+    loop {
+        tasks::sleep(CHECK_INTERVAL).await;
+        let contacts = node.kraft.contacts();
+        let is_found = |id| contacts.iter().all(|it| it.id != id || it.problem.is_none());
+        let has_leader = match node.kraft.active().get() {
+            ActiveController::Here(_) => true,
+            ActiveController::At { id, .. } => is_found(id),
+            ActiveController::Unknown | ActiveController::Stopped => false,
+        };
+        if !has_leader && is_hopeless(node, &contacts) {
+            return format!(
+                "cannot join the controller quorum: {}",
+                list(contacts.iter().filter(|it| it.is_misconfigured()))
+            );
+        }
+        if tasks::now() < next_report {
+            continue;
+        }
+        next_report = tasks::now() + REPORT_INTERVAL;
+        if has_leader {
+            tracing::info!(
+                log_end = node.kraft.status().report().log_end,
+                "waiting to catch up with the metadata log and to register"
+            );
+        } else if contacts.is_empty() {
+            tracing::warn!(
+                "waiting for the controller quorum, but no voter is known: set controller.quorum.bootstrap.servers, or format this node with --standalone or --initial-controllers"
+            );
+        } else {
+            tracing::warn!(
+                "waiting for the controller quorum, which needs a majority of its voters: {}; start the missing controllers, \
+                 or correct controller.quorum.voters or controller.quorum.bootstrap.servers",
+                list(contacts.iter())
+            );
+        }
+    }
+}
+
+/// Do so many peers reject this node that no majority remains, or do all bootstrap servers?
+fn is_hopeless(node: &Node, contacts: &[Contact]) -> bool {
+    let misconfigured = contacts.iter().filter(|it| it.is_misconfigured());
+    let (as_voters, as_servers) = misconfigured.partition::<Vec<_>, _>(|it| it.id >= 0);
+    let (voters, servers) =
+        (node.kraft.status().report().voters, node.settings.get_list("controller.quorum.bootstrap.servers").len());
+    let servers = if servers == 0 { voters } else { servers };
+    (voters > 0 && as_voters.len() * 2 >= voters) || (servers > 0 && as_servers.len() >= servers)
+}
+
+fn list<'a>(contacts: impl Iterator<Item = &'a Contact>) -> String {
+    contacts.map(Contact::to_string).collect::<Vec<_>>().join("; ")
+}

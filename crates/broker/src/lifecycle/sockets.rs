@@ -1,0 +1,68 @@
+//! `Sockets`: the TCP listeners of a node, which open and close by role.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use net::{Listener, Stops};
+use tokio_util::task::TaskTracker;
+
+use super::process::Listeners;
+use crate::authentication::{Door, Encryption};
+use crate::node::Node;
+use crate::peers::Role;
+use crate::router::Router;
+use crate::tasks::{self, BoxFuture};
+
+/// How long requests in progress may take once their listener closes.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The TCP listeners of a node.
+pub(super) struct Sockets {
+    /// Bound, and not served yet.
+    unopened: Vec<(Listener, Arc<Door>)>,
+    /// By role.
+    serving: [(Stops, TaskTracker); 2],
+}
+
+impl Sockets {
+    pub(super) fn new(listeners: Vec<Listener>, doors: &[Arc<Door>]) -> Sockets {
+        Sockets { unopened: listeners.into_iter().zip(doors.iter().cloned()).collect(), serving: Default::default() }
+    }
+}
+
+impl std::fmt::Debug for Sockets {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Sockets").finish_non_exhaustive()
+    }
+}
+
+impl Listeners for Sockets {
+    fn open(&mut self, node: &Arc<Node>, role: Role) {
+        let for_controllers = role == Role::Controller;
+        let has_role = |(listener, _): &mut (Listener, Arc<Door>)| {
+            node.settings.listeners().is_controller(listener.name()) == for_controllers
+        };
+        let (stops, connections) = &self.serving[role as usize];
+        for (listener, door) in
+            self.unopened.extract_if(.., has_role).filter(|_| for_controllers || node.broker.is_some())
+        {
+            let traffic = node.metrics.traffic(listener.name());
+            let router = Arc::new(Router { node: node.clone(), for_controllers, door, traffic });
+            let listener = listener.with_tls(router.door.encryption().map(Encryption::shared));
+            connections.spawn(listener.serve(router, stops.clone(), connections.clone()));
+        }
+    }
+
+    fn close(&mut self, role: Role) -> BoxFuture<'_, ()> {
+        let (stops, connections) = &self.serving[role as usize];
+        Box::pin(async move {
+            stops.stop.cancel();
+            connections.close();
+            if tasks::timeout(DRAIN_TIMEOUT, connections.wait()).await.is_none() {
+                tracing::info!(connections = connections.len(), "requests that still wait are cut");
+                stops.cut.cancel();
+                connections.wait().await;
+            }
+        })
+    }
+}

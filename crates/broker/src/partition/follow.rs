@@ -1,0 +1,112 @@
+//! The follower's writes: it appends what it fetched, and truncates what the leader does not have. Each names the
+//! leader epoch that the fetcher follows, and fails once the role has changed.
+
+use batch::BatchView;
+use bytes::Bytes;
+use replication::{Position, truncation_offset};
+use storage::{LogDirectory, StorageError};
+use types::{LeaderEpoch, NO_EPOCH, Offset, canary};
+
+use super::role::Role;
+use super::{AppendError, Partition};
+
+impl Partition {
+    /// Where this replica's log ends, for a fetch in this leader epoch.
+    pub(crate) fn position(&self, leader_epoch: LeaderEpoch) -> Position {
+        let (log_start, fetch_offset) = (self.log_start(), self.log_end());
+        let last_fetched_epoch = self.log.latest_epoch().filter(|_| fetch_offset > 0).unwrap_or(NO_EPOCH);
+        Position { leader_epoch, fetch_offset, last_fetched_epoch, log_start }
+    }
+
+    /// Appends fetched batches, and takes over the leader's high watermark and log start offset.
+    pub(crate) fn append_fetched(
+        &self,
+        epoch: LeaderEpoch,
+        directory: &LogDirectory,
+        records: &Bytes,
+        (leader_start, high_watermark): (Offset, Offset),
+    ) -> Result<(), AppendError> {
+        self.as_follower(epoch, || {
+            if !records.is_empty() {
+                // DeleteRecords can leave the leader's log start offset inside a batch, which is fetched whole.
+                let end = self.log_end();
+                if let Ok(first) = BatchView::parse(records)
+                    && (0..end).contains(&first.base_offset())
+                    && self.log.size() == 0
+                {
+                    first.check_crc()?;
+                    self.restart_log(directory, first.base_offset())?;
+                }
+                self.log.append_as_follower(records, epoch)?;
+            }
+            self.log.advance_high_watermark(high_watermark);
+            self.log.advance_log_start(leader_start.min(self.high_watermark()))
+        })
+    }
+
+    /// Truncates after a diverging-epoch response: `common_epoch` ends at `leader_end` in the leader's log.
+    pub(crate) fn truncate_diverging(
+        &self,
+        epoch: LeaderEpoch,
+        directory: &LogDirectory,
+        (common_epoch, leader_end): (LeaderEpoch, Offset),
+    ) -> Result<(), AppendError> {
+        self.as_follower(epoch, || {
+            let own = self.log.epoch_end_offset(common_epoch)?;
+            let own_end = (own.epoch != NO_EPOCH).then_some(own.end_offset);
+            self.truncate(directory, truncation_offset(leader_end, own_end, self.log_end()))
+        })
+    }
+
+    /// Moves the log end into the leader's range of offsets, after OFFSET_OUT_OF_RANGE.
+    pub(crate) fn move_into_range(
+        &self,
+        epoch: LeaderEpoch,
+        directory: &LogDirectory,
+        (leader_start, leader_end): (Offset, Offset),
+    ) -> Result<(), AppendError> {
+        self.as_follower(epoch, || match self.log_end() {
+            end if end > leader_end => self.truncate(directory, leader_end),
+            end if end < leader_start => {
+                tracing::info!(partition = %self, end, leader_start, "the leader has deleted the records after this replica's end; restarting at the leader's log start offset");
+                self.restart_log(directory, leader_start)
+            }
+            _ => Ok(()),
+        })
+    }
+
+    fn truncate(&self, directory: &LogDirectory, offset: Offset) -> Result<(), StorageError> {
+        let (from, high_watermark) = (self.log_end(), self.high_watermark());
+        let truncated = self.log.truncate_to(offset)?;
+        if !truncated.changed {
+            return Ok(());
+        }
+        let to = truncated.log_end;
+        if to < high_watermark {
+            tracing::warn!(partition = %self, from, to, high_watermark, "truncated committed records, which an unclean election has lost");
+        } else {
+            tracing::info!(partition = %self, from, to, "truncated records that the leader does not have");
+        }
+        directory.lower_recovery_points(std::slice::from_ref(&self.log))
+    }
+
+    fn restart_log(&self, directory: &LogDirectory, offset: Offset) -> Result<(), StorageError> {
+        self.log.truncate_fully_and_start_at(offset)?;
+        directory.lower_recovery_points(std::slice::from_ref(&self.log))
+    }
+
+    fn as_follower(
+        &self,
+        epoch: LeaderEpoch,
+        write: impl FnOnce() -> Result<(), StorageError>,
+    ) -> Result<(), AppendError> {
+        self.with_patience(|| {
+            let _gate = self.write_gate.lock();
+            let follows = matches!(*self.role.lock(), Role::Follower { epoch: current, .. } if current == epoch);
+            if !follows && !canary::planted("fetched-batch-ignores-role") {
+                return Err(AppendError::NotLeader);
+            }
+            Ok(write()?)
+        })
+    }
+}

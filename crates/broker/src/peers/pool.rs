@@ -1,0 +1,92 @@
+//! `Pool`: connections for one purpose, each with one request at a time, so that no request waits behind another.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use wire::Request;
+
+use super::{Address, Connection, PeerError, Peers, Role};
+
+/// Idle connections that are kept to one address.
+const MAX_IDLE: usize = 8;
+
+/// Connections for one purpose.
+pub(crate) struct Pool {
+    peers: Peers,
+    role: Role,
+    max_per_address: usize,
+    slots: Mutex<BTreeMap<Address, Slot>>,
+}
+
+struct Slot {
+    idle: Vec<Connection>,
+    permits: Arc<Semaphore>,
+}
+
+/// A connection that one caller uses. Dropping it closes the connection; [`Pool::release`] keeps it.
+pub(crate) struct Lease {
+    pub(crate) connection: Connection,
+    address: Address,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Pool {
+    /// A pool with at most `max_per_address` requests in flight to one address. Further callers wait.
+    pub(crate) fn new(peers: Peers, role: Role, max_per_address: usize) -> Pool {
+        Pool { peers, role, max_per_address, slots: Mutex::default() }
+    }
+
+    /// Takes an idle connection or opens one. The caller limits the time.
+    pub(crate) async fn lease(&self, address: &Address) -> Result<Lease, PeerError> {
+        let permit = self.permits(address).acquire_owned().await.map_err(|_| PeerError::Closed)?;
+        let connection = match self.take_idle(address) {
+            Some(connection) => connection,
+            None => self.peers.connect(self.role, address).await?,
+        };
+        Ok(Lease { connection, address: address.clone(), _permit: permit })
+    }
+
+    /// Returns a connection that has no request in flight.
+    pub(crate) fn release(&self, mut lease: Lease) {
+        lease.connection.release_buffer();
+        if let Some(slot) = self.slots.lock().get_mut(&lease.address).filter(|slot| slot.idle.len() < MAX_IDLE) {
+            slot.idle.push(lease.connection);
+        }
+    }
+
+    /// Sends one request and waits for the response. The caller limits the time.
+    pub(crate) async fn ask<R: Request>(&self, address: &Address, request: &R) -> Result<R::Response, PeerError> {
+        let mut lease = self.lease(address).await?;
+        let response = lease.connection.ask(request).await?;
+        self.release(lease);
+        Ok(response)
+    }
+
+    fn permits(&self, address: &Address) -> Arc<Semaphore> {
+        let mut slots = self.slots.lock();
+        if !slots.contains_key(address) {
+            // Forget the addresses of nodes that are gone.
+            slots.retain(|_, slot| {
+                slot.idle.retain_mut(Connection::is_usable);
+                !slot.idle.is_empty() || Arc::strong_count(&slot.permits) > 1
+            });
+        }
+        let empty = || Slot { idle: Vec::new(), permits: Arc::new(Semaphore::new(self.max_per_address)) };
+        slots.entry(address.clone()).or_insert_with(empty).permits.clone()
+    }
+
+    fn take_idle(&self, address: &Address) -> Option<Connection> {
+        let mut slots = self.slots.lock();
+        let idle = &mut slots.get_mut(address)?.idle;
+        std::iter::from_fn(|| idle.pop()).find_map(|mut connection| connection.is_usable().then_some(connection))
+    }
+}
+
+impl fmt::Debug for Pool {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Pool({:?})", self.role)
+    }
+}

@@ -1,0 +1,89 @@
+//! The client configuration with which a node connects to the others: the TLS and SASL settings of the inter-broker
+//! listener, or of the first controller listener.
+
+use config::{Settings, Value};
+use vltava_client::{AdminConfig, ClientConfig};
+
+use super::{Role, client_id};
+
+const TLS_KEYS: &[&str] = &[
+    "ssl.truststore.location",
+    "ssl.truststore.password",
+    "ssl.truststore.type",
+    "ssl.truststore.certificates",
+    "ssl.keystore.location",
+    "ssl.keystore.password",
+    "ssl.keystore.type",
+    "ssl.keystore.key",
+    "ssl.keystore.certificate.chain",
+    "ssl.key.password",
+    "ssl.endpoint.identification.algorithm",
+    "ssl.enabled.protocols",
+    "ssl.cipher.suites",
+];
+
+const SASL_KEYS: &[&str] = &[
+    "sasl.jaas.config",
+    "sasl.login.callback.handler.class",
+    "sasl.oauthbearer.token.endpoint.url",
+    "sasl.oauthbearer.client.credentials.client.id",
+    "sasl.oauthbearer.client.credentials.client.secret",
+    "sasl.oauthbearer.scope",
+];
+
+/// The name of the listener over which nodes of this role are reached.
+pub(super) fn listener(settings: &Settings, role: Role) -> &str {
+    let listeners = settings.listeners();
+    match role {
+        Role::Broker => &listeners.inter_broker_name,
+        Role::Controller => listeners.controller_names.first().map_or("", String::as_str),
+    }
+}
+
+/// The key that chooses the SASL mechanism.
+pub(super) fn mechanism_key(role: Role) -> &'static str {
+    match role {
+        Role::Broker => "sasl.mechanism.inter.broker.protocol",
+        Role::Controller => "sasl.mechanism.controller.protocol",
+    }
+}
+
+/// The configuration for connections to nodes of this role. The error names the key to correct.
+pub(super) fn client_config(settings: &Settings, role: Role) -> Result<ClientConfig, String> {
+    let name = listener(settings, role);
+    let protocol = settings
+        .listeners()
+        .protocol_of(name)
+        .ok_or_else(|| format!("listener {name} has no security protocol: add it to listener.security.protocol.map"))?;
+    let mut pairs = vec![
+        // The configuration needs one address, but every connection names its own.
+        ("bootstrap.servers", "localhost:9092".to_owned()),
+        ("client.id", client_id(settings.node_id())),
+        ("security.protocol", protocol.to_string()),
+        // The system adjusts the buffers by itself.
+        ("send.buffer.bytes", "-1".to_owned()),
+        ("receive.buffer.bytes", settings.explicit("replica.socket.receive.buffer.bytes").unwrap_or("-1").to_owned()),
+    ];
+    let value = |mechanism, key: &'static str| match settings.listener_value(name, mechanism, key) {
+        Value::Text(text) => Some((key, text)),
+        Value::List(items) if !items.is_empty() => Some((key, items.join(","))),
+        _ => None,
+    };
+    if protocol.has_tls() {
+        pairs.extend(TLS_KEYS.iter().filter_map(|key| value(None, key)));
+    }
+    if protocol.has_sasl() {
+        let (key, mechanism) = (mechanism_key(role), settings.get_str(mechanism_key(role)));
+        if mechanism == "GSSAPI" {
+            return Err(format!(
+                "listener {name} uses SASL and {key} is GSSAPI, which is not supported: set it to PLAIN, \
+                 SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER"
+            ));
+        }
+        pairs.push(("sasl.mechanism", mechanism.to_owned()));
+        pairs.extend(SASL_KEYS.iter().filter_map(|key| value(Some(mechanism), key)));
+    }
+    let (config, _) = AdminConfig::from_properties(pairs)
+        .map_err(|error| format!("the settings of listener {name} do not allow connections to other nodes: {error}"))?;
+    Ok(config.client)
+}

@@ -1,0 +1,104 @@
+//! The publisher applies each committed metadata image to this node, and then makes it visible.
+//!
+//! It runs in its own event loop, so that opening or deleting many logs cannot delay the quorum. If it falls behind, it
+//! skips to the latest image. It touches no partition before an image holds this process's own broker registration: an
+//! older image could make this broker lead by outdated metadata, or take its logs for strays.
+
+mod replicas;
+mod topic_config;
+
+pub(crate) use replicas::ReplicaPublisher;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use config::Settings;
+use metadata::image::ResourceType;
+use metadata::{Changes, ClusterImage};
+use runtime::Clock;
+use tokio::sync::oneshot;
+use types::{NodeId, Uuid};
+
+use crate::authentication::{Door, Tokens};
+use crate::authorization::Authorization;
+use crate::cluster::Cluster;
+use crate::kraft::{ActiveController, Committed, Kraft};
+use crate::live_config::LiveConfig;
+use crate::peers::Peers;
+use crate::quotas::{Connections, Quotas};
+use crate::tasks;
+
+/// The loop has no timers; the driver wakes it.
+const MAX_WAIT: Duration = Duration::from_secs(3_600);
+
+/// Applies committed images to the parts that every node has.
+pub(crate) struct Publisher {
+    pub(crate) node: NodeId,
+    pub(crate) incarnation_id: Uuid,
+    pub(crate) settings: Arc<Settings>,
+    pub(crate) clock: Clock,
+    pub(crate) kraft: Kraft,
+    pub(crate) cluster: Cluster,
+    pub(crate) peers: Peers,
+    pub(crate) authorization: Authorization,
+    pub(crate) doors: Arc<[Arc<Door>]>,
+    pub(crate) tokens: Arc<Tokens>,
+    pub(crate) quotas: Arc<Quotas>,
+    pub(crate) connections: Connections,
+    /// Present on a broker.
+    pub(crate) replicas: Option<ReplicaPublisher>,
+}
+
+impl Publisher {
+    /// Starts the event loop, which ends after the driver. The receiver completes then.
+    pub(crate) fn spawn(mut self) -> std::io::Result<oneshot::Receiver<()>> {
+        let wakeup = self.kraft.publisher_wakeup();
+        let step = move || {
+            let is_last = self.kraft.active().get() == ActiveController::Stopped;
+            if let Some(committed) = self.kraft.take_committed() {
+                self.publish(committed);
+            }
+            (!is_last).then_some(MAX_WAIT)
+        };
+        tasks::spawn_loop("metadata", wakeup, Box::new(step))
+    }
+
+    fn publish(&mut self, committed: Committed) {
+        let Committed { image, offset, kraft_version, deleted_topics } = committed;
+        let (began, before) = (self.clock.monotonic(), Arc::clone(&self.cluster.image()));
+        let changes = Changes::between(&before, &image);
+        self.kraft.status().count_elections(&changes, &before, &image);
+        self.authorization.follow(&changes, &image);
+        self.tokens.follow(&changes, &image);
+        self.quotas.follow(&changes, &image);
+        self.update_listeners(&changes, &before, &image);
+        let is_registered = image.broker(self.node).is_some_and(|it| it.incarnation_id == self.incarnation_id);
+        let show = || self.cluster.show(image.clone(), kraft_version);
+        match &mut self.replicas {
+            Some(replicas) if replicas.is_started() => replicas.publish(&changes, &before, &image, show),
+            Some(replicas) if is_registered || types::canary::planted("old-image-published") => {
+                replicas.start(deleted_topics, &image, show);
+            }
+            Some(replicas) => {
+                replicas.directories.expect_deleted(deleted_topics.into_iter());
+                show();
+            }
+            None => show(),
+        }
+        self.kraft.status().applications.record(self.clock.monotonic().saturating_sub(began).as_micros() as u64);
+        self.cluster.announce(offset);
+    }
+
+    fn update_listeners(&self, changes: &Changes, before: &ClusterImage, image: &ClusterImage) {
+        if !changes.configs.iter().any(|it| it.kind == ResourceType::BROKER) {
+            return;
+        }
+        let live = LiveConfig::of(image, self.node);
+        if LiveConfig::of(before, self.node) != live {
+            let settings = live.settings(&self.settings);
+            self.connections.take_up(&settings);
+            self.doors.iter().for_each(|door| door.take_up(&settings));
+            self.peers.reconfigure(&settings);
+        }
+    }
+}

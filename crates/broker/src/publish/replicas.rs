@@ -1,0 +1,242 @@
+//! Applies metadata images to a broker: it opens and deletes replicas, changes their roles, starts and stops fetchers
+//! and coordinators, and updates configurations.
+
+use std::sync::Arc;
+
+use config::Settings;
+use groups::DeletedTopic;
+use metadata::features::TRANSACTION_VERSION;
+use metadata::image::{LeaderRecoveryState, Partition as PartitionImage, ResourceType, Topic as TopicImage};
+use metadata::image::{TopicChange, TopicEvent};
+use metadata::{Changes, ClusterImage};
+use replication::LeaderView;
+use storage::LogMemory;
+use types::{CONSUMER_OFFSETS, LeaderEpoch, NO_NODE, NodeId, TRANSACTION_STATE, TopicPartition, Uuid};
+
+use super::topic_config::TopicConfig;
+use crate::coordinator::{GroupCoordinators, TransactionCoordinators, group_options, transaction_options};
+use crate::directories::{Directories, Place};
+use crate::fetchers::Fetchers;
+use crate::live_config::LiveConfig;
+use crate::partition::{Partition, PartitionContext, Partitions};
+
+/// Applies metadata images to a broker.
+pub(crate) struct ReplicaPublisher {
+    pub(crate) node: NodeId,
+    pub(crate) settings: Arc<Settings>,
+    pub(crate) context: Arc<PartitionContext>,
+    pub(crate) partitions: Arc<Partitions>,
+    pub(crate) directories: Arc<Directories>,
+    pub(crate) fetchers: Arc<Fetchers>,
+    pub(crate) groups: Arc<GroupCoordinators>,
+    pub(crate) transactions: Arc<TransactionCoordinators>,
+    pub(crate) log_memory: LogMemory,
+}
+
+impl ReplicaPublisher {
+    /// Has the first image been applied?
+    pub(super) fn is_started(&self) -> bool {
+        self.directories.are_claimed()
+    }
+
+    /// Applies the first image: the logs that the start found are claimed by their partitions, and the rest are strays.
+    pub(super) fn start(&self, deleted_topics: Vec<Uuid>, image: &Arc<ClusterImage>, show: impl FnOnce()) {
+        self.directories.expect_deleted(deleted_topics.into_iter());
+        let nothing = ClusterImage::new();
+        self.publish(&Changes::between(&nothing, image), &nothing, image, show);
+        self.directories.remove_strays(|name, topic_id| {
+            let partition = image.topic_by_id(topic_id).and_then(|topic| topic.partitions.get(&name.partition));
+            partition.is_some_and(|it| it.has_leader() && !it.replicas.contains(&self.node))
+        });
+    }
+
+    /// Applies the difference between two images. `show` makes the new one visible, after the partitions that it names
+    /// exist.
+    pub(super) fn publish(
+        &self,
+        changes: &Changes,
+        before: &ClusterImage,
+        image: &Arc<ClusterImage>,
+        show: impl FnOnce(),
+    ) {
+        self.groups.show(image.clone());
+        let live = LiveConfig::of(image, self.node);
+        let brokers_changed = self.update_coordinators(changes, before, image, &live);
+        let deleted = changes.topics.iter().filter(|change| change.event == TopicEvent::Deleted);
+        self.delete(deleted.flat_map(|change| self.delete_topic(change.id)).collect());
+        for change in changes.topics.iter().filter(|change| change.event != TopicEvent::Deleted) {
+            if let Some(topic) = image.topic_by_id(change.id) {
+                let before = before.topic_by_id(change.id).map(Arc::as_ref);
+                self.update_topic(topic, &change.partitions, before, &self.topic_config(&topic.name, &live, image));
+            }
+        }
+        // The first image has opened every partition with its configuration.
+        if self.is_started() {
+            self.update_topic_configs(changes, brokers_changed, image, &live);
+        }
+        show();
+        // From here on, no offset commit for a deleted topic passes its checks.
+        self.tell_groups(changes, before, image);
+    }
+
+    /// Groups hear of topics that have changed, once the image is published. The offsets committed for deleted ones go.
+    fn tell_groups(&self, changes: &Changes, before: &ClusterImage, image: &ClusterImage) {
+        let changed = changes.topics.iter().filter(|change| concerns_groups(change, before, image));
+        let changed: Vec<types::Str> = changed.map(|change| change.name.clone()).collect();
+        if !changed.is_empty() {
+            self.groups.topics_changed(&changed);
+        }
+        let deleted = changes.topics.iter().filter(|change| change.event == TopicEvent::Deleted);
+        let deleted: Vec<DeletedTopic> =
+            deleted.map(|change| DeletedTopic { name: change.name.clone(), topic_id: change.id }).collect();
+        if !deleted.is_empty() {
+            self.groups.topics_deleted(&deleted);
+        }
+    }
+
+    fn delete_topic(&self, id: Uuid) -> Vec<Arc<Partition>> {
+        let Some(topic) = self.partitions.remove(id) else { return Vec::new() };
+        tracing::info!(topic = topic.name(), %id, "topic deleted");
+        topic.partitions()
+    }
+
+    fn delete(&self, partitions: Vec<Arc<Partition>>) {
+        if partitions.is_empty() {
+            return;
+        }
+        partitions.iter().for_each(|partition| self.follow(partition, NO_NODE, partition.leader_epoch()));
+        self.directories.delete(&partitions);
+        // Closing large files takes a while, and the next image must not wait for it.
+        self.directories.drop_later(partitions);
+    }
+
+    fn update_topic(&self, topic: &TopicImage, numbers: &[i32], before: Option<&TopicImage>, config: &TopicConfig) {
+        let was_here = |number: i32| {
+            let earlier = before.and_then(|topic| topic.partitions.get(&number));
+            earlier.is_some_and(|earlier| earlier.replicas.contains(&self.node))
+        };
+        let known = self.partitions.topic_by_id(topic.id);
+        let (mut opened, mut removed, mut changed) = (Vec::new(), Vec::new(), Vec::new());
+        for (number, registration) in numbers.iter().filter_map(|number| Some((*number, topic.partitions.get(number)?)))
+        {
+            let mut here = known.as_ref().and_then(|topic| topic.partition(number));
+            if !registration.replicas.contains(&self.node) {
+                removed.extend(here.filter(|_| !types::canary::planted("removed-replica-keeps-leading")));
+                continue;
+            }
+            // A log that could not be opened stays offline until the next start.
+            if here.is_none() && !was_here(number) {
+                let assigned = registration.directory_of(self.node).unwrap_or(Uuid::DIRECTORY_UNASSIGNED);
+                let place = Place { assigned, is_new: self.is_started() };
+                here = self.open(TopicPartition::new(topic.name.as_str(), number), topic.id, place, config);
+                opened.extend(here.clone());
+            }
+            changed.extend(here.map(|here| (here, &**registration)));
+        }
+        if !opened.is_empty() || known.is_none() {
+            self.partitions.enter(&topic.name, topic.id, opened);
+        }
+        if let Some(known) = known.filter(|_| !removed.is_empty()) {
+            tracing::info!(
+                topic = known.name(),
+                replicas = removed.len(),
+                "deleting replicas that were reassigned to other brokers"
+            );
+            known.remove(&removed);
+            self.delete(removed);
+        }
+        changed.iter().for_each(|(partition, registration)| self.change_role(partition, registration));
+    }
+
+    fn open(&self, name: TopicPartition, topic_id: Uuid, place: Place, config: &TopicConfig) -> Option<Arc<Partition>> {
+        match self.directories.open(&name, topic_id, place, config.options.clone()) {
+            Ok((log, directory)) => {
+                Some(Arc::new(Partition::new(topic_id, log, directory, config.rules.clone(), self.context.clone())))
+            }
+            Err(error) => {
+                tracing::error!(partition = %name, %error, "a partition is offline: nobody can read or write it");
+                None
+            }
+        }
+    }
+
+    fn change_role(&self, partition: &Arc<Partition>, registration: &PartitionImage) {
+        if registration.leader != self.node {
+            return self.follow(partition, registration.leader, registration.leader_epoch);
+        }
+        self.fetchers.remove(partition);
+        let new_term = partition.become_leader(LeaderView {
+            node: self.node,
+            epoch: registration.leader_epoch,
+            replicas: registration.replicas.clone(),
+            in_sync: registration.isr.clone(),
+            partition_epoch: registration.partition_epoch,
+            is_recovering: registration.leader_recovery_state == LeaderRecoveryState::Recovering,
+        });
+        match (partition.topic_name(), new_term) {
+            (CONSUMER_OFFSETS, Some(term)) => self.groups.lead(partition.clone(), term),
+            (TRANSACTION_STATE, Some(term)) => self.transactions.lead(partition.clone(), term),
+            _ => {}
+        }
+    }
+
+    fn follow(&self, partition: &Arc<Partition>, leader: NodeId, epoch: LeaderEpoch) {
+        match (partition.become_follower(leader, epoch), partition.topic_name()) {
+            (true, CONSUMER_OFFSETS) => self.groups.resign(partition.number()),
+            (true, TRANSACTION_STATE) => self.transactions.resign(partition.number()),
+            _ => {}
+        }
+        match leader {
+            NO_NODE => self.fetchers.remove(partition),
+            leader => self.fetchers.follow(partition, leader, epoch),
+        }
+    }
+
+    /// Returns true if this broker's dynamic settings have changed.
+    fn update_coordinators(
+        &self,
+        changes: &Changes,
+        before: &ClusterImage,
+        image: &ClusterImage,
+        live: &LiveConfig,
+    ) -> bool {
+        let has_changed = |kind| changes.configs.iter().any(|it| it.kind == kind);
+        let brokers_changed = has_changed(ResourceType::BROKER) && LiveConfig::of(before, self.node) != *live;
+        if brokers_changed || has_changed(ResourceType::GROUP) {
+            self.groups.set_options(group_options(&live.settings(&self.settings), live, image));
+        }
+        if brokers_changed || changes.features.iter().any(|name| name == TRANSACTION_VERSION) {
+            let level = image.feature_level(TRANSACTION_VERSION);
+            self.transactions.set_options(transaction_options(&live.settings(&self.settings), level));
+        }
+        brokers_changed
+    }
+
+    /// Topics follow their own settings, and all of them the broker's.
+    fn update_topic_configs(&self, changes: &Changes, all: bool, image: &ClusterImage, live: &LiveConfig) {
+        let own = changes.configs.iter().filter(|it| it.kind == ResourceType::TOPIC);
+        let topics = match all {
+            true => self.partitions.topics(),
+            false => own.filter_map(|it| self.partitions.topic(&it.name)).collect(),
+        };
+        for topic in topics {
+            let config = self.topic_config(topic.name(), live, image);
+            for partition in topic.partitions() {
+                partition.set_rules(config.rules.clone());
+                partition.log().update_options(config.options.clone());
+            }
+        }
+    }
+
+    fn topic_config(&self, topic: &str, live: &LiveConfig, image: &ClusterImage) -> TopicConfig {
+        TopicConfig::of(topic, live, image, &self.settings, &self.log_memory)
+    }
+}
+
+/// Has the topic other partitions, or have these other replicas? New leaders are nothing to groups.
+fn concerns_groups(change: &TopicChange, before: &ClusterImage, image: &ClusterImage) -> bool {
+    let (Some(old), Some(new)) = (before.topic_by_id(change.id), image.topic_by_id(change.id)) else { return true };
+    let replicas = |topic: &TopicImage, number: &i32| topic.partitions.get(number).map(|it| it.replicas.clone());
+    old.partitions.len() != new.partitions.len()
+        || change.partitions.iter().any(|number| replicas(old, number) != replicas(new, number))
+}

@@ -1,0 +1,119 @@
+//! A topic's configuration in the form that its logs and partitions use.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use batch::ProduceRules;
+use config::{Settings, TimestampType, TopicOptions};
+use metadata::{ClusterImage, ConfigResource};
+use storage::{LogMemory, LogOptions};
+
+use crate::live_config::{LiveConfig, set_for};
+use crate::partition::TopicRules;
+
+/// A topic's configuration, as logs and partitions need it.
+#[derive(Clone)]
+pub(super) struct TopicConfig {
+    pub(super) options: Arc<LogOptions>,
+    pub(super) rules: Arc<TopicRules>,
+}
+
+impl TopicConfig {
+    pub(super) fn of(
+        topic: &str,
+        live: &LiveConfig,
+        image: &ClusterImage,
+        settings: &Settings,
+        memory: &LogMemory,
+    ) -> TopicConfig {
+        let layers = live.layers(settings);
+        let set: BTreeMap<String, String> = set_for(image, &ConfigResource::topic(topic));
+        let options = TopicOptions::resolve(&set, |name| layers.value(name));
+        // As the table of keys has checked them.
+        let plain = |name| layers.value(name).map(|value| value.trim().to_ascii_lowercase());
+        let producers = ProducerRules {
+            expiration_ms: plain("producer.id.expiration.ms").and_then(|value| value.parse().ok()),
+            verifies: plain("transaction.partition.verification.enable").and_then(|value| value.parse().ok()),
+        };
+        let options_of_log = log_options(&options, &producers, settings, memory);
+        TopicConfig { options: Arc::new(options_of_log), rules: Arc::new(rules(&options)) }
+    }
+}
+
+/// What broker keys that change at run time say about producers; `None` for what the table of keys would not let through.
+struct ProducerRules {
+    expiration_ms: Option<i64>,
+    verifies: Option<bool>,
+}
+
+fn log_options(
+    options: &TopicOptions,
+    producers: &ProducerRules,
+    settings: &Settings,
+    memory: &LogMemory,
+) -> LogOptions {
+    let defaults = LogOptions::default();
+    // Only what is in a closed segment is compacted: the active one is closed before its records have waited for too long.
+    let segment_ms = match options.cleanup_policy.compact {
+        true if options.max_compaction_lag_ms > 0 => options.segment_ms.min(options.max_compaction_lag_ms),
+        _ => options.segment_ms,
+    };
+    LogOptions {
+        segment_bytes: options.effective_segment_bytes() as u32,
+        segment_ms,
+        segment_jitter_ms: options.segment_jitter_ms.min(segment_ms),
+        segment_index_bytes: options.segment_index_bytes as u32,
+        index_interval_bytes: options.index_interval_bytes as u32,
+        delete: options.cleanup_policy.delete,
+        compact: options.cleanup_policy.compact,
+        min_cleanable_dirty_ratio: options.min_cleanable_dirty_ratio,
+        min_compaction_lag_ms: options.min_compaction_lag_ms,
+        max_compaction_lag_ms: options.max_compaction_lag_ms,
+        delete_retention_ms: options.delete_retention_ms,
+        retention_ms: options.retention_ms,
+        retention_bytes: options.retention_bytes,
+        file_delete_delay_ms: options.file_delete_delay_ms,
+        flush_messages: options.flush_messages,
+        flush_ms: options.flush_ms,
+        preallocate: options.preallocate,
+        padding_writes_per_second: u32::try_from(settings.get_int("vltava.log.padding.writes.per.second")).ok(),
+        producer_id_expiration_ms: producers.expiration_ms.unwrap_or(defaults.producer_id_expiration_ms),
+        transaction_verification: producers.verifies.unwrap_or(defaults.transaction_verification),
+        max_producers: settings.get_long("vltava.max.producers.per.partition") as usize,
+        memory: memory.clone(),
+    }
+}
+
+fn rules(options: &TopicOptions) -> TopicRules {
+    TopicRules {
+        produce: ProduceRules {
+            max_message_bytes: options.max_message_bytes as usize,
+            compacted: options.cleanup_policy.compact,
+            timestamp_type: match options.message_timestamp_type {
+                TimestampType::CreateTime => batch::TimestampType::CreateTime,
+                TimestampType::LogAppendTime => batch::TimestampType::LogAppendTime,
+            },
+            timestamp_before_max_ms: options.message_timestamp_before_max_ms,
+            timestamp_after_max_ms: options.message_timestamp_after_max_ms,
+            compression: TopicRules::compression(options),
+            ..ProduceRules::default()
+        },
+        min_in_sync: options.min_insync_replicas.max(1) as usize,
+        // Without any policy everything is kept until somebody asks for its removal.
+        deletes: options.cleanup_policy.delete || !options.cleanup_policy.compact,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_are_deleted_by_request_unless_the_topic_is_only_compacted() {
+        let deletes = |policy: &str| {
+            let set = BTreeMap::from([("cleanup.policy".to_owned(), policy.to_owned())]);
+            rules(&TopicOptions::resolve(&set, |_| None)).deletes
+        };
+        assert!(deletes("delete") && deletes("compact,delete") && deletes("") && !deletes("compact"));
+    }
+}

@@ -1,0 +1,171 @@
+//! What a handler is given: the request's `Context` and its connection's `Session`.
+
+mod charge;
+mod forward;
+mod mutations;
+mod outcome;
+mod peer;
+mod rejected_batches;
+mod session;
+
+pub(crate) use forward::Forwarded;
+pub(crate) use mutations::Mutations;
+pub(crate) use outcome::Outcome;
+pub(crate) use session::Session;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use metadata::Command;
+use security::{Operation, Principal, Resource, ResourceType};
+use types::{ErrorCode, Str};
+use wire::{ApiKey, RequestHeader};
+
+use crate::authorization::{Asked, Audit, Question};
+use crate::node::Node;
+
+/// A request on its way: where it came from, what it is.
+pub(crate) struct Context {
+    pub(crate) node: Arc<Node>,
+    pub(crate) session: Arc<Session>,
+    header: RequestHeader,
+    api: ApiKey,
+    bytes: usize,
+    /// About how much memory the request and its answer may take; known once it is read.
+    pub(crate) memory: usize,
+    started: Duration,
+    audit: Audit,
+    /// The client, if a broker has forwarded the request.
+    forwarded: Option<Arc<Forwarded>>,
+    /// Why the request could not be forwarded to the active controller.
+    forwarding_error: Option<ErrorCode>,
+}
+
+impl Context {
+    /// A request of `bytes` bytes that arrived at `started`.
+    pub(crate) fn new(
+        node: Arc<Node>,
+        session: Arc<Session>,
+        api: ApiKey,
+        mut header: RequestHeader,
+        bytes: usize,
+        started: Duration,
+    ) -> Context {
+        // No handler reads them, and they can be as long as the frame.
+        header.unknown_tags = Default::default();
+        let audit = Audit::default();
+        Context {
+            node,
+            session,
+            header,
+            api,
+            bytes,
+            memory: bytes,
+            started,
+            audit,
+            forwarded: None,
+            forwarding_error: None,
+        }
+    }
+
+    /// The same request as that of the client behind an Envelope.
+    pub(crate) fn on_behalf_of(self, client: Arc<Forwarded>) -> Context {
+        Context { forwarded: Some(client), ..self }
+    }
+
+    /// Did the request arrive in an Envelope?
+    pub(crate) fn is_forwarded(&self) -> bool {
+        self.forwarded.is_some()
+    }
+
+    /// The client's address.
+    pub(crate) fn host(&self) -> IpAddr {
+        self.forwarded.as_ref().map_or_else(|| self.session.host(), |client| client.host)
+    }
+
+    /// Did the client authenticate with a delegation token?
+    pub(crate) fn is_by_token(&self) -> bool {
+        self.forwarded.as_ref().map_or_else(|| self.session.authentication().is_by_token(), |client| client.is_by_token)
+    }
+
+    /// Checks the permission that the APIs between nodes need.
+    pub(crate) fn require_cluster_action(&self) -> Result<(), ErrorCode> {
+        if !self.allows(Operation::ClusterAction, Resource::CLUSTER) {
+            return Err(ErrorCode::ClusterAuthorizationFailed);
+        }
+        self.session.peer().mark_as_peer();
+        Ok(())
+    }
+
+    /// The length of the request's frame.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The version of the request, and so of the answer.
+    pub(crate) fn version(&self) -> i16 {
+        self.header.request_api_version
+    }
+
+    /// The client's name for itself; empty when it has none.
+    pub(crate) fn client_id(&self) -> &str {
+        self.header.client_id.as_deref().unwrap_or("")
+    }
+
+    /// Lets go of the buffer that the request came in.
+    pub(crate) fn detach(&mut self) {
+        self.header.client_id = self.header.client_id.as_ref().map(Str::detached);
+    }
+
+    /// May the connection's user do this? A denial is worth a line in the audit log.
+    pub(crate) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.ask(operation, resource, 1, Asked::ToDo)
+    }
+
+    /// The same for a topic of which the request names so many partitions.
+    pub(crate) fn allows_partitions(&self, operation: Operation, topic: &str, partitions: usize) -> bool {
+        self.ask(operation, Resource::topic(topic), partitions.max(1), Asked::ToDo)
+    }
+
+    /// The same where nothing is refused by it: to leave out what may not be seen, or because another right would do as well.
+    pub(crate) fn would_allow(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.ask(operation, resource, 1, Asked::ToFilter)
+    }
+
+    fn ask(&self, operation: Operation, resource: Resource<'_>, times: usize, asked: Asked) -> bool {
+        let Some(principal) = self.principal() else { return false };
+        let question = Question { principal, host: self.host(), operation, resource, times, api: self.api };
+        // The cache belongs to the connection's principal, and the forwarded requests of many clients share a connection.
+        let is_own = self.forwarded.is_none() || types::canary::planted("forwarded-requests-share-permissions");
+        self.node.authorization.allows(&question, asked, is_own.then(|| self.session.decisions()), &self.audit)
+    }
+
+    /// May the connection's user do this to any resource of a kind?
+    pub(crate) fn allows_any(&self, operation: Operation, kind: ResourceType) -> bool {
+        let authorizer = self.node.authorization.now();
+        self.principal().is_some_and(|it| authorizer.allows_any(it, self.host(), operation, kind))
+    }
+
+    /// What the connection's user may do, as the bits that answers carry.
+    pub(crate) fn allowed_bits(&self, resource: Resource<'_>) -> i32 {
+        let authorizer = self.node.authorization.now();
+        self.principal().map_or(0, |it| authorizer.allowed_bits(it, self.host(), resource))
+    }
+
+    /// Who is on the connection; none before that is known.
+    pub(crate) fn principal(&self) -> Option<&Principal> {
+        self.forwarded
+            .as_ref()
+            .map_or_else(|| self.session.authentication().principal(), |client| Some(&client.principal))
+    }
+
+    /// Submits a command to this node's controller, as soon as there is memory for the command and its answer.
+    pub(crate) async fn ask_controller(&self, command: Command) -> Result<metadata::Answer, ErrorCode> {
+        self.forwarding_error.map_or(Ok(()), Err)?;
+        let memory = Arc::new(self.node.memory.work.for_controller().acquire(self.memory).await);
+        let decided = self.node.controller.ask_here(command, Some(memory.clone())).await;
+        self.forwarded.iter().for_each(|client| client.note(&decided));
+        decided.map(|(answer, _)| answer)
+    }
+}

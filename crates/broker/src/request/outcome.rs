@@ -1,0 +1,154 @@
+//! What a handler returns, and how that becomes the segments that are sent.
+
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use net::{Answer, Segment};
+use observe::Seldom;
+use runtime::FileSlice;
+use wire::{ApiKey, Message, Piece};
+
+use super::Context;
+use super::charge::Charge;
+use crate::metrics::Answered;
+use crate::node::Node;
+
+/// What a handler returns.
+pub(crate) enum Outcome<M> {
+    /// The response.
+    Respond(M),
+    /// The response, and the file slices that its deferred records stand for.
+    RespondWith(M, Vec<FileSlice>),
+    /// The response in another version than the request's.
+    RespondAs(M, i16),
+    /// The response, and then the connection ends.
+    RespondLast(M),
+    /// This, and then the client pauses: it has used up a quota.
+    Pause(Box<Outcome<M>>, Duration),
+    /// The client does not want to hear anything.
+    Nothing,
+    /// The connection must end.
+    Close,
+}
+
+impl<M> Outcome<M> {
+    /// The same, and then the client pauses for so long, if it must.
+    pub(crate) fn and_pause(self, pause: Duration) -> Outcome<M> {
+        if pause.is_zero() { self } else { Outcome::Pause(Box::new(self), pause) }
+    }
+}
+
+impl<M: Message> From<M> for Outcome<M> {
+    fn from(response: M) -> Outcome<M> {
+        Outcome::Respond(response)
+    }
+}
+
+/// Turns an outcome into an answer.
+pub(crate) struct Finish {
+    node: Arc<Node>,
+    api: ApiKey,
+    version: i16,
+    correlation_id: i32,
+    bytes: usize,
+    /// The most bytes of its answer.
+    longest: usize,
+    started: Duration,
+    /// Its first wait is for the write that it shares with others of its connection ([`Session::settled`]): that is work.
+    writes_with_others: bool,
+    /// How long it took until the request first waited, if it has.
+    worked: Option<Duration>,
+    charge: Option<Charge>,
+}
+
+impl Finish {
+    /// Does a piece of the request's work, which ends where the request is done or waits.
+    pub(crate) fn work<T>(&mut self, work: impl FnOnce() -> Poll<T>) -> Poll<T> {
+        let done = match &mut self.charge {
+            None => work(),
+            Some(charge) => charge.work(&self.node, work),
+        };
+        if done.is_pending() && self.worked.is_none() && !std::mem::take(&mut self.writes_with_others) {
+            self.worked = Some(self.node.clock.monotonic().saturating_sub(self.started));
+        }
+        done
+    }
+
+    pub(crate) fn answer<M: Message>(self, outcome: Outcome<M>) -> Answer {
+        let (outcome, mut pause) = match outcome {
+            Outcome::Pause(outcome, pause) => (*outcome, pause),
+            outcome => (outcome, Duration::ZERO),
+        };
+        if let Some(charge) = &self.charge {
+            pause = pause.max(charge.settle(&self.node, self.api, !matches!(outcome, Outcome::Nothing)));
+        }
+        match pause.is_zero() {
+            true => self.encode(outcome, pause),
+            false => Answer::Pause(Box::new(self.encode(outcome, pause)), pause),
+        }
+    }
+
+    fn encode<M: Message>(self, outcome: Outcome<M>, pause: Duration) -> Answer {
+        let is_last = matches!(outcome, Outcome::RespondLast(_));
+        let (mut response, slices, version) = match outcome {
+            Outcome::Respond(response) | Outcome::RespondLast(response) => (response, Vec::new(), self.version),
+            Outcome::RespondWith(response, slices) => (response, slices, self.version),
+            Outcome::RespondAs(response, version) => (response, Vec::new(), version),
+            Outcome::Nothing => {
+                self.measure(pause);
+                return Answer::Nothing;
+            }
+            Outcome::Close | Outcome::Pause(..) => return Answer::Close,
+        };
+        if !pause.is_zero() {
+            response.set_throttle_time_ms(pause.as_millis() as i32);
+        }
+        self.node.metrics.requests.count_errors(self.api, &response);
+        match wire::frame::response_frame_within(self.longest, self.correlation_id, self.api, version, &response) {
+            Ok(encoded) => {
+                self.measure(pause);
+                let segments = encoded.pieces.into_iter().filter_map(|piece| segment(piece, &slices)).collect();
+                if is_last { Answer::Last(segments) } else { Answer::Send(segments) }
+            }
+            Err(error) => {
+                static LINE: Seldom = Seldom::new();
+                LINE.say(self.node.clock.monotonic(), |left_out| {
+                    tracing::error!(api = %self.api, version, %error, left_out, "a response cannot be encoded");
+                });
+                Answer::Close
+            }
+        }
+    }
+
+    fn measure(&self, pause: Duration) {
+        let took = self.node.clock.monotonic().saturating_sub(self.started);
+        let answered = Answered { version: self.version, bytes: self.bytes, took, worked: self.worked, pause };
+        self.node.metrics.requests.answered(self.api, &answered);
+    }
+}
+
+fn segment(piece: Piece, slices: &[FileSlice]) -> Option<Segment> {
+    match piece {
+        Piece::Bytes(bytes) => Some(Segment::Bytes(bytes)),
+        Piece::Deferred(index) => slices.get(index as usize).cloned().map(Segment::File),
+    }
+}
+
+impl Context {
+    /// What is needed to answer once the handler has taken the context.
+    pub(crate) fn finish(&self) -> Finish {
+        Finish {
+            node: self.node.clone(),
+            api: self.api,
+            version: self.version(),
+            correlation_id: self.header.correlation_id,
+            bytes: self.bytes,
+            longest: self.node.memory.longest_answer.max(self.memory),
+            started: self.started,
+            writes_with_others: self.api == ApiKey::Produce,
+            worked: None,
+            charge: Charge::of(self),
+        }
+    }
+}

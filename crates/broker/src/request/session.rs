@@ -1,0 +1,207 @@
+//! `Session`: what the node remembers of a connection.
+
+use std::future::poll_fn;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::task::Poll;
+use std::time::Duration;
+
+use net::ConnectionInfo;
+use parking_lot::Mutex;
+use security::DecisionCache;
+use tokio::sync::Notify;
+
+use super::peer::PeerState;
+use super::rejected_batches::RejectedBatches;
+use crate::authentication::{Authentication, Door};
+use crate::metrics::{Introduced, Software};
+use crate::partition::{Partition, Precedence};
+
+/// What the node remembers of a connection.
+#[derive(Debug)]
+pub(crate) struct Session {
+    info: ConnectionInfo,
+    /// The listener is for controllers and those who administer them.
+    for_controllers: bool,
+    door: Arc<Door>,
+    authentication: Authentication,
+    decisions: Mutex<DecisionCache>,
+    /// What the client says it is, from its ApiVersions request.
+    software: OnceLock<Introduced>,
+    /// Partitions with records that requests of this connection have queued: [`Session::settle`] writes them.
+    queued: Mutex<Vec<Arc<Partition>>>,
+    /// How long it took to write them, in nanoseconds, where somebody has a quota for it; the next answer pays.
+    write_time: AtomicU64,
+    /// Those who wait for what this connection writes go before its answers.
+    readers: Precedence,
+    /// Requests that have arrived, so that a held answer can give way to those behind it.
+    arrivals: AtomicU64,
+    arrived: Notify,
+    /// For how many reasons a request has not begun yet, and so none behind it may.
+    postponed: AtomicU8,
+    peer: PeerState,
+    rejected_batches: RejectedBatches,
+}
+
+/// A request that begins later than the connection has started it. Dropped when it has begun.
+pub(crate) struct Postponed<'s>(&'s Session);
+
+impl Drop for Postponed<'_> {
+    fn drop(&mut self) {
+        // The connection has settled what the requests before it had queued, and does not come by again.
+        self.0.settle();
+        self.0.postponed.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Session {
+    pub(crate) fn new(info: ConnectionInfo, door: Arc<Door>, for_controllers: bool, now: Duration) -> Session {
+        Session {
+            authentication: Authentication::new(&door, info.certificate.as_deref(), now),
+            info,
+            for_controllers,
+            door,
+            decisions: Mutex::default(),
+            software: OnceLock::new(),
+            queued: Mutex::default(),
+            write_time: AtomicU64::new(0),
+            readers: Precedence::default(),
+            arrivals: AtomicU64::new(0),
+            arrived: Notify::new(),
+            postponed: AtomicU8::new(0),
+            peer: PeerState::default(),
+            rejected_batches: RejectedBatches::default(),
+        }
+    }
+
+    /// No further request of this connection is started while this lives.
+    pub(crate) fn postpone(&self) -> Postponed<'_> {
+        self.postponed.fetch_add(1, Ordering::Relaxed);
+        Postponed(self)
+    }
+
+    pub(crate) fn is_behind(&self) -> bool {
+        self.postponed.load(Ordering::Relaxed) > 0
+    }
+
+    /// What its user may do, as far as requests have wanted it.
+    pub(crate) fn decisions(&self) -> &Mutex<DecisionCache> {
+        &self.decisions
+    }
+
+    pub(crate) fn peer(&self) -> &PeerState {
+        &self.peer
+    }
+
+    pub(crate) fn rejected_batches(&self) -> &RejectedBatches {
+        &self.rejected_batches
+    }
+
+    pub(crate) fn id(&self) -> u64 {
+        self.info.id
+    }
+
+    /// The name of the listener: answers carry the addresses of the same listener.
+    pub(crate) fn listener(&self) -> &str {
+        &self.info.listener
+    }
+
+    /// The client has said what it is; what it says first counts.
+    pub(crate) fn introduce(&self, clients: &Software, name: &str, version: &str) {
+        self.software.get_or_init(|| clients.introduce(&self.info.listener, name, version));
+    }
+
+    /// What the client is, if it has said so (ApiVersions 3 and later).
+    pub(crate) fn software(&self) -> Option<&str> {
+        self.software.get().map(Introduced::name)
+    }
+
+    /// How many requests have arrived so far.
+    pub(crate) fn arrivals(&self) -> u64 {
+        self.arrivals.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn note_arrival(&self) {
+        self.arrivals.fetch_add(1, Ordering::SeqCst);
+        self.arrived.notify_waiters();
+    }
+
+    /// Returns when more than `seen` requests have arrived.
+    pub(crate) async fn another_after(&self, seen: u64) {
+        // Listens before it looks, so that none is missed.
+        let arrived = self.arrived.notified();
+        if self.arrivals() <= seen {
+            arrived.await;
+        }
+    }
+
+    /// A request has queued records on this partition. It must wait for [`Session::settled`] before it looks at the result.
+    pub(crate) fn has_queued_on(&self, partition: &Arc<Partition>) {
+        let mut queued = self.queued.lock();
+        if queued.last().is_none_or(|last| !Arc::ptr_eq(last, partition)) {
+            queued.push(partition.clone());
+        }
+    }
+
+    /// Writes what the requests so far have queued.
+    pub(crate) fn settle(&self) {
+        let mut queued = std::mem::take(&mut *self.queued.lock());
+        // Requests that arrive together mostly name the same partitions.
+        let mut seen = foldhash::HashSet::default();
+        if queued.len() > 1 {
+            seen.reserve(queued.len());
+            queued.retain(|partition| seen.insert(Arc::as_ptr(partition)));
+        }
+        queued.iter().for_each(|partition| partition.write_queued(&self.readers));
+    }
+
+    /// Returns when what this request queued is written. The connection does that, and polls again, once it has started all
+    /// requests that are at hand ([`net::Service::settle`]): nobody has to be woken.
+    pub(crate) async fn settled(&self) {
+        let mut started = false;
+        poll_fn(|_| if std::mem::replace(&mut started, true) { Poll::Ready(()) } else { Poll::Pending }).await;
+    }
+
+    /// Those who wait for what this connection writes go before its answers.
+    pub(crate) fn readers(&self) -> &Precedence {
+        &self.readers
+    }
+
+    /// It took so long to write what was queued.
+    pub(crate) fn add_write_time(&self, took: Duration) {
+        self.write_time.fetch_add(took.as_nanos() as u64, Ordering::Relaxed);
+    }
+
+    /// How long it took to write what was queued, since this was asked last.
+    pub(crate) fn take_write_time(&self) -> Duration {
+        Duration::from_nanos(self.write_time.swap(0, Ordering::Relaxed))
+    }
+
+    /// What the listener asks of those who connect.
+    pub(crate) fn door(&self) -> &Door {
+        &self.door
+    }
+
+    /// How far the connection has come in showing who it is.
+    pub(crate) fn authentication(&self) -> &Authentication {
+        &self.authentication
+    }
+
+    /// Is the listener one for controllers?
+    pub(crate) fn is_for_controllers(&self) -> bool {
+        self.for_controllers
+    }
+
+    /// From where.
+    pub(crate) fn host(&self) -> IpAddr {
+        self.info.peer.ip()
+    }
+}
+
+impl Drop for Session {
+    /// The connection ended in the middle of a request, by a panic: what was queued is in the way of others until it is written.
+    fn drop(&mut self) {
+        self.settle();
+    }
+}

@@ -1,0 +1,120 @@
+//! Tasks, timers and threads that may wait for the disk: tokio's. In a simulation those of its one thread, in virtual time.
+//!
+//! What partitions, coordinators and their handlers do beside their requests comes through here. What does not cannot be simulated, and
+//! panics there: no runtime runs.
+
+mod event_loop;
+mod group;
+mod watched;
+
+pub(crate) use event_loop::{Wakeup, spawn_loop};
+pub(crate) use group::Group;
+pub(crate) use watched::Watched;
+
+use std::future::Future;
+use std::pin::Pin;
+use std::task::Poll;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+#[cfg(test)]
+use crate::simulation::executor;
+
+/// This moment, on the scale of [`sleep_until`].
+pub(crate) fn now() -> Instant {
+    #[cfg(test)]
+    if let Some(here) = executor::here() {
+        return here.now();
+    }
+    Instant::now()
+}
+
+/// Returns after this time.
+pub(crate) async fn sleep(duration: Duration) {
+    sleep_until(now() + duration).await;
+}
+
+/// Returns at this moment.
+pub(crate) async fn sleep_until(deadline: Instant) {
+    #[cfg(test)]
+    if let Some(here) = executor::here() {
+        return here.sleep_until(deadline).await;
+    }
+    tokio::time::sleep_until(deadline).await;
+}
+
+/// Runs a task beside this one.
+pub(crate) fn spawn(task: impl Future<Output = ()> + Send + 'static) {
+    #[cfg(test)]
+    if let Some(here) = executor::here() {
+        return here.spawn(task);
+    }
+    tokio::spawn(task);
+}
+
+/// Does something on a thread that may wait for the disk.
+pub(crate) fn spawn_blocking(work: impl FnOnce() + Send + 'static) {
+    #[cfg(test)]
+    if let Some(here) = executor::here() {
+        return here.spawn_blocking(work);
+    }
+    tokio::task::spawn_blocking(work);
+}
+
+/// The same for work with a result; an error means that the work panicked, or that the node is ending.
+pub(crate) fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> oneshot::Receiver<T> {
+    let (sender, result) = oneshot::channel();
+    spawn_blocking(move || {
+        // Nobody may be left to hear it.
+        let _ = sender.send(work());
+    });
+    result
+}
+
+/// Waits for the disk on this thread; its other tasks go on elsewhere.
+pub(crate) fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
+    #[cfg(test)]
+    if executor::here().is_some() {
+        return work();
+    }
+    tokio::task::block_in_place(work)
+}
+
+/// A future behind a pointer, for traits and for code that need not be compiled once for each caller.
+pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// The result of a future, or `None` if it takes longer than `limit`.
+pub(crate) async fn timeout<T>(limit: Duration, future: impl Future<Output = T>) -> Option<T> {
+    timeout_at(now() + limit, future).await
+}
+
+/// The result of a future, or `None` at the deadline.
+pub(crate) async fn timeout_at<T>(deadline: Instant, future: impl Future<Output = T>) -> Option<T> {
+    tokio::select! {
+        biased;
+        result = future => Some(result),
+        () = sleep_until(deadline) => None,
+    }
+}
+
+/// A setting in milliseconds as a duration between zero and a year.
+pub(crate) fn millis(setting: impl Into<i64>) -> Duration {
+    Duration::from_millis(setting.into().clamp(0, 365 * 86_400_000) as u64)
+}
+
+/// Runs futures in this task, all at once. The results are in the order of the futures.
+pub(crate) async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
+    let mut slots: Vec<_> = futures.into_iter().map(|future| (Box::pin(future), None)).collect();
+    std::future::poll_fn(|context| {
+        for (future, result) in slots.iter_mut().filter(|(_, result)| result.is_none()) {
+            if let Poll::Ready(output) = future.as_mut().poll(context) {
+                *result = Some(output);
+            }
+        }
+        if slots.iter().all(|(_, result)| result.is_some()) { Poll::Ready(()) } else { Poll::Pending }
+    })
+    .await;
+    slots.into_iter().filter_map(|(_, result)| result).collect()
+}

@@ -1,0 +1,50 @@
+//! A low-level interface: a byte stream to one broker or controller, after TLS, ApiVersions and SASL.
+//!
+//! The caller frames its own requests and reads the responses in its own task. Brokers use this to reach each other.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite};
+use wire::ApiVersionsResponse;
+
+use super::dial::{Dialer, ServerKind};
+use super::error::ConnectError;
+use crate::config::ClientConfig;
+
+/// A byte stream in both directions, with or without TLS.
+pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
+
+/// An authenticated connection with no request in flight.
+pub struct RawConnection {
+    /// The stream.
+    pub stream: Box<dyn Stream>,
+    /// The server's response to ApiVersions.
+    pub api_versions: ApiVersionsResponse,
+    /// How long the SASL session lasts, if the server limits it (KIP-368).
+    pub session_lifetime: Option<Duration>,
+}
+
+/// Opens connections with one configuration. Clones share the loaded keys and tokens.
+#[derive(Clone, Debug)]
+pub struct RawDialer(Dialer);
+
+impl RawDialer {
+    /// A dialer for broker listeners. `software_name` is sent in ApiVersions (KIP-511).
+    pub fn for_brokers(config: ClientConfig, software_name: &'static str) -> RawDialer {
+        RawDialer(Dialer::new(Arc::new(config), ServerKind::Broker).named(software_name))
+    }
+
+    /// A dialer for controller listeners.
+    pub fn for_controllers(config: ClientConfig, software_name: &'static str) -> RawDialer {
+        RawDialer(Dialer::new(Arc::new(config), ServerKind::Controller).named(software_name))
+    }
+
+    /// Connects to `host:port`. `setup_timeout` limits the TCP connection to each address of the host.
+    pub async fn connect(&self, address: &str, setup_timeout: Duration) -> Result<RawConnection, ConnectError> {
+        let connected = self.0.connect_raw(address, setup_timeout).await;
+        connected.map_err(|reason| ConnectError { address: address.to_owned(), reason })
+    }
+}

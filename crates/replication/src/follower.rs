@@ -1,0 +1,210 @@
+//! The follower: what its next fetch from one leader contains (KIP-227), when it retries a partition, and where it
+//! truncates (KIP-101, KIP-279).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use types::{LeaderEpoch, Offset};
+
+/// The backoff after a partition's first error. It doubles with each further error.
+const FIRST_BACKOFF: Duration = Duration::from_millis(5);
+
+/// Where a follower's log ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Position {
+    /// The leader epoch that the follower follows.
+    pub leader_epoch: LeaderEpoch,
+    /// Its log end offset.
+    pub fetch_offset: Offset,
+    /// The leader epoch of its last record; -1 if it has none.
+    pub last_fetched_epoch: LeaderEpoch,
+    /// Its log start offset.
+    pub log_start: Offset,
+}
+
+/// The content of one Fetch request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SessionFetch<K> {
+    /// The session id; 0 asks for a new session.
+    pub session_id: i32,
+    /// The session epoch; 0 in a full fetch.
+    pub session_epoch: i32,
+    /// The partitions that are new in the session or have moved, in the order of their keys.
+    pub partitions: Vec<(K, Position)>,
+    /// The partitions that leave the session.
+    pub forgotten: Vec<K>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    position: Position,
+    errors: u32,
+}
+
+/// The partitions that a follower fetches from one leader. The cost of a request follows the partitions that changed.
+#[derive(Debug)]
+pub struct FetchSession<K> {
+    id: i32,
+    epoch: i32,
+    partitions: BTreeMap<K, Entry>,
+    changed: BTreeSet<K>,
+    forgotten: BTreeSet<K>,
+    /// Partitions that are left out until the given time.
+    delayed: BTreeMap<K, Duration>,
+}
+
+impl<K> Default for FetchSession<K> {
+    fn default() -> Self {
+        let (changed, forgotten) = (BTreeSet::new(), BTreeSet::new());
+        FetchSession { id: 0, epoch: 0, partitions: BTreeMap::new(), changed, forgotten, delayed: BTreeMap::new() }
+    }
+}
+
+impl<K: Clone + Ord> FetchSession<K> {
+    /// Adds a partition, or records that it was fetched successfully and now stands at `position`.
+    pub fn set(&mut self, key: K, position: Position) {
+        let previous = self.partitions.insert(key.clone(), Entry { position, errors: 0 });
+        if self.delayed.remove(&key).is_some() || previous.is_none_or(|entry| entry.position != position) {
+            self.forgotten.remove(&key);
+            self.changed.insert(key);
+        }
+    }
+
+    /// Stops fetching a partition.
+    pub fn remove(&mut self, key: &K) {
+        if self.partitions.remove(key).is_some() {
+            self.delayed.remove(key);
+            self.changed.remove(key);
+            self.forgotten.insert(key.clone());
+        }
+    }
+
+    /// Leaves a partition out after an error, for at most `max_backoff`. Returns the number of errors in a row.
+    pub fn delay(&mut self, key: &K, position: Position, max_backoff: Duration, now: Duration) -> u32 {
+        let Some(entry) = self.partitions.get_mut(key) else { return 0 };
+        let backoff = (FIRST_BACKOFF * (1 << entry.errors.min(16))).min(max_backoff);
+        *entry = Entry { position, errors: entry.errors.saturating_add(1) };
+        self.delayed.insert(key.clone(), now + backoff);
+        self.changed.remove(key);
+        self.forgotten.insert(key.clone());
+        entry.errors
+    }
+
+    /// The number of partitions that are left out after an error.
+    pub fn delayed_count(&self) -> usize {
+        self.delayed.len()
+    }
+
+    /// When the next delayed partition is due.
+    pub fn deadline(&self) -> Option<Duration> {
+        self.delayed.values().copied().min()
+    }
+
+    /// The next request; `None` if no partition can be fetched now. [`FetchSession::accepted`] or
+    /// [`FetchSession::reset`] must follow.
+    pub fn next_fetch(&mut self, now: Duration) -> Option<SessionFetch<K>> {
+        for (key, _) in self.delayed.extract_if(.., |_, due| *due <= now) {
+            self.forgotten.remove(&key);
+            self.changed.insert(key);
+        }
+        if self.partitions.len() == self.delayed.len() {
+            return None;
+        }
+        let (changed, forgotten) = (std::mem::take(&mut self.changed), std::mem::take(&mut self.forgotten));
+        let named = |(key, entry): (&K, &Entry)| (key.clone(), entry.position);
+        let (partitions, forgotten) = if self.epoch == 0 {
+            (self.partitions.iter().filter(|(key, _)| !self.delayed.contains_key(key)).map(named).collect(), Vec::new())
+        } else {
+            let moved = changed.iter().filter_map(|key| self.partitions.get_key_value(key));
+            (moved.map(named).collect(), forgotten.into_iter().collect())
+        };
+        Some(SessionFetch { session_id: self.id, session_epoch: self.epoch, partitions, forgotten })
+    }
+
+    /// The leader responded under this session id. With 0 it keeps no session, so the next fetch is a full one.
+    pub fn accepted(&mut self, session_id: i32) {
+        self.id = session_id;
+        self.epoch = if session_id == 0 { 0 } else { self.epoch.checked_add(1).unwrap_or(1) };
+    }
+
+    /// The leader's state of the session is unknown. The next fetch is a full one and closes the old session.
+    pub fn reset(&mut self) {
+        self.epoch = 0;
+    }
+}
+
+/// Where a follower truncates after a diverging-epoch response.
+///
+/// The leader returned the end offset of its largest epoch that is not above the follower's last one. `own_end` is
+/// the end of that epoch, or of the largest one below it, in the follower's log. Records from the lower of the two on
+/// differ. If the follower lacks the epoch, earlier records can differ too, and its next fetch finds that out.
+pub fn truncation_offset(leader_end: Offset, own_end: Option<Offset>, log_end: Offset) -> Offset {
+    leader_end.min(own_end.unwrap_or(log_end)).min(log_end)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MAX_BACKOFF: Duration = Duration::from_millis(12);
+
+    fn at(fetch_offset: Offset) -> Position {
+        Position { leader_epoch: 1, fetch_offset, last_fetched_epoch: 1, log_start: 0 }
+    }
+
+    fn ms(milliseconds: u64) -> Duration {
+        Duration::from_millis(milliseconds)
+    }
+
+    fn established() -> FetchSession<char> {
+        let mut session = FetchSession::default();
+        session.set('a', at(0));
+        session.set('b', at(0));
+        assert_eq!(session.next_fetch(ms(0)).unwrap().partitions.len(), 2);
+        session.accepted(9);
+        session
+    }
+
+    #[test]
+    fn incremental_fetch_names_only_what_changed() {
+        let mut session = established();
+        session.set('a', at(0));
+        session.set('b', at(5));
+        session.remove(&'a');
+        let expected =
+            SessionFetch { session_id: 9, session_epoch: 1, partitions: vec![('b', at(5))], forgotten: vec!['a'] };
+        assert_eq!(session.next_fetch(ms(0)), Some(expected));
+    }
+
+    #[test]
+    fn fetch_is_full_after_a_reset_and_without_a_session() {
+        let mut session = established();
+        session.reset();
+        for session_id in [9, 0] {
+            let fetch = session.next_fetch(ms(0)).unwrap();
+            assert_eq!((fetch.session_id, fetch.session_epoch, fetch.partitions.len()), (session_id, 0, 2));
+            session.accepted(0);
+        }
+    }
+
+    #[test]
+    fn failed_partition_leaves_the_session_for_a_growing_backoff() {
+        let mut session = established();
+        for (now, due) in [(0, 5), (5, 15), (15, 27)] {
+            session.delay(&'a', at(0), MAX_BACKOFF, ms(now));
+            assert_eq!(session.deadline(), Some(ms(due)));
+            assert_eq!(session.next_fetch(ms(due - 1)).unwrap().forgotten, ['a']);
+            assert_eq!(session.next_fetch(ms(due)).unwrap().partitions, [('a', at(0))]);
+        }
+        session.remove(&'b');
+        session.delay(&'a', at(0), MAX_BACKOFF, ms(27));
+        assert_eq!(session.next_fetch(ms(28)), None);
+    }
+
+    #[test]
+    fn follower_truncates_to_the_earlier_end_of_the_common_epoch() {
+        assert_eq!(truncation_offset(7, Some(10), 12), 7);
+        assert_eq!(truncation_offset(10, Some(4), 12), 4);
+        assert_eq!(truncation_offset(20, None, 12), 12);
+    }
+}

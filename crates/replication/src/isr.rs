@@ -1,0 +1,269 @@
+//! ISR management: when the leader asks the controller to remove a follower from the ISR or to add one (KIP-497).
+//!
+//! At most one change is pending. Until its result is known, the high watermark waits for the members of both the old
+//! and the proposed ISR (the maximal ISR), because the controller can elect any of them.
+
+use std::fmt;
+use std::time::Duration;
+
+use types::{LeaderEpoch, NodeId, Offset};
+
+use crate::leader::{Follower, Leader, LeaderView};
+
+/// What the last event says about a follower.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Standing {
+    /// It has not fetched since it left the ISR, or its broker may not join an ISR.
+    Unknown,
+    /// It fetches, and is behind.
+    Fetching,
+    /// It has all that the leader had at its previous fetch.
+    KeepingUp,
+    /// It has not caught up within `replica.lag.time.max.ms`.
+    Lagging,
+    /// It closed its fetch connection and did not return.
+    Disconnected,
+}
+
+/// A change of the ISR that the leader proposes with AlterPartition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IsrChange {
+    /// The leader epoch.
+    pub leader_epoch: LeaderEpoch,
+    /// The partition epoch that the change is based on.
+    pub partition_epoch: i32,
+    /// The proposed members with their broker epochs; -1 where the leader does not know one.
+    pub isr: Vec<(NodeId, i64)>,
+    /// Why the leader proposes it.
+    pub reason: IsrReason,
+}
+
+/// Why the leader proposes an ISR change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IsrReason {
+    /// This follower has reached the high watermark.
+    CaughtUp(NodeId),
+    /// This follower has not caught up within `replica.lag.time.max.ms`.
+    Lagging(NodeId),
+    /// This follower closed its fetch connection.
+    Disconnected(NodeId),
+    /// The members stay; the leader reports that it has recovered from an unclean election (KIP-704).
+    Recovered,
+}
+
+impl fmt::Display for IsrReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            IsrReason::CaughtUp(node) => write!(f, "follower {node} caught up"),
+            IsrReason::Lagging(node) => write!(f, "follower {node} exceeded replica.lag.time.max.ms"),
+            IsrReason::Disconnected(node) => write!(f, "follower {node} closed its fetch connection"),
+            IsrReason::Recovered => f.write_str("the leader recovered from an unclean election"),
+        }
+    }
+}
+
+impl Leader {
+    /// The change whose result is not known yet.
+    pub fn pending_change(&self) -> Option<&IsrChange> {
+        self.pending.as_ref()
+    }
+
+    /// Returns true once for each new pending change. The caller must then send it to the controller.
+    pub fn take_unsent(&mut self) -> bool {
+        std::mem::take(&mut self.is_unsent)
+    }
+
+    /// Looks for followers that lag for longer than `max_lag`. Returns the high watermark if it moved.
+    pub fn check_lag(&mut self, max_lag: Duration, now: Duration) -> Option<Offset> {
+        for follower in &mut self.followers {
+            if follower.log_end < self.local_end && now.saturating_sub(follower.caught_up) > max_lag {
+                follower.standing = Standing::Lagging;
+            } else if follower.standing == Standing::KeepingUp {
+                // A follower that stops while it joins must not hold the high watermark for long.
+                follower.standing = Standing::Fetching;
+            }
+        }
+        self.reconsider()
+    }
+
+    /// A follower closed this connection. That counts only if the follower has not fetched on another one since.
+    /// Returns the high watermark if it moved.
+    pub fn disconnected(&mut self, node: NodeId, connection: u64) -> Option<Offset> {
+        let follower = self.followers.iter_mut().find(|it| it.node == node && it.connection == Some(connection))?;
+        follower.standing = Standing::Disconnected;
+        self.reconsider()
+    }
+
+    /// The controller committed this change under a new partition epoch. Returns the high watermark if it moved.
+    pub fn change_accepted(&mut self, change: &IsrChange, partition_epoch: i32, now: Duration) -> Option<Offset> {
+        if self.pending.as_ref() != Some(change) {
+            return None;
+        }
+        let in_sync = change.isr.iter().map(|&(node, _)| node).collect();
+        self.update(LeaderView { in_sync, partition_epoch, is_recovering: false, ..self.view.clone() }, now)
+    }
+
+    /// The controller rejected this change, and certainly has not applied it. Returns the high watermark if it moved.
+    pub fn change_rejected(&mut self, change: &IsrChange) -> Option<Offset> {
+        self.pending.take_if(|pending| pending == change)?;
+        if let IsrReason::CaughtUp(node) = change.reason {
+            self.followers.iter_mut().filter(|it| it.node == node).for_each(|it| it.standing = Standing::Unknown);
+        }
+        self.reconsider()
+    }
+
+    /// Must the high watermark wait for this follower? It also waits for a follower that keeps up outside the ISR,
+    /// which under load could otherwise never reach it.
+    pub(crate) fn holds_high_watermark(&self, follower: &Follower) -> bool {
+        let is_proposed = || self.pending.iter().flat_map(|it| &it.isr).any(|&(node, _)| node == follower.node);
+        if types::canary::planted("proposed-follower-not-awaited") {
+            return self.view.in_sync.contains(&follower.node);
+        }
+        self.view.in_sync.contains(&follower.node) || follower.standing == Standing::KeepingUp || is_proposed()
+    }
+
+    pub(crate) fn propose(&mut self) {
+        if self.pending.is_some() {
+            return;
+        }
+        let Some(reason) = self.due_change() else { return };
+        let mut members = self.view.in_sync.clone();
+        match reason {
+            IsrReason::CaughtUp(node) => members.push(node),
+            IsrReason::Lagging(node) | IsrReason::Disconnected(node) => members.retain(|&member| member != node),
+            IsrReason::Recovered => {}
+        }
+        let epoch_of = |node| self.followers.iter().find(|it| it.node == node).map_or(-1, |it| it.broker_epoch);
+        let isr = members.into_iter().map(|node| (node, epoch_of(node))).collect();
+        let (leader_epoch, partition_epoch) = (self.view.epoch, self.view.partition_epoch);
+        self.pending = Some(IsrChange { leader_epoch, partition_epoch, isr, reason });
+        self.is_unsent = true;
+    }
+
+    fn due_change(&self) -> Option<IsrReason> {
+        if self.view.is_recovering {
+            return Some(IsrReason::Recovered);
+        }
+        // A closed connection is only a hint, so it never takes the ISR below `min.insync.replicas`.
+        let can_spare_one = self.view.in_sync.len() > self.required_in_sync();
+        let committed = self.high_watermark().max(self.start());
+        self.followers.iter().find_map(|it| match (self.view.in_sync.contains(&it.node), it.standing) {
+            (true, Standing::Lagging) => Some(IsrReason::Lagging(it.node)),
+            (true, Standing::Disconnected) if can_spare_one => Some(IsrReason::Disconnected(it.node)),
+            (false, Standing::Fetching | Standing::KeepingUp)
+                if it.log_end >= committed || types::canary::planted("follower-joins-isr-early") =>
+            {
+                Some(IsrReason::CaughtUp(it.node))
+            }
+            _ => None,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::FollowerFetch;
+    use crate::leader::tests::{at, fetch, view};
+
+    const MAX_LAG: Duration = Duration::from_secs(30);
+
+    fn reason(leader: &Leader) -> Option<IsrReason> {
+        leader.pending_change().map(|change| change.reason)
+    }
+
+    fn accept(leader: &mut Leader) -> Option<Offset> {
+        let change = leader.pending_change().unwrap().clone();
+        leader.change_accepted(&change, change.partition_epoch + 1, at(0))
+    }
+
+    #[test]
+    fn lagging_follower_holds_the_high_watermark_until_the_controller_removes_it() {
+        let mut leader = Leader::new(view(&[1, 2, 3], 0), 10, 0, 2, at(0));
+        leader.fetched(&fetch(2, 10), at(1));
+        assert_eq!(leader.check_lag(MAX_LAG, at(30)), None);
+        assert!(!leader.take_unsent());
+        assert_eq!(leader.check_lag(MAX_LAG, at(31)), None);
+        assert_eq!(reason(&leader), Some(IsrReason::Lagging(3)));
+        assert!(leader.take_unsent() && !leader.take_unsent());
+        assert_eq!(accept(&mut leader), Some(10));
+        assert_eq!((leader.in_sync(), reason(&leader)), (&[1, 2][..], None));
+    }
+
+    #[test]
+    fn follower_of_an_idle_partition_does_not_lag() {
+        let mut leader = Leader::new(view(&[1, 2], 0), 10, 0, 1, at(0));
+        leader.fetched(&fetch(2, 10), at(1));
+        leader.check_lag(MAX_LAG, at(1_000));
+        leader.local_end(11, || at(1_001));
+        leader.check_lag(MAX_LAG, at(1_002));
+        assert_eq!(reason(&leader), None);
+    }
+
+    #[test]
+    fn follower_that_keeps_up_under_load_stays_in_the_isr() {
+        let mut leader = Leader::new(view(&[1, 2], 0), 0, 0, 1, at(0));
+        for second in 1..100 {
+            leader.local_end(second * 10, || at(second as u64));
+            leader.fetched(&fetch(2, (second - 1) * 10), at(second as u64));
+            leader.check_lag(MAX_LAG, at(second as u64));
+        }
+        assert_eq!(reason(&leader), None);
+    }
+
+    #[test]
+    fn follower_joins_under_load_and_is_awaited_while_the_change_is_pending() {
+        let mut leader = Leader::new(view(&[1], 0), 10, 10, 1, at(0));
+        leader.fetched(&fetch(2, 0), at(1));
+        assert_eq!(leader.local_end(20, || at(1)), Some(20));
+        leader.fetched(&fetch(2, 10), at(2));
+        assert_eq!((leader.local_end(30, || at(2)), reason(&leader)), (None, None));
+        leader.fetched(&fetch(2, 20), at(3));
+        assert_eq!(leader.pending_change().unwrap().isr, [(1, -1), (2, 7)]);
+        assert_eq!(leader.check_lag(MAX_LAG, at(4)), None);
+        let change = leader.pending_change().unwrap().clone();
+        assert_eq!(leader.change_rejected(&change), Some(30));
+        assert_eq!(reason(&leader), None);
+    }
+
+    #[test]
+    fn follower_joins_only_with_the_records_of_earlier_epochs_and_an_active_broker() {
+        let mut leader = Leader::new(view(&[1, 2], 0), 10, 4, 1, at(0));
+        leader.fetched(&fetch(3, 8), at(1));
+        leader.fetched(&FollowerFetch { is_eligible: false, ..fetch(3, 10) }, at(2));
+        assert_eq!(reason(&leader), None);
+        leader.fetched(&fetch(3, 10), at(3));
+        assert_eq!(reason(&leader), Some(IsrReason::CaughtUp(3)));
+    }
+
+    #[test]
+    fn closed_connection_shrinks_the_isr_down_to_min_isr_only() {
+        let mut leader = Leader::new(view(&[1, 2, 3], 0), 10, 0, 2, at(0));
+        leader.fetched(&fetch(2, 10), at(1));
+        leader.fetched(&fetch(3, 10), at(1));
+        leader.disconnected(2, 99);
+        assert_eq!(reason(&leader), None);
+        leader.disconnected(2, 2);
+        leader.disconnected(3, 3);
+        assert_eq!(reason(&leader), Some(IsrReason::Disconnected(2)));
+        accept(&mut leader);
+        assert_eq!((leader.in_sync(), reason(&leader)), (&[1, 3][..], None));
+    }
+
+    #[test]
+    fn follower_that_the_controller_removed_is_not_proposed_before_it_fetches() {
+        let mut leader = Leader::new(view(&[1, 2], 0), 10, 0, 1, at(0));
+        leader.fetched(&fetch(2, 10), at(1));
+        leader.update(view(&[1], 1), at(2));
+        assert_eq!((leader.local_end(11, || at(2)), reason(&leader)), (Some(11), None));
+    }
+
+    #[test]
+    fn unclean_leader_reports_its_recovery_first() {
+        let mut leader = Leader::new(LeaderView { is_recovering: true, ..view(&[1], 0) }, 0, 0, 1, at(0));
+        leader.fetched(&fetch(2, 0), at(1));
+        assert_eq!(reason(&leader), Some(IsrReason::Recovered));
+        accept(&mut leader);
+        assert_eq!(reason(&leader), Some(IsrReason::CaughtUp(2)));
+    }
+}
