@@ -109,12 +109,14 @@ class Node:
         self.output = LOGS / f"{folder.name}-{node_id}.log"
         self.output.unlink(missing_ok=True)
         self.process: subprocess.Popen[bytes] | None = None
-        # While this socket is bound, the kernel gives the port to nobody else, also when the node is stopped. The node
-        # can still listen on it, because both set SO_REUSEADDR.
+        # While this socket is bound, the kernel gives the port to nobody else, also when the node is stopped. On Linux
+        # the node can still listen on it, because both set SO_REUSEADDR.
         self.reservation = socket.socket()
         self.reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         self.reservation.bind(("127.0.0.1", 0))
         self.port: int = self.reservation.getsockname()[1]
+        if sys.platform != "linux":
+            self.reservation.close()
         self.address = f"127.0.0.1:{self.port}"
 
     def __str__(self) -> str:
@@ -148,7 +150,7 @@ class Node:
     def pause(self) -> None:
         process = self.running()
         process.send_signal(signal.SIGSTOP)
-        os.waitid(os.P_PID, process.pid, os.WSTOPPED)
+        os.waitpid(process.pid, os.WUNTRACED)
 
     def resume(self) -> None:
         self.running().send_signal(signal.SIGCONT)

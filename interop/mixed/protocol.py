@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 
 TIMEOUT_SECONDS = 20
-NONE, TOPIC_ALREADY_EXISTS, ELECTION_NOT_NEEDED = 0, 36, 84
+NONE, REQUEST_TIMED_OUT, TOPIC_ALREADY_EXISTS = 0, 7, 36
 GROUP, TRANSACTION = 0, 1
 TOPIC_RESOURCE = 2
 METADATA_TOPIC = b"__cluster_metadata"
@@ -138,6 +138,13 @@ def create_partitions(port: int, name: str, count: int) -> int:
 
 def delete_topic(port: int, name: str) -> int:
     return topic_error(call(port, 20, 3, array(string(name)) + TIMEOUT))
+
+
+def delete_records(port: int, topic: str, offset: int) -> int:
+    """Moves the log start offset of partition 0 on the leader, without waiting for the followers."""
+    response = call(port, 21, 1, array(string(topic) + array(struct.pack(">iq", 0, offset))) + int32(1))
+    _throttle, _count, _name = response.int32(), response.int32(), response.string()
+    return int(response.fields("iiqh")[3])
 
 
 def set_config(port: int, topic: str, key: str, value: str) -> int:

@@ -190,19 +190,33 @@ class Steps:
 
     def replication(self, leader: Node) -> None:
         follower, topic = self.other(leader), self.topic("replicated", leader)
-        writer = Writer([leader])
+        trimmed, writer, unsafe = self.topic("trimmed", leader), Writer([leader]), Writer([leader], {"acks": 1})
         with self.step(f"{follower} replicates acks=all records from {leader}"):
+            unsafe.write(trimmed, 0, numbered("first"))
+            self.await_equal_replicas(f"{trimmed}-0")
             writer.write(topic, 0, numbered("first"))
             # The follower has appended a record before the leader acknowledges it.
             expect("the follower's batches", follower.batches(f"{topic}-0"), leader.batches(f"{topic}-0"))
         with self.step(f"{leader} removes a paused follower from the ISR and adds it again"):
             follower.pause()
+            time.sleep(LAST_FETCH_SECONDS)
+            unsafe.write(trimmed, 0, numbered("second"))
             writer.write(topic, 0, numbered("second"))
-            self.await_partitions([leader], topic, [Partition(leader.id, {leader.id})])
+            for name in [topic, trimmed]:
+                self.await_partitions([leader], name, [Partition(leader.id, {leader.id})])
+            # This acknowledgement shows that the high watermark has passed the offset that is deleted next.
+            writer.write(trimmed, 0, ["last"])
+            deleted = protocol.delete_records(leader.port, trimmed, 195)
+            expect("DeleteRecords is accepted", deleted in (protocol.NONE, protocol.REQUEST_TIMED_OUT), True)
             follower.resume()
             self.await_full_isr(topic, leader)
             self.await_equal_replicas(f"{topic}-0")
             expect_records(self.brokers, topic, 0, numbered("first") + numbered("second"))
+        with self.step(f"{follower} restarts its log at the log start offset of {leader}"):
+            self.await_full_isr(trimmed, leader)
+            kept, original = follower.batches(f"{trimmed}-0"), leader.batches(f"{trimmed}-0")
+            expect("the follower has dropped its old records", b"first-0" in b"".join(kept), False)
+            expect("the follower's batches", kept, original[-len(kept):])
             self.rebalance()
 
     def divergence(self, old: Node) -> None:
