@@ -2,7 +2,11 @@
 
 use crate::key::Acted::{self, Inert, NotYet};
 
-pub(crate) const CLUSTERS: Acted = NotYet("replication comes with clusters of several nodes");
+pub(crate) const ASSERTIONS: Acted = NotYet("nodes authenticate to an identity provider with a client secret only");
+pub(crate) const DIRECTORY_HANDLING: Acted =
+    NotYet("a broker does not cordon log directories, and reports a failed one without a time limit");
+pub(crate) const FOLLOWER_READS: Acted = NotYet("consumers fetch from leaders only");
+pub(crate) const THROTTLES: Acted = NotYet("replication is not throttled");
 pub(crate) const GROWING: Acted = NotYet("segments grow as they are written");
 pub(crate) const KERBEROS: Acted = NotYet("Kerberos (GSSAPI) is not among the mechanisms served");
 pub(crate) const PLAIN_OFFSETS: Acted = NotYet("offsets are written without compression");
@@ -13,6 +17,13 @@ pub(crate) const TIERED: Acted = NotYet("remote storage is not there yet");
 
 pub(crate) const CHOSEN: Acted =
     Inert("any certificate that fits its key is taken up, and the newest protocol that both sides speak");
+pub(crate) const NO_IDLE_RECORDS: Acted = Inert("an idle controller writes nothing to the metadata log");
+pub(crate) const ONE_ELECTION_INTERVAL: Acted =
+    Inert("leader.imbalance.check.interval.seconds sets the interval of all periodic elections");
+pub(crate) const ONE_TIMEOUT: Acted =
+    Inert("request.timeout.ms and socket.connection.setup.timeout.ms limit the requests between nodes");
+pub(crate) const WAITS_FOR_QUORUM: Acted =
+    Inert("a node waits for its quorum without a limit, and logs whom it waits for");
 pub(crate) const COMMIT_NOW: Acted = Inert("records are written at once, in groups that form while the disk is busy");
 pub(crate) const DEADLINES: Acted = Inert("each transaction is aborted when its own time is over");
 pub(crate) const WAITS: Acted =

@@ -65,12 +65,12 @@ pub(crate) const KEYS: &[Key] = rows! { Topic;
         "How far a record's time may lie in the future, in milliseconds."
     "min.insync.replicas" Int = Is("1"), AtLeast(1), Medium, PerResource, Yes, from [same("min.insync.replicas")];
         "How many replicas must be in sync for a write with acks=all to be accepted."
-    "unclean.leader.election.enable" Bool = Is("false"), Any, Medium, PerResource, CLUSTERS,
+    "unclean.leader.election.enable" Bool = Is("false"), Any, Medium, PerResource, Yes,
         from [same("unclean.leader.election.enable")];
         "Whether a replica that is not in sync may lead when no other is left, at the price of lost records."
-    "leader.replication.throttled.replicas" List = Is(""), ThrottledReplicas, Medium, PerResource, CLUSTERS;
+    "leader.replication.throttled.replicas" List = Is(""), ThrottledReplicas, Medium, PerResource, THROTTLES;
         "The replicas whose leaders send at the throttled rate, as `partition:broker`, comma separated; `*` means all."
-    "follower.replication.throttled.replicas" List = Is(""), ThrottledReplicas, Medium, PerResource, CLUSTERS;
+    "follower.replication.throttled.replicas" List = Is(""), ThrottledReplicas, Medium, PerResource, THROTTLES;
         "The replicas that copy at the throttled rate, as `partition:broker`, comma separated; `*` means all."
     "min.cleanable.dirty.ratio" Double = Is("0.5"), Within(0.0, 1.0), Medium, PerResource, Yes,
         from [same("log.cleaner.min.cleanable.ratio")];

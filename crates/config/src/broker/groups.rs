@@ -24,7 +24,7 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "The largest write buffer the group coordinator keeps for reuse, in bytes."
     "offset.metadata.max.bytes" Int = Is("4096"), Any, High, ReadOnly, Yes;
         "The longest text that may be stored with a committed offset, in bytes."
-    "offsets.commit.timeout.ms" Int = Is("5000"), AtLeast(1), High, ReadOnly, CLUSTERS;
+    "offsets.commit.timeout.ms" Int = Is("5000"), AtLeast(1), High, ReadOnly, Yes;
         "How long a commit of offsets may wait for its replicas, in milliseconds."
     "offsets.load.buffer.size" Int = Is("5242880"), AtLeast(1), High, ReadOnly, FIXED;
         "How many bytes of the offsets topic are read at a time when a coordinator starts."

@@ -42,11 +42,11 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "The most requests waiting for a thread."
     "queued.max.request.bytes" Long = Is("-1"), Any, Medium, ReadOnly, Yes;
         "The most bytes of received requests in memory; -1 leaves the limit to `vltava.request.memory.bytes`."
-    "request.timeout.ms" Int = Is("30000"), Any, High, ReadOnly, CLUSTERS;
+    "request.timeout.ms" Int = Is("30000"), Any, High, ReadOnly, Yes;
         "How long this node waits for an answer of another one, in milliseconds."
-    "socket.connection.setup.timeout.ms" Long = Is("10000"), Any, Medium, ReadOnly, CLUSTERS;
+    "socket.connection.setup.timeout.ms" Long = Is("10000"), Any, Medium, ReadOnly, Yes;
         "How long this node first waits for a connection to another one, in milliseconds."
-    "socket.connection.setup.timeout.max.ms" Long = Is("30000"), Any, Medium, ReadOnly, CLUSTERS;
+    "socket.connection.setup.timeout.max.ms" Long = Is("30000"), Any, Medium, ReadOnly, ONE_TIMEOUT;
         "The longest wait for a connection after repeated failures, in milliseconds."
     "socket.listen.backlog.size" Int = Is("4096"), AtLeast(1), Medium, ReadOnly, Yes;
         "How many connections may wait to be accepted on a listener. Kafka's default is 50; here it is 4096, so that \

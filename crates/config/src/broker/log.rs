@@ -7,9 +7,9 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "The directory of the logs where `log.dirs` is not set."
     "log.dirs" List = Null, Any, High, ReadOnly, Yes;
         "The directories of the logs, comma separated; partitions are spread over them."
-    "cordoned.log.dirs" List = Is(""), Any, Medium, PerBroker, CLUSTERS;
+    "cordoned.log.dirs" List = Is(""), Any, Medium, PerBroker, DIRECTORY_HANDLING;
         "Log directories that take no new partitions; `*` means all of them."
-    "log.dir.failure.timeout.ms" Long = Is("30000"), AtLeast(1), Low, ReadOnly, CLUSTERS;
+    "log.dir.failure.timeout.ms" Long = Is("30000"), AtLeast(1), Low, ReadOnly, DIRECTORY_HANDLING;
         "How long a broker tries to tell the controller that a directory failed before it stops, in milliseconds."
     "log.segment.bytes" Int = Is("1073741824"), AtLeast(1048576), High, ClusterWide, Yes;
         "The size at which a log starts a new segment, in bytes."

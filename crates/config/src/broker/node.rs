@@ -11,13 +11,13 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "The older name of `node.id`. If both are set they must be equal."
     "broker.rack" Str = Null, Any, Medium, ReadOnly, Yes;
         "The rack or zone this broker stands in; told to clients and used to spread replicas."
-    "initial.broker.registration.timeout.ms" Int = Is("60000"), Any, Medium, ReadOnly, CLUSTERS;
+    "initial.broker.registration.timeout.ms" Int = Is("60000"), Any, Medium, ReadOnly, WAITS_FOR_QUORUM;
         "How long a starting broker waits for the controller to register it before it gives up, in milliseconds."
     "broker.heartbeat.interval.ms" Int = Is("2000"), Any, Medium, ReadOnly, Yes;
         "How often a broker tells the controller that it is alive, in milliseconds."
     "broker.session.timeout.ms" Int = Is("9000"), Any, Medium, ReadOnly, Yes;
         "How long the controller waits for a heartbeat before it fences a broker, in milliseconds."
-    "controlled.shutdown.enable" Bool = Is("true"), Any, Medium, ReadOnly, CLUSTERS;
+    "controlled.shutdown.enable" Bool = Is("true"), Any, Medium, ReadOnly, Yes;
         "Whether a stopping broker first hands its leaderships to other brokers."
     "server.max.startup.time.ms" Long = Is("9223372036854775807"), AtLeast(0), Internal, ReadOnly, UNBOUNDED;
         "How long starting may take before the node gives up, in milliseconds."

@@ -13,27 +13,27 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "controller.quorum.election.timeout.ms" Int = Is("1000"), AtLeast(0), High, ReadOnly, Yes;
         "How long a candidate waits for votes before it starts a new election, in milliseconds."
     "controller.quorum.election.backoff.max.ms" Int = Is("1000"), AtLeast(0), High, ReadOnly, Yes;
-        "The longest random pause between two elections, in milliseconds."
+        "The longest wait of a voter before it runs to succeed a leader that resigned, in milliseconds."
     "controller.quorum.fetch.timeout.ms" Int = Is("2000"), AtLeast(0), High, ReadOnly, Yes;
         "How long a follower goes without hearing from the leader, and a leader without a majority, before it acts; \
         in milliseconds."
-    "controller.quorum.fetch.max.bytes" Int = Is("1048576"), AtLeast(1), Low, ReadOnly, CLUSTERS;
+    "controller.quorum.fetch.max.bytes" Int = Is("1048576"), AtLeast(1), Low, ReadOnly, Yes;
         "The most bytes of metadata log that one fetch between controllers returns."
-    "controller.quorum.fetch.snapshot.max.bytes" Int = Is("1048576"), AtLeast(1), Low, ReadOnly, CLUSTERS;
+    "controller.quorum.fetch.snapshot.max.bytes" Int = Is("1048576"), AtLeast(1), Low, ReadOnly, Yes;
         "The most bytes of a metadata snapshot that one request returns."
     "controller.quorum.request.timeout.ms" Int = Is("2000"), AtLeast(0), Medium, ReadOnly, Yes;
         "How long a request between controllers may take before it is tried again, in milliseconds."
-    "controller.quorum.retry.backoff.ms" Int = Is("20"), AtLeast(0), Low, ReadOnly, CLUSTERS;
+    "controller.quorum.retry.backoff.ms" Int = Is("20"), AtLeast(0), Low, ReadOnly, Yes;
         "The pause before a failed request between controllers is sent again, in milliseconds."
     "controller.quorum.append.linger.ms" Int = Is("25"), AtLeast(0), Medium, ReadOnly, COMMIT_NOW;
         "How long the leader collects metadata records before it writes them, in milliseconds."
-    "controller.quorum.auto.join.enable" Bool = Is("false"), Any, Low, ReadOnly, CLUSTERS;
+    "controller.quorum.auto.join.enable" Bool = Is("false"), Any, Low, ReadOnly, Yes;
         "Whether a controller that is no voter yet asks to become one by itself."
     "controller.performance.always.log.threshold.ms" Long = Is("2000"), AtLeast(0), Internal, ReadOnly, SLOW_EVENTS;
         "Controller events slower than this many milliseconds are always logged."
     "controller.performance.sample.period.ms" Long = Is("60000"), AtLeast(100), Internal, ReadOnly, SLOW_EVENTS;
         "The period over which the controller's slow events are summed up, in milliseconds."
-    "controller.socket.timeout.ms" Int = Is("30000"), Any, Medium, ReadOnly, CLUSTERS;
+    "controller.socket.timeout.ms" Int = Is("30000"), Any, Medium, ReadOnly, ONE_TIMEOUT;
         "How long a request from a broker to the controller may take, in milliseconds."
     "metadata.log.dir" Str = Null, Any, High, ReadOnly, Yes;
         "The directory of the metadata log. Unset: the first of the log directories."
@@ -45,7 +45,7 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "How many bytes of new metadata records lead to a new snapshot."
     "metadata.log.max.snapshot.interval.ms" Long = Is("3600000"), AtLeast(0), High, ReadOnly, BY_SIZE;
         "The longest time between two snapshots while there are new records, in milliseconds; 0 means no such limit."
-    "metadata.max.idle.interval.ms" Int = Is("500"), AtLeast(0), Low, ReadOnly, CLUSTERS;
+    "metadata.max.idle.interval.ms" Int = Is("500"), AtLeast(0), Low, ReadOnly, NO_IDLE_RECORDS;
         "How often an idle leader writes an empty record, in milliseconds; 0 means never."
     "metadata.max.retention.bytes" Long = Is("104857600"), Any, High, ReadOnly, Yes;
         "How many bytes of metadata log and snapshots are kept before the oldest go; a negative number means all."

@@ -7,9 +7,9 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "How many windows the rates of clients are averaged over."
     "quota.window.size.seconds" Int = Is("1"), AtLeast(1), Low, ReadOnly, Yes;
         "How long each of those windows is, in seconds."
-    "replication.quota.window.num" Int = Is("11"), AtLeast(1), Low, ReadOnly, CLUSTERS;
+    "replication.quota.window.num" Int = Is("11"), AtLeast(1), Low, ReadOnly, THROTTLES;
         "How many windows the rates of replication are averaged over."
-    "replication.quota.window.size.seconds" Int = Is("1"), AtLeast(1), Low, ReadOnly, CLUSTERS;
+    "replication.quota.window.size.seconds" Int = Is("1"), AtLeast(1), Low, ReadOnly, THROTTLES;
         "How long each of those windows is, in seconds."
     "alter.log.dirs.replication.quota.window.num" Int = Is("11"), AtLeast(1), Low, ReadOnly, EVEN;
         "How many windows the rates of moves between directories are averaged over."

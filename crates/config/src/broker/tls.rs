@@ -13,7 +13,7 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "Whether clients must show a certificate: `required`, `requested` or `none`."
     "ssl.enabled.protocols" List = Is("TLSv1.2,TLSv1.3"), Any, Medium, PerBroker, Yes;
         "The TLS versions allowed."
-    "ssl.endpoint.identification.algorithm" Str = Is("https"), Any, Low, PerBroker, CLUSTERS;
+    "ssl.endpoint.identification.algorithm" Str = Is("https"), Any, Low, PerBroker, Yes;
         "How a server's name is checked against its certificate; empty means not at all."
     "ssl.engine.factory.class" Class = Null, Any, Low, PerBroker, JVM;
         "The class that makes TLS engines."

@@ -32,7 +32,7 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "The most partitions one DescribeTopicPartitions request returns."
     "unclean.leader.election.enable" Bool = Is("false"), Any, High, ClusterWide, Yes;
         "Whether a replica that is not in sync may lead when no other is left, at the price of lost records."
-    "unclean.leader.election.interval.ms" Long = Is("300000"), AtLeast(1), Internal, ReadOnly, CLUSTERS;
+    "unclean.leader.election.interval.ms" Long = Is("300000"), AtLeast(1), Internal, ReadOnly, ONE_ELECTION_INTERVAL;
         "How often the controller looks for partitions to give such a leader, in milliseconds."
     "auto.leader.rebalance.enable" Bool = Is("true"), Any, High, ReadOnly, Yes;
         "Whether the controller hands leadership back to preferred replicas by itself."
