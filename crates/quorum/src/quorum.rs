@@ -274,7 +274,8 @@ impl Quorum {
         now.after_ms(self.failover_round_ms(now).map_or(configured_ms, |short_ms| short_ms.min(configured_ms)))
     }
 
-    pub(crate) fn is_voter(&self) -> bool {
+    /// Is this replica one of the voters?
+    pub fn is_voter(&self) -> bool {
         self.membership.voters().contains(&self.options.local)
     }
 
@@ -342,6 +343,11 @@ impl Quorum {
     /// The voters of now.
     pub fn voters(&self) -> &VoterSet {
         self.membership.voters()
+    }
+
+    /// The number of observers that the leader knows; 0 on any other replica.
+    pub fn observer_count(&self) -> usize {
+        if let Role::Leader(leader) = &self.role { leader.observers.len() } else { 0 }
     }
 
     /// The level of kraft.version of now.

@@ -140,6 +140,11 @@ impl Fetchers {
         }
     }
 
+    /// The number of fetchers that have been started.
+    pub(crate) fn count(&self) -> usize {
+        self.table.lock().fetchers.len()
+    }
+
     /// The largest lag behind a leader's high watermark, in records.
     pub(crate) fn max_lag(&self) -> i64 {
         self.table.lock().fetchers.values().map(|it| it.max_lag.load(Ordering::Relaxed)).max().unwrap_or(0)

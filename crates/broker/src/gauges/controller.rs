@@ -96,7 +96,9 @@ impl Pace {
 
     fn quorum(&self, node: &Node, idle: f64, now: Duration, page: &mut Page) {
         let (status, report) = (node.kraft.status(), node.kraft.status().report());
-        let state = [("current_state", report.role.map_or("unattached", role_name))];
+        let is_observer = report.role == Some(RoleName::Follower) && !report.is_voter;
+        let state =
+            [("current_state", if is_observer { "observer" } else { report.role.map_or("unattached", role_name) })];
         page.gauge("kafka_server_raftmetrics_current_state", &state, 1.0);
         let mut gauge = |name: &str, value: f64| page.gauge(&format!("kafka_server_raftmetrics_{name}"), &[], value);
         gauge("current_leader", f64::from(report.leader_id.unwrap_or(types::NO_NODE)));
@@ -106,22 +108,28 @@ impl Pace {
         gauge("log_end_offset", report.log_end as f64);
         gauge("log_end_epoch", f64::from(report.log_end_epoch));
         gauge("number_of_voters", report.voters as f64);
-        // The only voter is this node: nobody else fetches, votes or is looked for.
-        for name in ["number_of_observers", "number_unknown_voter_connections", "uncommitted_voter_change"] {
-            gauge(name, 0.0);
-        }
-        // It has elected itself before it serves, and needs to do so only once.
-        for name in ["election_latency_avg", "election_latency_max"] {
-            gauge(name, 0.0);
-        }
+        gauge("number_of_observers", report.observers as f64);
+        let contacts = node.kraft.contacts();
+        gauge(
+            "number_unknown_voter_connections",
+            contacts.iter().filter(|it| it.id >= 0 && it.is_misconfigured()).count() as f64,
+        );
+        gauge("uncommitted_voter_change", 0.0);
+        let elections = (status.elections.sum() as f64 / 1_000.0, status.elections.count().max(1) as f64);
+        gauge("election_latency_avg", elections.0 / elections.1);
+        gauge("election_latency_max", status.elections.largest() as f64 / 1_000.0);
         gauge("fetch_records_rate", self.fetched.ratio(now, status.fetched_records.value() as f64, now.as_secs_f64()));
         gauge("append_records_rate", self.records.ratio(now, status.records.value() as f64, now.as_secs_f64()));
         let commits = (status.commits.sum() as f64 / 1_000.0, status.commits.count() as f64);
         gauge("commit_latency_avg", self.commits.ratio(now, commits.0, commits.1));
         gauge("commit_latency_max", status.commits.largest() as f64 / 1_000.0);
         gauge("poll_idle_ratio_avg", idle);
-        for name in ["incoming_byte", "outgoing_byte", "request", "response"] {
-            page.counter(&format!("kafka_server_raftchannelmetrics_{name}_total"), &[], 0);
+        // The listeners' metrics count the bytes.
+        let (requests, responses) = (status.requests_sent.value(), status.responses_received.value());
+        for (name, count) in
+            [("incoming_byte", 0), ("outgoing_byte", 0), ("request", requests), ("response", responses)]
+        {
+            page.counter(&format!("kafka_server_raftchannelmetrics_{name}_total"), &[], count);
         }
     }
 }

@@ -61,6 +61,14 @@ impl Printer {
             directories::print(node, &all, page);
             broker.compaction.stats.print(&broker.compaction, page);
             broker.fetch_sessions.print(page);
+            let fetches = node.metrics.replication.fetches.value() / broker.fetchers.count().max(1) as u64;
+            self.rates.print(
+                "kafka_server_replicafetchermanager_minfetchrate",
+                &[("clientId", "Replica")],
+                now,
+                fetches,
+                page,
+            );
         }
         controller::cluster(node, page);
         self.pace.print(node, page);

@@ -44,9 +44,7 @@ pub(super) fn replica_manager(node: &Node, partitions: &[Arc<Partition>], page: 
         page.counter(&format!("kafka_server_replicamanager_{name}_total"), &[], count.value());
     }
     let (max_lag, failed) = (fetchers.max_lag() as f64, fetchers.failed_partitions() as f64);
-    for (name, value) in
-        [("maxlag", max_lag), ("minfetchrate", 0.0), ("failedpartitionscount", failed), ("deadthreadcount", 0.0)]
-    {
+    for (name, value) in [("maxlag", max_lag), ("failedpartitionscount", failed), ("deadthreadcount", 0.0)] {
         page.gauge(&format!("kafka_server_replicafetchermanager_{name}"), &[("clientId", "Replica")], value);
     }
     let damaged = partitions.iter().filter(|partition| partition.is_damaged()).count();

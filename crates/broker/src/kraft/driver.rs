@@ -69,6 +69,8 @@ pub(crate) struct Driver {
     /// The epoch that this node leads, and its first offset.
     leading: Option<(LeaderEpoch, Offset)>,
     active: Option<Active>,
+    /// The last epoch whose leader was found dead.
+    lost_epoch: Option<LeaderEpoch>,
     /// The image of all committed records.
     committed: ClusterImage,
     committed_end: Offset,
@@ -103,6 +105,7 @@ impl Driver {
             log,
             leading: None,
             active: None,
+            lost_epoch: None,
             committed,
             committed_end: replayed.snapshot_end,
             uncommitted: replayed.records.into(),
@@ -190,6 +193,14 @@ impl Driver {
             Input::Response { reply: Ok(Response::Fetch(fetch)), .. } if fetch.error.is_none() => {
                 self.catch_up_to = self.catch_up_to.or(fetch.high_watermark);
             }
+            &Input::LeaderLost { epoch, leader_id } if self.lost_epoch != Some(epoch) => {
+                self.lost_epoch = Some(epoch);
+                tracing::info!(
+                    epoch,
+                    leader = leader_id,
+                    "the leader of the metadata quorum refuses connections, so an election starts"
+                );
+            }
             Input::Shutdown => {
                 let handover = if self.leading.is_some() { HANDOVER_TIMEOUT } else { Duration::ZERO };
                 self.stop_by = Some(self.parts.clock.monotonic() + handover);
@@ -224,6 +235,7 @@ impl Driver {
             Output::Truncate { end_offset } => {
                 self.log.truncate(end_offset)?;
                 self.uncommitted.retain(|(offset, _)| *offset < end_offset);
+                self.notes.truncated(end_offset);
             }
             Output::Sync { end_offset, epoch } => {
                 if !types::canary::planted("metadata-not-synced") {
@@ -248,10 +260,12 @@ impl Driver {
                 tracing::info!(epoch, "no longer leads the metadata quorum");
                 self.deactivate();
             }
-            Output::LeaderChanged { epoch, leader_id: Some(leader) } if leader != self.parts.quorum.local_id() => {
-                tracing::info!(epoch, leader, "follows the leader of the metadata quorum");
+            Output::LeaderChanged { epoch, leader_id } => {
+                self.notes.leader_changed(leader_id, self.parts.clock.monotonic(), self.parts.kraft.status());
+                if let Some(leader) = leader_id.filter(|&id| id != self.parts.quorum.local_id()) {
+                    tracing::info!(epoch, leader, "follows the leader of the metadata quorum");
+                }
             }
-            Output::LeaderChanged { .. } => {}
             Output::BeginSnapshot(id) => self.log.abandon_snapshot(id),
             Output::AppendSnapshot { id, position, bytes } => {
                 // The check at the end of the download rejects a file with a missing piece.
@@ -276,6 +290,7 @@ impl Driver {
         self.log.append_fetched(&batches.bytes)?;
         self.since_snapshot += batches.bytes.len() as u64;
         self.parts.kraft.status().fetched_records.add(fetched.records.len() as u64);
+        self.notes.fetched(self.log.end(), fetched.last_ms, self.parts.clock.monotonic());
         self.uncommitted.extend(fetched.records);
         Ok(())
     }

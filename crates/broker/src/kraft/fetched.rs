@@ -4,13 +4,15 @@ use batch::{BatchError, Records};
 use bytes::Bytes;
 use quorum::{BatchFacts, Batches, ControlRecord};
 use records::MetadataRecord;
-use types::Offset;
+use types::{Offset, TimestampMs};
 
 /// Fetched batches that passed all checks.
 #[derive(Default)]
 pub(super) struct Fetched {
     pub(super) batches: Batches,
     pub(super) records: Vec<(Offset, MetadataRecord)>,
+    /// The timestamp of the last batch.
+    pub(super) last_ms: TimestampMs,
 }
 
 /// Checks the CRC of every batch and decodes every record. An incomplete batch at the end is left out.
@@ -41,6 +43,7 @@ pub(super) fn decode(bytes: &Bytes) -> Result<Fetched, String> {
             }
         }
         length += batch.bytes().len();
+        fetched.last_ms = batch.max_timestamp();
         fetched.batches.batches.push(facts);
     }
     fetched.batches.bytes = bytes.slice(..length);

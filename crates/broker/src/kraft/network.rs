@@ -83,7 +83,9 @@ impl Network {
 
     async fn ask(&self, address: &Address, request: &Request) -> Result<Result<Response, ErrorCode>, PeerError> {
         let mut lease = self.pool.lease(address).await?;
+        self.kraft.status().requests_sent.add(1);
         let response = exchange(&mut lease.connection, request).await?;
+        self.kraft.status().responses_received.add(1);
         self.pool.release(lease);
         Ok(response)
     }

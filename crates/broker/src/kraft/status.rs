@@ -18,6 +18,12 @@ pub(crate) struct Status {
     heartbeats: Mutex<BTreeMap<NodeId, Duration>>,
     /// Records that were fetched from the leader.
     pub(crate) fetched_records: Counter,
+    /// Requests that this node sent to other controllers.
+    pub(crate) requests_sent: Counter,
+    /// Responses that it received from them.
+    pub(crate) responses_received: Counter,
+    /// Microseconds for which this node knew no leader.
+    pub(crate) elections: Summary,
     /// Nanoseconds in which there was nothing to do.
     idle_ns: Counter,
     /// What the controller was asked.
@@ -53,6 +59,9 @@ pub(crate) struct Report {
     pub(crate) leader_id: Option<NodeId>,
     pub(crate) voted_id: Option<NodeId>,
     pub(crate) voters: usize,
+    pub(crate) is_voter: bool,
+    /// On the leader, the nodes that fetch and are no voters.
+    pub(crate) observers: usize,
     pub(crate) high_watermark: Offset,
     pub(crate) log_end: Offset,
     pub(crate) log_end_epoch: LeaderEpoch,
@@ -120,6 +129,8 @@ pub(super) struct Notes {
     report: Report,
     /// Writes that are not committed: where they end, and when they were made.
     written: VecDeque<(Offset, Now)>,
+    /// Since when no leader is known.
+    leaderless_since: Option<Duration>,
 }
 
 impl Notes {
@@ -132,7 +143,7 @@ impl Notes {
             snapshots_read: u64::from(latest.is_some()),
             ..Report::default()
         };
-        Notes { report, written: VecDeque::new() }
+        Notes { report, ..Notes::default() }
     }
 
     /// Records were written, up to here.
@@ -145,6 +156,23 @@ impl Notes {
         while let Some((_, wrote)) = self.written.pop_front_if(|(end, _)| *end <= high_watermark) {
             status.commits.record(now.saturating_sub(wrote.monotonic).as_micros() as u64);
             self.report.applied_ms = wrote.wall_ms;
+        }
+    }
+
+    /// Fetched records up to `end` were written at this time on the leader.
+    pub(super) fn fetched(&mut self, end: Offset, written_ms: TimestampMs, now: Duration) {
+        self.written.push_back((end, Now { monotonic: now, wall_ms: written_ms }));
+    }
+
+    pub(super) fn truncated(&mut self, end: Offset) {
+        self.written.retain(|(written_end, _)| *written_end <= end);
+    }
+
+    pub(super) fn leader_changed(&mut self, leader: Option<NodeId>, now: Duration, status: &Status) {
+        if leader.is_none() {
+            self.leaderless_since.get_or_insert(now);
+        } else if let Some(since) = self.leaderless_since.take() {
+            status.elections.record(now.saturating_sub(since).as_micros() as u64);
         }
     }
 
@@ -172,6 +200,8 @@ impl Notes {
             leader_id: quorum.leader_id(),
             voted_id: quorum.voted_id(),
             voters: quorum.voters().len(),
+            is_voter: quorum.is_voter(),
+            observers: quorum.observer_count(),
             high_watermark: quorum.high_watermark().unwrap_or(types::NO_OFFSET),
             log_end: quorum.log_end_offset(),
             log_end_epoch: quorum.log_end_epoch(),

@@ -27,7 +27,10 @@ pub(crate) struct Answered {
 
 /// The requests of a node, in the order of the numbers of their APIs.
 #[derive(Debug)]
-pub(crate) struct Requests(Vec<OnceLock<Box<OfApi>>>);
+pub(crate) struct Requests(Vec<OnceLock<Box<OfApi>>>, FetchKinds);
+
+/// Fetch requests once more: those of clients, and those of other nodes.
+type FetchKinds = [OnceLock<Box<OfApi>>; 2];
 
 #[derive(Debug)]
 struct OfApi {
@@ -50,7 +53,7 @@ struct OfApi {
 impl Default for Requests {
     fn default() -> Requests {
         let highest = ApiKey::ALL.iter().map(|api| api.code()).max().unwrap_or(0);
-        Requests((0..=highest).map(|_| OnceLock::new()).collect())
+        Requests((0..=highest).map(|_| OnceLock::new()).collect(), FetchKinds::default())
     }
 }
 
@@ -61,25 +64,21 @@ impl Requests {
     }
 
     /// A request was answered.
+    #[cfg(test)]
     pub(crate) fn answered(&self, api: ApiKey, answered: &Answered) {
-        let Some(counts) = self.of(api) else { return };
-        // Versions that no request can have are not told apart.
-        let version = usize::try_from(answered.version).unwrap_or(0).min(counts.versions.len() - 1);
-        counts.versions[version].add(1);
-        counts.bytes.record(answered.bytes as u64);
-        let micros = |time: Duration| time.as_micros() as u64;
-        match answered.worked {
-            None => counts.at_once.record(micros(answered.took)),
-            Some(worked) => {
-                let [all, local, remote] = &counts.waited;
-                all.record(micros(answered.took));
-                local.record(micros(worked));
-                remote.record(micros(answered.took.saturating_sub(worked)));
-            }
+        self.answered_to(false, api, answered);
+    }
+
+    /// The same for a request of a client or of another node.
+    pub(crate) fn answered_to(&self, is_peer: bool, api: ApiKey, answered: &Answered) {
+        self.of(api).inspect(|counts| counts.record(answered));
+        if api == ApiKey::Fetch {
+            self.fetches(is_peer).record(answered);
         }
-        if !answered.pause.is_zero() {
-            counts.pauses.record(micros(answered.pause));
-        }
+    }
+
+    fn fetches(&self, of_peers: bool) -> &OfApi {
+        self.1[usize::from(of_peers)].get_or_init(|| Box::new(OfApi::new(ApiKey::Fetch)))
     }
 
     /// Counts what has failed by what the answer says.
@@ -122,9 +121,8 @@ impl Requests {
             counts.print(counts.api.name(), page);
             counts.print_errors(page);
             if counts.api == ApiKey::Fetch {
-                // Kafka has the fetches of consumers and those of replicas apart as well; here no replica fetches.
-                counts.print("FetchConsumer", page);
-                OfApi::new(ApiKey::Fetch).print("FetchFollower", page);
+                self.fetches(false).print("FetchConsumer", page);
+                self.fetches(true).print("FetchFollower", page);
             }
         }
     }
@@ -135,6 +133,26 @@ fn place_of(code: ErrorCode) -> usize {
 }
 
 impl OfApi {
+    fn record(&self, answered: &Answered) {
+        // Versions that no request can have are not told apart.
+        let version = usize::try_from(answered.version).unwrap_or(0).min(self.versions.len() - 1);
+        self.versions[version].add(1);
+        self.bytes.record(answered.bytes as u64);
+        let micros = |time: Duration| time.as_micros() as u64;
+        match answered.worked {
+            None => self.at_once.record(micros(answered.took)),
+            Some(worked) => {
+                let [all, local, remote] = &self.waited;
+                all.record(micros(answered.took));
+                local.record(micros(worked));
+                remote.record(micros(answered.took.saturating_sub(worked)));
+            }
+        }
+        if !answered.pause.is_zero() {
+            self.pauses.record(micros(answered.pause));
+        }
+    }
+
     fn new(api: ApiKey) -> OfApi {
         let counters = |count: usize| std::iter::repeat_with(Counter::default).take(count).collect();
         let codes = ErrorCode::ALL.iter().map(|code| place_of(*code)).max().unwrap_or(0) + 1;

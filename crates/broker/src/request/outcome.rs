@@ -9,8 +9,8 @@ use observe::Seldom;
 use runtime::FileSlice;
 use wire::{ApiKey, Message, Piece};
 
-use super::Context;
 use super::charge::Charge;
+use super::{Context, Session};
 use crate::metrics::Answered;
 use crate::node::Node;
 
@@ -48,6 +48,7 @@ impl<M: Message> From<M> for Outcome<M> {
 /// Turns an outcome into an answer.
 pub(crate) struct Finish {
     node: Arc<Node>,
+    session: Arc<Session>,
     api: ApiKey,
     version: i16,
     correlation_id: i32,
@@ -124,7 +125,7 @@ impl Finish {
     fn measure(&self, pause: Duration) {
         let took = self.node.clock.monotonic().saturating_sub(self.started);
         let answered = Answered { version: self.version, bytes: self.bytes, took, worked: self.worked, pause };
-        self.node.metrics.requests.answered(self.api, &answered);
+        self.node.metrics.requests.answered_to(self.session.peer().is_peer(), self.api, &answered);
     }
 }
 
@@ -140,6 +141,7 @@ impl Context {
     pub(crate) fn finish(&self) -> Finish {
         Finish {
             node: self.node.clone(),
+            session: self.session.clone(),
             api: self.api,
             version: self.version(),
             correlation_id: self.header.correlation_id,

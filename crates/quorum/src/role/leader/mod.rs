@@ -41,7 +41,7 @@ pub(crate) struct Leader {
     durable_offset: Offset,
     /// The voters; of the leader itself only the key counts.
     voters: BTreeMap<NodeId, Progress>,
-    observers: BTreeMap<ReplicaKey, Progress>,
+    pub(crate) observers: BTreeMap<ReplicaKey, Progress>,
     /// Voters that fetched since the quorum was last seen complete.
     fetched: BTreeSet<NodeId>,
     check_quorum_deadline: Duration,
