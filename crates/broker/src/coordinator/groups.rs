@@ -158,7 +158,7 @@ fn producer_of(record: Option<&GroupRecord>) -> Option<Producer> {
 /// The records of one batch. A record that cannot be read is left out, with a line in the log: one damaged record must not make
 /// all groups of the partition unusable.
 fn decode(batch: &Bytes) -> Result<Vec<GroupRecord>, BatchError> {
-    let header = *BatchView::parse(batch)?.header();
+    let header = *BatchView::parse_stored(batch)?.header();
     let producer = Producer { id: header.producer_id(), epoch: header.producer_epoch() };
     let transaction = header.is_transactional().then_some(producer);
     let mut decoded = Vec::with_capacity(header.count().max(0) as usize);

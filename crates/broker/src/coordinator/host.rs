@@ -183,7 +183,7 @@ impl<L: Hosted> Host<L> {
             let Some(slice) = slice else { break };
             let bytes = slice.read().map_err(|error| error.to_string())?;
             let mut position = 0;
-            for batch in Batches::new(&bytes) {
+            for batch in Batches::stored(&bytes) {
                 let batch = batch.map_err(|error| error.to_string())?;
                 batch.check_crc().map_err(|error| error.to_string())?;
                 let size = batch.bytes().len();

@@ -55,7 +55,7 @@ impl Hosted for TransactionCoordinator {
     /// A record that cannot be read is left out, with a line in the log: one damaged record must not make all transactions of
     /// the partition unusable.
     fn decode(batch: &Bytes) -> Result<Vec<TransactionRecord>, BatchError> {
-        let header = *BatchView::parse(batch)?.header();
+        let header = *BatchView::parse_stored(batch)?.header();
         if header.is_control() {
             return Ok(Vec::new());
         }

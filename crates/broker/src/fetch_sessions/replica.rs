@@ -70,18 +70,25 @@ impl ReplicaSession {
             self.slots.entry(number).or_insert_with(new).wanted = wanted.clone();
             self.activate(number);
         }
+        self.take_changes();
         self.active.retain(|number| self.slots.contains_key(number));
         self.each_active(|slot| slot.checked = None);
     }
 
     /// Activates the slots whose partitions have changed since the last call.
     pub(crate) fn take_changes(&mut self) {
-        self.changed.take().into_iter().for_each(|number| self.activate(number));
+        for number in self.changed.take() {
+            self.activate(number);
+            // The change may be that of the ISR, so the slot stays active until the next request has checked it.
+            if let Some(Slot { checked: Some(Ok(is_in_sync)), .. }) = self.slots.get_mut(&number) {
+                *is_in_sync = false;
+            }
+        }
     }
 
     fn activate(&mut self, number: u64) {
         if let Some(slot) = self.slots.get_mut(&number).filter(|slot| !slot.is_active) {
-            (slot.is_active, slot.checked) = (true, None);
+            slot.is_active = true;
             self.active.push_back(number);
         }
     }

@@ -128,7 +128,11 @@ impl Process {
         if node.cluster.broker_epoch() >= 0 {
             tasks::timeout(HANDOVER_TIMEOUT, moves::report_now(&broker.moves)).await;
             self.heartbeats.stop().await;
-            if has_successors { hand_over(node, broker).await } else { membership::controlled_shutdown(node).await }
+            match has_successors {
+                false => membership::controlled_shutdown(node).await,
+                true if node.settings.get_bool("controlled.shutdown.enable") => hand_over(node, broker).await,
+                true => {}
+            }
         }
         listeners.close(Role::Broker).await;
     }

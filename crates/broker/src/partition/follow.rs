@@ -30,7 +30,7 @@ impl Partition {
             if !records.is_empty() {
                 // DeleteRecords can leave the leader's log start offset inside a batch, which is fetched whole.
                 let end = self.log_end();
-                if let Ok(first) = BatchView::parse(records)
+                if let Ok(first) = BatchView::parse_stored(records)
                     && (0..end).contains(&first.base_offset())
                     && self.log.size() == 0
                 {

@@ -75,7 +75,7 @@ impl Partition {
         *role = Role::Leader(term, Box::new(Leader::new(view, end, committed, self.rules.load().min_in_sync, now)));
         drop((role, gate));
         self.change_leader(|leader| Some(leader.high_watermark()));
-        self.replica_fetches.mark();
+        self.isr_changed();
         new_term
     }
 
@@ -116,17 +116,23 @@ impl Partition {
             let _ = self.context.isr_changes.send(self.clone());
         }
         let is_new_isr = leader.view().partition_epoch != partition_epoch;
-        let is_last_copy = leader.view().replicas.len() > 1 && leader.in_sync().len() == 1;
+
         drop(role);
         if committed.is_some() || is_new_isr {
             self.waiters.wake();
         }
         if is_new_isr {
-            self.replica_fetches.mark();
+            self.isr_changed();
         }
-        // Records that were acknowledged on two replicas must not stay in the memory of the last one.
+    }
+
+    fn isr_changed(self: &Arc<Partition>) {
+        self.replica_fetches.mark();
+        // Records that were acknowledged on two replicas must not stay in the memory of the last one. A new leader does
+        // not know yet how many of its records were acknowledged, so this covers the whole log.
+        let is_last_copy = self.replicas().is_some_and(|it| it.all > 1 && it.in_sync == 1);
         if is_last_copy && self.context.durability.needs_sync(1) && !canary::planted("no-fsync-at-isr-shrink") {
-            self.begin_sync_up_to(self.log.high_watermark());
+            self.begin_sync_up_to(self.log_end());
         }
     }
 

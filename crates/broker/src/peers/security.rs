@@ -29,6 +29,14 @@ const SASL_KEYS: &[&str] = &[
     "sasl.oauthbearer.client.credentials.client.id",
     "sasl.oauthbearer.client.credentials.client.secret",
     "sasl.oauthbearer.scope",
+    "sasl.login.connect.timeout.ms",
+    "sasl.login.read.timeout.ms",
+    "sasl.login.retry.backoff.ms",
+    "sasl.login.retry.backoff.max.ms",
+    "sasl.login.refresh.buffer.seconds",
+    "sasl.login.refresh.min.period.seconds",
+    "sasl.login.refresh.window.factor",
+    "sasl.login.refresh.window.jitter",
 ];
 
 /// The name of the listener over which nodes of this role are reached.
@@ -66,6 +74,8 @@ pub(super) fn client_config(settings: &Settings, role: Role) -> Result<ClientCon
     ];
     let value = |mechanism, key: &'static str| match settings.listener_value(name, mechanism, key) {
         Value::Text(text) => Some((key, text)),
+        Value::Int(number) => Some((key, number.to_string())),
+        Value::Double(number) => Some((key, number.to_string())),
         Value::List(items) if !items.is_empty() => Some((key, items.join(","))),
         _ => None,
     };

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use metadata::ClusterImage;
 use replication::FollowerFetch;
 use types::ErrorCode;
 use wire::{FetchRequest, FetchResponse};
@@ -33,9 +34,10 @@ pub(super) async fn handle(context: Context, request: FetchRequest) -> Outcome<F
     let (follower, broker_epoch) =
         (request.replica_id.max(request.replica_state.replica_id), request.replica_state.replica_epoch);
     context.session.peer().serves_follower(follower);
-    let image = node.cluster.image();
-    let is_eligible = image.broker(follower).is_some_and(|it| it.is_active() && [-1, it.epoch].contains(&broker_epoch));
-    drop(image);
+    let may_join = |image: &ClusterImage| {
+        image.broker(follower).is_some_and(|it| it.is_active() && [-1, it.epoch].contains(&broker_epoch))
+    };
+    let is_eligible = may_join(&node.cluster.image());
     let fetch = FollowerFetch {
         node: follower,
         broker_epoch,
@@ -62,15 +64,17 @@ pub(super) async fn handle(context: Context, request: FetchRequest) -> Outcome<F
         }
         parked.get_or_insert_with(|| node.metrics.replication.parked_fetches.hold());
         tokio::select! {
-            biased;
-            () = tasks::sleep_until(deadline) => {
-                node.metrics.replication.parked_fetches.expire();
-                break read_active(node, &mut session, &fetch, max_bytes).results;
-            }
-            () = changed.marked() => {}
-            () = context.session.another_after(arrivals) => {}
-            () = node.cluster.reached(published + 1), if pass.lacks_metadata => {}
-        }
+                   biased;
+                   () = tasks::sleep_until(deadline) => {
+                       node.metrics.replication.parked_fetches.expire();
+                       break read_active(node, &mut session, &fetch, max_bytes).results;
+                   }
+                   () = changed.marked() => {}
+                   () = context.session.another_after(arrivals) => {}
+                   () = node.cluster.reached(published + 1), if pass.lacks_metadata => {}
+        // The follower has been unfenced, and its next fetch can bring it into the ISRs.
+        () = node.cluster.wait_for(may_join), if !is_eligible => break pass.results,
+               }
     };
     let outcome = respond(node, &mut session, results, is_full);
     if session.id != 0 {

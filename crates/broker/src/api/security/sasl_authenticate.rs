@@ -93,7 +93,10 @@ pub(crate) fn hear(node: &Node, session: &Session, bytes: &[u8], now: Duration, 
 fn of_nobody(node: &Node, image: &ClusterImage, hash: ScramHash, user: &str) -> ScramCredential {
     let known = image.scram_credentials().iter().take(LOOKED_AT).find(|(key, _)| key.mechanism == hash.code());
     let like = known.map(|(_, known)| (&known.0.salt[..], u32::try_from(known.0.iterations).unwrap_or(0)));
-    ScramCredential::of_nobody(hash, user, &node.directory_id.to_bytes(), like)
+    // All brokers use the same secret. Otherwise two of them would return different salts for unknown users only.
+    let secret =
+        image.brokers().values().find_map(|broker| broker.log_dirs.first().copied()).unwrap_or(node.directory_id);
+    ScramCredential::of_nobody(hash, user, &secret.to_bytes(), like)
 }
 
 /// An authentication has failed.
