@@ -2,6 +2,7 @@
 //! goes on serving.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -23,13 +24,13 @@ async fn versions(client: &mut Client) -> Vec<(i16, RangeInclusive<i16>)> {
     answer.api_keys.iter().map(|range| (range.api_key, range.min_version..=range.max_version)).collect()
 }
 
-async fn exercise<R: Request + Sample>(broker: &TestBroker, served: &[(i16, RangeInclusive<i16>)]) {
-    exercise_tamed::<R>(broker, served, |_| {}).await;
+async fn exercise<R: Request + Sample>(address: SocketAddr, served: &[(i16, RangeInclusive<i16>)]) {
+    exercise_tamed::<R>(address, served, |_| {}).await;
 }
 
 /// The same with requests that are changed first, so that they do not wait.
 async fn exercise_tamed<R: Request + Sample>(
-    broker: &TestBroker,
+    address: SocketAddr,
     served: &[(i16, RangeInclusive<i16>)],
     tame: impl Fn(&mut R),
 ) {
@@ -38,7 +39,7 @@ async fn exercise_tamed<R: Request + Sample>(
         for seed in 0..SAMPLES {
             let mut request: R = if seed == 0 { R::default() } else { Sampler::new(seed).value(version) };
             tame(&mut request);
-            let mut client = Client::connect(broker.address()).await;
+            let mut client = Client::connect(address).await;
             let asked = tokio::time::timeout(Duration::from_secs(2), client.try_ask(version, &request)).await;
             match asked {
                 // Random waits can be long; that nothing broke shows when the broker still answers others.
@@ -71,9 +72,9 @@ macro_rules! exercise_all {
 async fn every_version_of_every_api_is_answered() {
     let broker = TestBroker::in_memory_with(&[("auto.create.topics.enable", "false")]).await;
     let served = versions(&mut Client::connect(broker.address()).await).await;
-    assert_eq!(served.len(), 59, "{served:?}");
+    assert_eq!(served.len(), 61, "{served:?}");
     exercise_all!(
-        &broker,
+        broker.address(),
         &served,
         ProduceRequest,
         ListOffsetsRequest,
@@ -116,6 +117,8 @@ async fn every_version_of_every_api_is_answered() {
         ListPartitionReassignmentsRequest,
         OffsetDeleteRequest,
         DescribeQuorumRequest,
+        AddRaftVoterRequest,
+        RemoveRaftVoterRequest,
         UpdateFeaturesRequest,
         DescribeClusterRequest,
         DescribeProducersRequest,
@@ -132,9 +135,9 @@ async fn every_version_of_every_api_is_answered() {
         DescribeUserScramCredentialsRequest,
         AlterUserScramCredentialsRequest,
     );
-    exercise_tamed::<wire::FetchRequest>(&broker, &served, |request| request.max_wait_ms = 0).await;
-    exercise_tamed::<wire::JoinGroupRequest>(&broker, &served, |request| request.session_timeout_ms = 0).await;
-    exercise_tamed::<ApiVersionsRequest>(&broker, &served, |request| {
+    exercise_tamed::<wire::FetchRequest>(broker.address(), &served, |request| request.max_wait_ms = 0).await;
+    exercise_tamed::<wire::JoinGroupRequest>(broker.address(), &served, |request| request.session_timeout_ms = 0).await;
+    exercise_tamed::<ApiVersionsRequest>(broker.address(), &served, |request| {
         request.client_software_name = "testkit".into();
     })
     .await;
@@ -142,16 +145,46 @@ async fn every_version_of_every_api_is_answered() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_version_of_every_api_between_nodes_gets_a_response() {
+    let broker = TestBroker::in_memory().await;
+    let address = broker.controller_address();
+    let served = versions(&mut Client::connect(address).await).await;
+    exercise_all!(
+        address,
+        &served,
+        VoteRequest,
+        BeginQuorumEpochRequest,
+        EndQuorumEpochRequest,
+        FetchRequest,
+        FetchSnapshotRequest,
+        AlterPartitionRequest,
+        EnvelopeRequest,
+        BrokerRegistrationRequest,
+        BrokerHeartbeatRequest,
+        AllocateProducerIdsRequest,
+        ControllerRegistrationRequest,
+        AssignReplicasToDirsRequest,
+        UpdateRaftVoterRequest,
+    );
+    assert!(broker.server().is_active_controller());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_advertised_is_what_the_page_on_compatibility_lists() {
     let broker = TestBroker::in_memory().await;
     let advertised = versions(&mut Client::connect(broker.address()).await).await;
     let by_controllers = versions(&mut Client::connect(broker.controller_address()).await).await;
-    let served = advertised.iter().map(|(key, range)| {
+    let served = advertised.iter().chain(&by_controllers).map(|(key, range)| {
         let api = ApiKey::from_code(*key).expect("an API of Kafka");
         // Produce is advertised from 0 on, and served from its first version.
         let (first, last) = (*api.stable_versions().start(), *range.end());
         let versions = if first == last { first.to_string() } else { format!("{first}–{last}") };
-        let mark = if by_controllers.iter().any(|(other, _)| other == key) { "C" } else { "" };
+        let is_in = |list: &[(i16, RangeInclusive<i16>)]| list.iter().any(|(other, _)| other == key);
+        let mark = match (is_in(&advertised), is_in(&by_controllers)) {
+            (true, true) => "C",
+            (true, false) => "",
+            (false, _) => "C only",
+        };
         [key.to_string(), api.name().to_owned(), versions, mark.to_owned()]
     });
     let served: BTreeSet<[String; 4]> = served.collect();

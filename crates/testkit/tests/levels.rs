@@ -77,3 +77,58 @@ fn every_crate_depends_on_lower_levels_only() {
     }
     assert_eq!(seen, levels.len());
 }
+
+/// The top-level modules of `broker`, from the lowest layer up. A module imports only from the layers before its own.
+const BROKER_LAYERS: &[&[&str]] = &[
+    &["tasks", "format_scram", "live_config", "memory", "metrics", "pace", "authentication", "authorization", "quotas"],
+    &["cluster", "partition"],
+    &["peers", "directories", "fetch_sessions"],
+    &["kraft", "log_manager"],
+    &["controller_link", "format"],
+    &["coordinator", "fetchers", "isr", "moves", "producer_ids"],
+    &["compaction", "publish"],
+    &["node"],
+    &["request", "gauges", "http"],
+    &["api"],
+    &["router"],
+    &["lifecycle"],
+    &["simulation"],
+];
+
+/// The modules that the source files under `path` name after `crate::`, without their tests.
+fn imports(path: &Path) -> Vec<String> {
+    if path.is_dir() {
+        let entries = std::fs::read_dir(path).expect("a folder");
+        return entries.flat_map(|entry| imports(&entry.expect("an entry").path())).collect();
+    }
+    let text = std::fs::read_to_string(path).expect("a source file");
+    let is_test_file = path.to_string_lossy().ends_with("tests.rs");
+    let source = text.split("#[cfg(test)]\nmod tests {").next().filter(|_| !is_test_file).unwrap_or_default();
+    let after_crate = source.split("crate::").skip(1);
+    let paths = after_crate.flat_map(|rest| match rest.strip_prefix('{') {
+        Some(list) => list.split(';').next().unwrap_or_default().split(',').collect(),
+        None => vec![rest],
+    });
+    paths.map(|path| path.trim().chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect()).collect()
+}
+
+#[test]
+fn broker_modules_import_from_lower_layers_only() {
+    let layer_of = |module: &str| BROKER_LAYERS.iter().position(|layer| layer.contains(&module));
+    let mut wrong = Vec::new();
+    for entry in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../broker/src")).expect("the sources") {
+        let path = entry.expect("an entry").path();
+        let module = path.file_stem().and_then(|name| name.to_str()).expect("a plain name");
+        if module == "lib" {
+            continue;
+        }
+        let layer = layer_of(module).unwrap_or_else(|| panic!("{module} has no layer"));
+        // In test builds, `tasks` runs on the simulation's executor.
+        let is_exempt = |import: &String| import == module || (module, import.as_str()) == ("tasks", "simulation");
+        let upward =
+            imports(&path).into_iter().filter(|it| !is_exempt(it) && layer_of(it).is_some_and(|of| of >= layer));
+        wrong.extend(upward.map(|import| format!("{module} imports {import}")));
+    }
+    wrong.dedup();
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}

@@ -61,7 +61,43 @@ async fn every_served_api_has_a_row_or_a_reason_to_have_none() {
     let rows: BTreeSet<ApiKey> = ROWS.iter().map(|row| row.api).collect();
     let without: BTreeSet<ApiKey> = WITHOUT_RIGHTS.iter().map(|(api, _)| *api).collect();
     assert!(rows.is_disjoint(&without), "a row and a reason to have none");
-    assert_eq!(served, &rows | &without);
+    let between_nodes: BTreeSet<ApiKey> = between_nodes().into_iter().map(|(api, _)| api).collect();
+    assert_eq!(served, &(&rows | &without) | &between_nodes);
+}
+
+/// A request of each API that only controller listeners serve.
+fn between_nodes() -> Vec<(ApiKey, rights::question::Question)> {
+    fn newest<R: wire::Request>() -> (ApiKey, rights::question::Question) {
+        (R::API, rights::question::in_version(*R::API.stable_versions().end(), R::default()))
+    }
+    vec![
+        newest::<wire::FetchRequest>(),
+        newest::<wire::VoteRequest>(),
+        newest::<wire::BeginQuorumEpochRequest>(),
+        newest::<wire::EndQuorumEpochRequest>(),
+        newest::<wire::FetchSnapshotRequest>(),
+        newest::<wire::UpdateRaftVoterRequest>(),
+        newest::<wire::AlterPartitionRequest>(),
+        newest::<wire::EnvelopeRequest>(),
+        newest::<wire::BrokerRegistrationRequest>(),
+        newest::<wire::BrokerHeartbeatRequest>(),
+        newest::<wire::AllocateProducerIdsRequest>(),
+        newest::<wire::ControllerRegistrationRequest>(),
+        newest::<wire::AssignReplicasToDirsRequest>(),
+    ]
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn apis_between_nodes_need_cluster_action() {
+    let broker = TestBroker::secured_with(&[]).await;
+    let mut anonymous = Client::connect(broker.controller_address()).await;
+    for (granted, is_rejected) in [(Operation::Alter, true), (Operation::ClusterAction, false)] {
+        broker.allow("ANONYMOUS", granted, ResourceType::Cluster, security::CLUSTER_NAME).await;
+        for (api, question) in between_nodes() {
+            let codes = question.ask(&mut anonymous).await.expect("a response").codes;
+            assert_eq!(codes.contains(&ErrorCode::ClusterAuthorizationFailed), is_rejected, "{api} with {granted:?}");
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

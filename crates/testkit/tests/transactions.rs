@@ -4,6 +4,7 @@ mod transactions {
     pub mod fencing;
     pub mod markers;
     pub mod offsets;
+    pub mod pipelining;
     pub mod restarts;
     pub mod support;
     pub mod versions;

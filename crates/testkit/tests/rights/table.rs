@@ -292,6 +292,12 @@ rows! {
     UpdateFeatures (cluster::update_features) {
         Alter Cluster => Refused(1, ClusterAuthorizationFailed),
     }
+    AddRaftVoter (cluster::add_voter) {
+        Alter Cluster => Refused(1, ClusterAuthorizationFailed),
+    }
+    RemoveRaftVoter (cluster::remove_voter) {
+        Alter Cluster => Refused(1, ClusterAuthorizationFailed),
+    }
     UnregisterBroker (cluster::unregister_broker) {
         Alter Cluster => Refused(1, ClusterAuthorizationFailed),
     }

@@ -79,3 +79,11 @@ pub fn update_features(_: &Things) -> Question {
 pub fn unregister_broker(_: &Things) -> Question {
     in_version(0, UnregisterBrokerRequest { broker_id: 99, ..Default::default() })
 }
+
+pub fn add_voter(_: &Things) -> Question {
+    in_version(0, wire::AddRaftVoterRequest { voter_id: 99, timeout_ms: 1_000, ..Default::default() })
+}
+
+pub fn remove_voter(_: &Things) -> Question {
+    in_version(0, wire::RemoveRaftVoterRequest { voter_id: 99, ..Default::default() })
+}
