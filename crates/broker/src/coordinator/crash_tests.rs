@@ -8,10 +8,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use batch::ProduceRules;
 use groups::{CommitOffsets, CommitPartition, CommitTopic, GroupOptions};
 use parking_lot::Mutex;
-use replication::LeaderView;
 use runtime::{Clock, SimulatedDisk};
 use storage::{LogDirectory, LogOptions};
 use tokio_util::sync::CancellationToken;
@@ -21,8 +19,9 @@ use transactions::{
 };
 use types::{CONSUMER_OFFSETS, ErrorCode, Offset, Str, TRANSACTION_STATE, TopicPartition, Uuid};
 
+use super::tests::{COMMIT_TIMEOUT, lead, marker_writer, replica};
 use super::{ClusterTopics, GroupCoordinators, MarkerWriter, Terms, TransactionCoordinators};
-use crate::partition::{Durability, Partition, Partitions, SyncTurns, TopicRules};
+use crate::partition::{Durability, Partitions};
 use crate::simulation::executor::{Executor, Owner};
 use crate::simulation::power_cuts::{self, Crashing};
 use crate::tasks;
@@ -152,30 +151,26 @@ impl World {
             return Err(failed.error.to_string());
         }
         let partitions = Arc::new(Partitions::default());
-        let turns = Arc::new(SyncTurns::new(1));
-        let epoch = self.process as i32;
-        let lead = |topic: &str, number: u8| {
+        let open = |topic: &str, number: u8| {
             let (name, id) = (TopicPartition::new(topic, 0), Uuid::from_bytes([number; 16]));
             let log = loaded.logs.iter().find(|log| *log.partition() == name).cloned();
             let log = log.unwrap_or_else(|| directory.create_log(name, id, options.clone()));
-            let rules = TopicRules { produce: ProduceRules::default(), min_in_sync: 1, deletes: true };
-            let partition = Arc::new(Partition::new(id, log, 0, Arc::new(rules), clock.clone(), turns.clone()));
-            let (replicas, in_sync) = (vec![1], vec![1]);
-            partition.become_leader(LeaderView { node: 1, epoch, replicas, in_sync, partition_epoch: epoch }, 1);
+            let partition = replica(log, id, &clock, Durability::ReplicatedOrSynced);
+            let term = lead(&partition, self.process as i32);
             partitions.enter(&Str::from(topic), id, vec![partition.clone()]);
-            partition
+            (partition, term)
         };
-        lead(TOPIC, 7);
-        let durability = Durability::ReplicatedOrSynced;
+        open(TOPIC, 7);
         let topics = Arc::new(ClusterTopics::new());
-        let groups = GroupCoordinators::new(GroupOptions::default(), topics, clock.clone(), durability);
-        let groups = Arc::new(groups);
-        let markers = Arc::new(MarkerWriter::new(partitions.clone(), groups.clone(), clock.clone(), durability));
-        let options = TransactionOptions::default();
-        let transactions = TransactionCoordinators::new(options, markers.clone(), clock.clone(), durability);
+        let groups = Arc::new(GroupCoordinators::new(GroupOptions::default(), topics, clock.clone(), COMMIT_TIMEOUT));
+        let markers = marker_writer(&partitions, &groups, &clock);
+        let transactions =
+            TransactionCoordinators::new(TransactionOptions::default(), markers.clone(), clock.clone(), COMMIT_TIMEOUT);
         let transactions = Arc::new(transactions);
-        groups.lead(lead(CONSUMER_OFFSETS, 8));
-        transactions.lead(lead(TRANSACTION_STATE, 9));
+        let (offsets, term) = open(CONSUMER_OFFSETS, 8);
+        groups.lead(offsets, term);
+        let (states, term) = open(TRANSACTION_STATE, 9);
+        transactions.lead(states, term);
         tasks::spawn(markers.clone().run(CancellationToken::new()));
         let keeping = transactions.clone();
         tasks::spawn(async move { keeping.keep_time().await });

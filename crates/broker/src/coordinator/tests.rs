@@ -1,13 +1,14 @@
 //! Coordinators over partitions in memory, without a node around them.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use batch::ProduceRules;
+use config::Settings;
 use groups::{DeletedTopic, GroupOptions};
 use replication::LeaderView;
 use runtime::{Clock, Disk, SimulatedDisk};
-use storage::{LogDirectory, LogOptions};
+use storage::{Log, LogDirectory, LogOptions};
 use tokio::time::{Duration, sleep};
 use tokio_util::sync::CancellationToken;
 use transactions::{
@@ -18,10 +19,13 @@ use types::{CONSUMER_OFFSETS, ErrorCode, Str, TRANSACTION_STATE, TopicPartition,
 
 use super::crash_tests::commit;
 use super::{ClusterTopics, GroupCoordinators, MarkerWriter, Terms, TransactionCoordinators};
-use crate::partition::{Durability, Partition, Partitions, SyncTurns, TopicRules};
+use crate::cluster::Cluster;
+use crate::partition::{Durability, Partition, PartitionContext, Partitions, SyncTurns, Term, TopicRules};
+use crate::peers::{BrokerClient, Peers, Tcp};
 
 /// Longer than anybody pauses between two attempts.
 const PAUSES: Duration = Duration::from_secs(5);
+pub(super) const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct World {
     directory: LogDirectory,
@@ -38,12 +42,11 @@ impl World {
         let directory = LogDirectory::open(disk, path, "c", 1, clock.clone()).unwrap();
         let partitions = Arc::new(Partitions::default());
         let topics = Arc::new(ClusterTopics::new());
-        let groups = GroupCoordinators::new(GroupOptions::default(), topics, clock.clone(), Durability::Kafka);
+        let groups = GroupCoordinators::new(GroupOptions::default(), topics, clock.clone(), COMMIT_TIMEOUT);
         let groups = Arc::new(groups);
-        let markers = MarkerWriter::new(partitions.clone(), groups.clone(), clock.clone(), Durability::Kafka);
-        let markers = Arc::new(markers);
+        let markers = marker_writer(&partitions, &groups, &clock);
         let options = TransactionOptions::default();
-        let transactions = TransactionCoordinators::new(options, markers.clone(), clock, Durability::Kafka);
+        let transactions = TransactionCoordinators::new(options, markers.clone(), clock, COMMIT_TIMEOUT);
         tokio::spawn(markers.clone().run(CancellationToken::new()));
         World { directory, partitions, groups, transactions, markers }
     }
@@ -52,9 +55,7 @@ impl World {
     fn partition(&self, topic: &str) -> Arc<Partition> {
         let id = Uuid::from_random(runtime::random_bytes());
         let log = self.directory.create_log(TopicPartition::new(topic, 0), id, Arc::default());
-        let rules = TopicRules { produce: ProduceRules::default(), min_in_sync: 1, deletes: true };
-        let turns = Arc::new(SyncTurns::new(1));
-        let partition = Arc::new(Partition::new(id, log, 0, Arc::new(rules), Clock::manual(0), turns));
+        let partition = replica(log, id, &Clock::manual(0), Durability::Kafka);
         self.partitions.enter(&Str::from(topic), id, vec![partition.clone()]);
         partition
     }
@@ -82,17 +83,40 @@ impl World {
     }
 }
 
-fn lead(partition: &Partition, epoch: i32) {
-    let (replicas, in_sync) = (vec![1], vec![1]);
-    partition.become_leader(LeaderView { node: 1, epoch, replicas, in_sync, partition_epoch: epoch }, 1);
+/// The only replica of a partition.
+pub(super) fn replica(log: Arc<Log>, topic_id: Uuid, clock: &Clock, durability: Durability) -> Arc<Partition> {
+    let rules = TopicRules { produce: ProduceRules::default(), min_in_sync: 1, deletes: true };
+    let (isr_changes, _) = tokio::sync::mpsc::unbounded_channel();
+    let context = PartitionContext { clock: clock.clone(), durability, sync_turns: SyncTurns::new(1), isr_changes };
+    Arc::new(Partition::new(topic_id, log, 0, Arc::new(rules), Arc::new(context)))
 }
 
-#[tokio::test(start_paused = true)]
-async fn markers_are_not_forgotten_where_the_coordinator_leads_on_in_a_new_epoch() {
-    let world = World::on(&Disk::memory());
+/// A marker writer that knows no other broker, and so opens no connection.
+pub(super) fn marker_writer(
+    partitions: &Arc<Partitions>,
+    groups: &Arc<GroupCoordinators>,
+    clock: &Clock,
+) -> Arc<MarkerWriter> {
+    static SETTINGS: LazyLock<Arc<Settings>> =
+        LazyLock::new(|| Arc::new(Settings::from_properties(&Settings::zero_configuration_properties()).unwrap().0));
+    let cluster = Cluster::new(Vec::new());
+    let brokers = BrokerClient::new(Peers::new(1, Arc::new(Tcp::new(SETTINGS.clone()))), cluster.clone(), &SETTINGS);
+    Arc::new(MarkerWriter::new(partitions.clone(), groups.clone(), clock.clone(), 1, cluster, brokers))
+}
+
+fn view(epoch: i32) -> LeaderView {
+    LeaderView { node: 1, epoch, replicas: vec![1], in_sync: vec![1], partition_epoch: epoch, is_recovering: false }
+}
+
+/// Starts a term.
+pub(super) fn lead(partition: &Arc<Partition>, epoch: i32) -> Term {
+    partition.become_leader(view(epoch)).expect("the replica was a follower")
+}
+
+/// Commits a transaction whose partition has no leader. Returns the coordinator's partition, that one, and the id.
+async fn commit_without_markers(world: &World) -> (Arc<Partition>, Arc<Partition>, Str) {
     let (state, written) = (world.partition(TRANSACTION_STATE), world.partition("t"));
-    lead(&state, 1);
-    world.transactions.lead(state.clone());
+    world.transactions.lead(state.clone(), lead(&state, 1));
     let (id, producer) = (Str::from("id"), Producer { id: 7, epoch: 0 });
     assert_eq!(world.begin(&id, producer.id).await, Answer::Producer(Ok(producer)));
     let partitions = Included::from([(Str::from("t"), [0].into())]);
@@ -108,7 +132,37 @@ async fn markers_are_not_forgotten_where_the_coordinator_leads_on_in_a_new_epoch
     assert!(matches!(world.ask(Command::End(ended)).await, Answer::Producer(Ok(_))));
     sleep(PAUSES).await;
     assert_eq!((world.state(&id).await, world.markers.unplaced()), (TransactionState::PrepareCommit, 1));
-    lead(&state, 2);
+    (state, written, id)
+}
+
+/// The publisher changes the role of the partition first, and unloads the coordinator a moment later.
+#[tokio::test(start_paused = true)]
+async fn deposed_coordinator_writes_no_marker_in_the_epoch_of_its_successor() {
+    let world = World::on(&Disk::memory());
+    let (state, written, transactional_id) = commit_without_markers(&world).await;
+    state.become_follower(2, 2);
+    let host = &world.transactions.all()[0];
+    let order = MarkerOrder {
+        transactional_id,
+        producer: Producer { id: 7, epoch: 1 },
+        committed: true,
+        partitions: Included::from([(Str::from("t"), [0].into())]),
+        transaction_version: 2,
+        ending: Ending::Resumed,
+    };
+    world.markers.accept(host, order);
+    sleep(PAUSES).await;
+    lead(&written, 1);
+    sleep(PAUSES).await;
+    assert_eq!(written.log_end(), 0, "X5: a deposed coordinator wrote a marker");
+    assert_eq!(host.epoch(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn markers_are_not_forgotten_where_the_coordinator_leads_on_in_a_new_epoch() {
+    let world = World::on(&Disk::memory());
+    let (state, written, id) = commit_without_markers(&world).await;
+    state.become_leader(view(2));
     sleep(PAUSES).await;
     lead(&written, 1);
     sleep(PAUSES).await;
@@ -120,8 +174,7 @@ async fn a_coordinator_goes_on_after_a_full_disk_without_reading_its_log_again()
     let simulated = SimulatedDisk::new(1);
     let world = World::on(&simulated.disk());
     let partition = world.partition(TRANSACTION_STATE);
-    lead(&partition, 1);
-    world.transactions.lead(partition);
+    world.transactions.lead(partition.clone(), lead(&partition, 1));
     let (before, after) = (Str::from("before"), Str::from("after"));
     assert_eq!(world.begin(&before, 7).await, Answer::Producer(Ok(Producer { id: 7, epoch: 0 })));
     simulated.set_full(true);
@@ -142,8 +195,7 @@ async fn a_commit_waits_for_the_sync_that_the_offsets_topic_asks_for() {
         let world = World::on(&Disk::memory());
         let partition = world.partition(CONSUMER_OFFSETS);
         partition.log().update_options(Arc::new(LogOptions { flush_messages, ..LogOptions::default() }));
-        lead(&partition, 1);
-        world.groups.lead(partition.clone());
+        world.groups.lead(partition.clone(), lead(&partition, 1));
         for offset in 1..4 {
             let asked = world.groups.ask_at(0, commit("g", 0, offset, None), &Terms::default());
             asked.expect("there is a coordinator").answer().await;
@@ -158,8 +210,7 @@ async fn offsets_go_with_their_topic_though_the_disk_was_full() {
     let simulated = SimulatedDisk::new(1);
     let world = World::on(&simulated.disk());
     let partition = world.partition(CONSUMER_OFFSETS);
-    lead(&partition, 1);
-    world.groups.lead(partition);
+    world.groups.lead(partition.clone(), lead(&partition, 1));
     let asked = world.groups.ask_at(0, commit("g", 0, 7, None), &Terms::default());
     asked.expect("there is a coordinator").answer().await;
     let committed =
@@ -178,9 +229,8 @@ async fn offsets_go_with_their_topic_though_the_disk_was_full() {
 async fn a_late_order_for_markers_does_not_end_the_next_transaction() {
     let world = World::on(&Disk::memory());
     let (state, written) = (world.partition(TRANSACTION_STATE), world.partition("t"));
-    lead(&state, 1);
     lead(&written, 1);
-    world.transactions.lead(state);
+    world.transactions.lead(state.clone(), lead(&state, 1));
     let (transactional_id, producer) = (Str::from("id"), Producer { id: 7, epoch: 0 });
     world.begin(&transactional_id, producer.id).await;
     let partitions = Included::from([(Str::from("t"), [0].into())]);

@@ -124,7 +124,7 @@ impl World {
                 let records: Vec<_> = names.iter().map(versioned).collect();
                 self.named += names.len();
                 self.written.extend(names);
-                let appended = metadata.append_records(&records, epoch, NOW_MS);
+                let appended = metadata.append_records(&[records], epoch, NOW_MS);
                 appended.map(|_| ()).map_err(|failure| format!("{failure:?}"))
             }
             Step::Sync => {

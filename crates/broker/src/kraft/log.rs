@@ -449,7 +449,7 @@ mod tests {
         let log = directory.create_log(name, Uuid::METADATA_TOPIC, Arc::new(LogOptions::default()));
         let metadata = MetadataLog::new(disk.clone(), directory, log.clone());
         let records: Vec<_> = (0..5).map(|_| (MetadataRecord::NoOp(NoOpRecord::default()), 0)).collect();
-        metadata.append_records(&records, 1, 0).unwrap();
+        metadata.append_records(&[records], 1, 0).unwrap();
         metadata.committed(5);
         let id = SnapshotId { end_offset: 3, epoch: 1 };
         metadata.store_snapshot(id, &Checkpoint::default(), 30, 0, 0).unwrap();

@@ -144,42 +144,48 @@ mod tests {
     use types::{TopicPartition, Uuid};
 
     use super::*;
-    use crate::partition::{SyncTurns, TopicRules};
+    use crate::partition::{PartitionContext, SyncTurns, TopicRules};
 
     /// A partition with one record, of which this node has the only replica.
-    fn partition(options: LogOptions) -> Partition {
+    fn partition(durability: Durability, options: LogOptions) -> Arc<Partition> {
         let (disk, path, clock) = (Disk::memory(), Path::new("/d"), Clock::manual(1_000));
         LogDirectory::format(&disk, path, "c", 1).unwrap();
         let directory = LogDirectory::open(&disk, path, "c", 1, clock.clone()).unwrap();
         let log = directory.create_log(TopicPartition::new("t", 0), Uuid::ZERO, Arc::new(options));
         let rules = TopicRules { produce: ProduceRules::default(), min_in_sync: 1, deletes: true };
-        let partition = Partition::new(Uuid::ZERO, log, 0, Arc::new(rules), clock, Arc::new(SyncTurns::new(1)));
+        let (isr_changes, _) = tokio::sync::mpsc::unbounded_channel();
+        let context = PartitionContext { clock, durability, sync_turns: SyncTurns::new(1), isr_changes };
+        let partition = Arc::new(Partition::new(Uuid::ZERO, log, 0, Arc::new(rules), Arc::new(context)));
         let (replicas, in_sync) = (vec![1], vec![1]);
-        partition.become_leader(LeaderView { node: 1, epoch: 0, replicas, in_sync, partition_epoch: 0 }, 1);
+        partition.become_leader(LeaderView {
+            node: 1,
+            epoch: 0,
+            replicas,
+            in_sync,
+            partition_epoch: 0,
+            is_recovering: false,
+        });
         let mut builder = BatchBuilder::new(0);
         builder.append(1, None, Some(b"v"), &[]);
         let origin = Origin::Coordinator { transaction_version: 0 };
-        partition.append_own(&builder.build().unwrap(), origin, None).unwrap();
+        partition.append_own(None, &builder.build().unwrap(), origin, None).unwrap();
         partition
     }
 
     #[test]
     fn acknowledgements_wait_for_the_disk_as_the_rule_and_the_topic_say() {
         use Durability::{Kafka, ReplicatedOrSynced, Synced};
-        let usual = partition(LogOptions::default());
-        let awaits = |durability, for_all| usual.awaits_disk(durability, for_all, 1_000);
+        let awaits = |durability, for_all| partition(durability, LogOptions::default()).awaits_disk(for_all, 1_000);
         assert!(awaits(ReplicatedOrSynced, true) && awaits(Synced, true) && !awaits(Kafka, true));
         assert!(!awaits(ReplicatedOrSynced, false) && !awaits(Synced, false) && !awaits(Kafka, false), "acks=1");
-        let every_message = partition(LogOptions { flush_messages: 1, ..LogOptions::default() });
-        let every_second = partition(LogOptions { flush_ms: 1_000, ..LogOptions::default() });
+        let every_message = partition(Kafka, LogOptions { flush_messages: 1, ..LogOptions::default() });
+        let every_second = partition(Kafka, LogOptions { flush_ms: 1_000, ..LogOptions::default() });
         for for_all in [false, true] {
-            assert!(every_message.awaits_disk(Kafka, for_all, 1_000));
-            assert!(
-                !every_second.awaits_disk(Kafka, for_all, 1_999) && every_second.awaits_disk(Kafka, for_all, 2_000)
-            );
+            assert!(every_message.awaits_disk(for_all, 1_000));
+            assert!(!every_second.awaits_disk(for_all, 1_999) && every_second.awaits_disk(for_all, 2_000));
         }
         every_message.log().sync().unwrap();
-        assert!(!every_message.awaits_disk(Kafka, false, 1_000), "all of it is there");
+        assert!(!every_message.awaits_disk(false, 1_000), "all of it is there");
     }
 
     #[test]

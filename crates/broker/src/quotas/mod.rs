@@ -218,25 +218,6 @@ impl Quotas {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{limited, seconds};
-    use super::*;
-
-    #[test]
-    fn who_is_in_debt_is_refused_until_it_is_paid_or_pauses() {
-        let quotas = limited(QuotaKey::ControllerMutationRate, 1.0);
-        let (strict, now) = (client("a", ""), seconds(10));
-        assert_eq!(quotas.mutate(&strict, 31.0, true, now), Ok(Duration::ZERO), "there is credit for eleven seconds");
-        assert_eq!(quotas.mutate(&strict, 1.0, true, now), Err(seconds(20)));
-        assert_eq!(quotas.mutate(&strict, 1.0, true, now + seconds(20)), Ok(Duration::ZERO));
-        let permissive = client("b", "");
-        assert_eq!(quotas.mutate(&permissive, 31.0, false, now), Ok(seconds(20)));
-        assert_eq!(quotas.mutate(&permissive, -31.0, false, now), Ok(Duration::ZERO));
-        assert_eq!(quotas.mutate(&permissive, 11.0, false, now), Ok(Duration::ZERO), "what was given back is credit");
-    }
-}
-
-#[cfg(test)]
-mod tests {
     use super::*;
     use metadata::image::quota::USER;
     use records::client_quota_record::Entity;
@@ -286,5 +267,18 @@ mod tests {
         assert_eq!(quotas.fetched(&alice, 0, now), Fetched::Told(Duration::ZERO));
         let late = now + seconds(11);
         assert_eq!(quotas.fetched(&alice, 3_000, late), Fetched::Told(seconds(20)), "it would never fit otherwise");
+    }
+
+    #[test]
+    fn who_is_in_debt_is_refused_until_it_is_paid_or_pauses() {
+        let quotas = limited(QuotaKey::ControllerMutationRate, 1.0);
+        let (strict, now) = (client("a", ""), seconds(10));
+        assert_eq!(quotas.mutate(&strict, 31.0, true, now), Ok(Duration::ZERO), "there is credit for eleven seconds");
+        assert_eq!(quotas.mutate(&strict, 1.0, true, now), Err(seconds(20)));
+        assert_eq!(quotas.mutate(&strict, 1.0, true, now + seconds(20)), Ok(Duration::ZERO));
+        let permissive = client("b", "");
+        assert_eq!(quotas.mutate(&permissive, 31.0, false, now), Ok(seconds(20)));
+        assert_eq!(quotas.mutate(&permissive, -31.0, false, now), Ok(Duration::ZERO));
+        assert_eq!(quotas.mutate(&permissive, 11.0, false, now), Ok(Duration::ZERO), "what was given back is credit");
     }
 }

@@ -45,6 +45,19 @@ struct State {
     ready: Vec<u64>,
     timers: BTreeMap<(Duration, u64), Waker>,
     blocking: BTreeMap<(Duration, u64), (Owner, Work)>,
+    /// Owners that are paused, as by SIGSTOP.
+    paused: BTreeMap<Owner, Held>,
+    /// Event loops that take no step before the given time.
+    stalled: BTreeMap<(Owner, String), Duration>,
+    /// The owner of the task or blocking work that ran last.
+    last: Owner,
+}
+
+/// What became due while its owner was paused.
+#[derive(Default)]
+struct Held {
+    tasks: Vec<u64>,
+    work: Vec<Work>,
 }
 
 thread_local! {
@@ -101,6 +114,19 @@ impl Here {
     pub(crate) fn sleep_until(&self, deadline: Instant) -> Sleep {
         let due = deadline.saturating_duration_since(beginning());
         Sleep { shared: self.shared.clone(), due, timer: None }
+    }
+
+    /// The delay before the next step of an event loop. Its thread may be busy with an fsync, or stalled.
+    pub(crate) fn loop_delay(&self, name: &str) -> Sleep {
+        let state = self.shared.state.lock();
+        let is_busy = state.random.next_u64().is_multiple_of(4);
+        let delay = Duration::from_micros(if is_busy { state.random.next_u64() % QUICK_US } else { 0 });
+        let stalled = state.stalled.get(&(self.owner, name.to_owned())).copied().unwrap_or_default();
+        Sleep { shared: self.shared.clone(), due: stalled.max(self.shared.clock.monotonic() + delay), timer: None }
+    }
+
+    pub(crate) fn owner(&self) -> Owner {
+        self.owner
     }
 
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
@@ -165,6 +191,9 @@ impl Executor {
             ready: Vec::new(),
             timers: BTreeMap::new(),
             blocking: BTreeMap::new(),
+            paused: BTreeMap::new(),
+            stalled: BTreeMap::new(),
+            last: CLIENTS,
         };
         Executor(Arc::new(Shared { clock, state: Mutex::new(state) }))
     }
@@ -185,7 +214,13 @@ impl Executor {
             }
             let index = (state.random.next_u64() % count) as usize;
             let id = state.ready.remove(index);
+            let state = &mut *state;
             let Some((owner, task)) = state.tasks.get_mut(&id) else { return true };
+            if let Some(held) = state.paused.get_mut(owner) {
+                held.tasks.push(id);
+                return true;
+            }
+            state.last = *owner;
             let Some(task) = task.take() else { return true };
             (id, *owner, task)
         };
@@ -227,14 +262,45 @@ impl Executor {
             let first = state.blocking.first_entry().filter(|work| work.key().0 <= now);
             first.map(|work| work.remove())
         };
-        if let Some((owner, work)) = due {
-            let _inside = self.enter(owner);
-            work();
+        let Some((owner, work)) = due else { return };
+        let mut state = self.0.state.lock();
+        if let Some(held) = state.paused.get_mut(&owner) {
+            return held.work.push(work);
         }
+        state.last = owner;
+        drop(state);
+        let _inside = self.enter(owner);
+        work();
+    }
+
+    /// The owner of the task or blocking work that ran last.
+    pub(crate) fn last_owner(&self) -> Owner {
+        self.0.state.lock().last
+    }
+
+    /// Runs nothing of this owner until [`Executor::resume`].
+    pub(crate) fn pause(&self, owner: Owner) {
+        self.0.state.lock().paused.entry(owner).or_default();
+    }
+
+    pub(crate) fn resume(&self, owner: Owner) {
+        let mut state = self.0.state.lock();
+        let Some(held) = state.paused.remove(&owner) else { return };
+        state.ready.extend(held.tasks);
+        for work in held.work {
+            let key = (self.0.clock.monotonic(), state.next());
+            state.blocking.insert(key, (owner, work));
+        }
+    }
+
+    /// Delays the next step of an owner's event loop by this time.
+    pub(crate) fn stall(&self, owner: Owner, name: &str, time: Duration) {
+        self.0.state.lock().stalled.insert((owner, name.to_owned()), self.0.clock.monotonic() + time);
     }
 
     /// Ends everything that an owner has begun.
     pub(crate) fn kill(&self, owner: Owner) {
+        self.resume(owner);
         let _inside = self.enter(owner);
         // What is dropped may begin something new on its way out.
         loop {

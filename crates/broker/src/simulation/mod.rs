@@ -1,30 +1,41 @@
-//! A whole node with its clients, on one thread, in virtual time, under a seed.
+//! Whole nodes and clusters with their clients, on one thread, in virtual time, under a seed.
 //!
 //! ```text
 //!  script ─▶ world ─▶ clients ─▶ network ─▶ router ─▶ … everything that a node is ─▶ simulated disk
-//!              │         │    (late, lost, repeated)                  (kills, power cuts, clocks that are set)
-//!              │         └─▶ history: does what was told fit together?
+//!              │         │    (late, lost, partitioned)          (kills, power cuts, pauses, clock jumps)
+//!              │         └─▶ history: do the clients' observations fit together?
+//!              ├─ invariants: do the nodes' logs and roles fit together?
 //!              └─ executor: which task goes on follows from the seed
 //! ```
 //!
-//! A run is a script of a hundred steps, then peace, in which everybody must come to an end. `history` lists what is checked, by name. Where
-//! something does not hold, the smallest script that still shows it is printed with its seed.
+//! A run is a script of a hundred steps. Then the faults end, and the cluster and all clients must recover. `history`
+//! and `invariants` list the checks by name. A failure prints its seed and the smallest script that still fails.
 
 mod clients;
+mod connection;
 pub(crate) mod executor;
+mod faults;
 mod history;
+mod invariants;
 mod machine;
 mod network;
 pub(crate) mod power_cuts;
+mod scenarios;
 mod script;
+mod server;
+mod shape;
 mod shrink;
+mod trace;
+mod transport;
+mod workload;
 mod world;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use runtime::Clock;
-use script::{Step, script};
+use script::{Step, cluster_script, script};
+use shape::Shape;
 use shrink::{Failure, play, shrink};
 
 /// Steps of a script.
@@ -49,57 +60,89 @@ const SOMETIMES: &[&str] = &[
     "a log was compacted",
 ];
 
-/// Runs a seed; what has happened in it.
-fn run(seed: u64) -> BTreeMap<&'static str, u64> {
-    let steps = script(seed, LENGTH);
-    let mut failure = match play(seed, &steps) {
-        Ok(world) => return world.history().lock().seen().clone(),
+/// The same for a cluster.
+const SOMETIMES_IN_A_CLUSTER: &[&str] = &[
+    "a zombie was fenced",
+    "a producer followed a leader hint",
+    "a follower truncated its log",
+    "a partition was reassigned",
+    "the quorum changed its leader",
+    "a metadata snapshot was downloaded",
+];
+
+fn script_of(shape: &Shape) -> Vec<Step> {
+    if shape.is_cluster() { cluster_script(shape.seed, LENGTH) } else { script(shape.seed, LENGTH) }
+}
+
+/// Runs a script; what has happened in it.
+fn run(shape: &Shape, steps: Vec<Step>) -> BTreeMap<&'static str, u64> {
+    let mut failure = match play(shape, &steps) {
+        Ok(world) => return world.history.lock().seen().clone(),
         Err(failure) => failure,
     };
-    // A planted bug need not be understood.
-    if given("VLTAVA_CANARY").is_none() {
+    eprintln!("{shape:?}");
+    // A planted bug need not be understood, and a trace has shown everything.
+    if given("VLTAVA_CANARY").is_none() && !trace::is_on() {
+        eprintln!("seed {} fails, and its script is being shrunk: {}", shape.seed, failure.what);
         let smallest;
-        (smallest, failure) = shrink(seed, steps, failure);
-        report(seed, &smallest, &failure);
+        (smallest, failure) = shrink(shape, steps, failure);
+        report(shape.seed, &smallest, &failure);
     }
-    panic!("seed {seed}: {}", failure.what);
+    panic!("seed {}: {}", shape.seed, failure.what);
 }
 
 fn report(seed: u64, steps: &[Step], failure: &Failure) {
-    eprintln!("what the disk did in the end:");
-    failure.disk.iter().skip(failure.disk.len().saturating_sub(DISK_LINES)).for_each(|line| eprintln!("  {line}"));
+    for (node, disk) in (1..).zip(&failure.disks) {
+        eprintln!("the last operations of the disk of node {node}:");
+        let skipped = disk.len().saturating_sub(DISK_LINES / failure.disks.len());
+        disk.iter().skip(skipped).for_each(|line| eprintln!("  {line}"));
+    }
     eprintln!("what clients were told:\n{}", failure.trace.join("\n"));
     eprintln!("the smallest script of seed {seed} that fails:");
     steps.iter().for_each(|step| eprintln!("  {step:?}"));
 }
 
-fn run_all(seeds: impl Iterator<Item = u64>) {
-    let mut seen: BTreeMap<&str, u64> = SOMETIMES.iter().map(|&what| (what, 0)).collect();
-    for seed in seeds {
-        run(seed).into_iter().for_each(|(what, count)| *seen.entry(what).or_default() += count);
+fn run_all(shapes: impl Iterator<Item = Shape>, sometimes: &[&'static str]) {
+    let mut seen: BTreeMap<&str, u64> = BTreeMap::new();
+    for shape in shapes {
+        run(&shape, script_of(&shape)).into_iter().for_each(|(what, count)| *seen.entry(what).or_default() += count);
     }
     println!("{seen:#?}");
-    let never: Vec<_> = seen.iter().filter(|(_, count)| **count == 0).collect();
+    let never: Vec<_> = sometimes.iter().filter(|what| !seen.contains_key(*what)).collect();
     assert!(never.is_empty(), "this has never happened: {never:?}");
 }
 
 #[test]
 fn clients_see_what_they_were_promised() {
-    run_all(0..40);
+    run_all((0..40).map(Shape::single), SOMETIMES);
+}
+
+#[test]
+fn cluster_keeps_its_invariants_under_faults() {
+    run_all((0..6).map(Shape::cluster), SOMETIMES_IN_A_CLUSTER);
+}
+
+#[test]
+fn pipelined_batches_stay_in_order_without_faults() {
+    for shape in [Shape::single(0), Shape::cluster(0)] {
+        let steps = script(0, LENGTH).into_iter().filter(|step| !step.deed.is_fault());
+        run(&Shape { breaks: 0, ..shape }, steps.collect());
+    }
 }
 
 #[test]
 fn same_seed_gives_the_same_run() {
-    for seed in [3, 4] {
-        let steps = script(seed, LENGTH);
-        let runs = [(); 2].map(|()| play(seed, &steps).ok().expect("it holds, or the other test says why not"));
+    for shape in [Shape::single(3), Shape::single(4), Shape::cluster(3)] {
+        let steps = script_of(&shape);
+        let runs = [(); 2].map(|()| play(&shape, &steps).ok().expect("it holds, or the other tests say why not"));
         let [once, again] = &runs;
-        let (first, second) = (once.history().lock(), again.history().lock());
+        let (first, second) = (once.history.lock(), again.history.lock());
         for (one, other) in first.trace().iter().zip(second.trace()) {
-            assert_eq!(one, other, "seed {seed}");
+            assert_eq!(one, other, "{shape:?}");
         }
-        assert_eq!(first.trace().len(), second.trace().len(), "seed {seed}");
-        assert_eq!(once.disk_trace().len(), again.disk_trace().len(), "seed {seed}");
+        assert_eq!(first.trace().len(), second.trace().len(), "{shape:?}");
+        let operations = |world: &world::World| world.disk_traces().iter().map(Vec::len).collect::<Vec<_>>();
+        assert_eq!(operations(once), operations(again), "{shape:?}");
     }
 }
 
@@ -109,13 +152,24 @@ fn given(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
 
-/// As long as `VLTAVA_SIMULATION_MINUTES` says, or five minutes; the first seed can be given as `VLTAVA_SIMULATION_SEED`.
-#[test]
-#[ignore = "takes minutes"]
-fn clients_see_what_they_were_promised_for_a_long_time() {
+/// Runs seeds from `VLTAVA_SIMULATION_SEED` on for `VLTAVA_SIMULATION_MINUTES`, or for five. With 0, one seed runs.
+fn run_for_minutes(shape: fn(u64) -> Shape, sometimes: &[&'static str]) {
     let number = |name: &str| given(name).and_then(|number| number.parse::<u64>().ok());
     let clock = Clock::system();
     let until = Duration::from_secs(60 * number("VLTAVA_SIMULATION_MINUTES").unwrap_or(5));
     let first = number("VLTAVA_SIMULATION_SEED").unwrap_or(clock.now_ms() as u64);
-    run_all((first..).take_while(|_| clock.monotonic() < until));
+    let seeds = (first..).take_while(|&seed| seed == first || clock.monotonic() < until);
+    run_all(seeds.map(shape), if until.is_zero() { &[] } else { sometimes });
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn clients_see_what_they_were_promised_for_a_long_time() {
+    run_for_minutes(Shape::single, SOMETIMES);
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn cluster_keeps_its_invariants_for_a_long_time() {
+    run_for_minutes(Shape::cluster, SOMETIMES_IN_A_CLUSTER);
 }

@@ -1,269 +1,238 @@
-//! Connections between scripted clients and the node: frames that come late, get lost with their connection, or arrive after their client
-//! has given up and asked again elsewhere.
+//! The network between all hosts. A connection delivers its frames in order, as TCP does. A partition or a silence
+//! delays them until it ends, and a reset drops them.
 
-use std::collections::VecDeque;
-use std::future::poll_fn;
+use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use net::{Answer, ConnectionInfo, Reply, Segment, Service};
+use bytes::Bytes;
+use net::ConnectionInfo;
 use parking_lot::Mutex;
-use runtime::Random;
+use runtime::{Clock, Random};
+use tokio::sync::Notify;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
-use wire::{Request, frame};
+use tokio_util::sync::CancellationToken;
+use types::NodeId;
+use wire::frame::LENGTH_SIZE;
 
-use super::executor::{CLIENTS, Executor, Owner};
+use super::executor::{CLIENTS, Executor};
 use super::history::SharedHistory;
-use crate::router::Router;
+use super::server::Listener;
 use crate::tasks;
 
-/// So long a client waits for an answer before it takes its connection for dead.
-const PATIENCE: Duration = Duration::from_secs(8);
+/// The host of all clients. The host of a node is its id.
+pub(super) const CLIENT_HOST: NodeId = 0;
+pub(super) const BROKER_PORT: u16 = 9092;
+pub(super) const CONTROLLER_PORT: u16 = 9093;
 
-/// The connection is gone, or nobody answers: what was asked may have happened, or may still happen.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Broken;
-
-/// Where clients find the node.
+/// The network. Clones are the same network.
 #[derive(Clone)]
-pub(super) struct Network(Arc<Mutex<Lines>>);
+pub(super) struct Network(Arc<Shared>);
 
-struct Lines {
+struct Shared {
     executor: Executor,
-    node: Option<(Owner, Arc<Router>)>,
-    connections: u64,
-    /// Of a thousand frames so many lose their connection.
-    breaks: u64,
+    clock: Clock,
+    random: Random,
     history: SharedHistory,
+    brokers: Vec<NodeId>,
+    healed: Notify,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The bound ports; `None` before the listener serves.
+    ports: BTreeMap<(NodeId, u16), Option<Listener>>,
+    /// Until when nothing gets from one host to another.
+    cuts: BTreeMap<(NodeId, NodeId), Duration>,
+    /// The connections between nodes.
+    wires: Vec<Weak<Wire>>,
+    connections: u64,
+    /// Of a thousand frames of clients so many lose their connection.
+    breaks: u64,
+}
+
+/// What both directions of a connection share.
+struct Wire {
+    hosts: [NodeId; 2],
+    silent_until: Mutex<Duration>,
+    reset: CancellationToken,
+}
+
+/// One end of a connection. Dropping it closes the connection.
+pub(super) struct End {
+    pub(super) outbound: Outbound,
+    /// Frames without their length.
+    pub(super) inbound: UnboundedReceiver<Bytes>,
+}
+
+/// The sending half of an [`End`].
+pub(super) struct Outbound {
+    network: Network,
+    frames: UnboundedSender<(Duration, Bytes)>,
+}
+
+impl Outbound {
+    /// Sends a frame, which starts with its length.
+    pub(super) fn send(&self, frame: Bytes) {
+        self.send_after(self.network.latency(), frame);
+    }
+
+    /// Sends a frame that takes at least this time to arrive.
+    pub(super) fn send_after(&self, delay: Duration, frame: Bytes) {
+        // The other end may be closed.
+        let _ = self.frames.send((self.network.0.clock.monotonic() + delay, frame.slice(LENGTH_SIZE..)));
+    }
 }
 
 impl Network {
-    pub(super) fn new(executor: Executor, breaks: u64, history: SharedHistory) -> Network {
-        Network(Arc::new(Mutex::new(Lines { executor, node: None, connections: 0, breaks, history })))
+    pub(super) fn new(
+        seed: u64,
+        executor: Executor,
+        clock: Clock,
+        history: SharedHistory,
+        brokers: Vec<NodeId>,
+    ) -> Network {
+        let (random, healed, state) = (Random::seeded(seed ^ 0x4e7), Notify::new(), Mutex::default());
+        Network(Arc::new(Shared { executor, clock, random, history, brokers, healed, state }))
     }
 
-    /// The node listens, or nobody does.
-    pub(super) fn set_node(&self, node: Option<(Owner, Arc<Router>)>) {
-        let before = std::mem::replace(&mut self.0.lock().node, node);
-        drop(before);
+    /// The bootstrap servers.
+    pub(super) fn brokers(&self) -> Vec<NodeId> {
+        self.0.brokers.clone()
     }
 
-    /// Nothing breaks any more.
-    pub(super) fn make_peace(&self) {
-        self.0.lock().breaks = 0;
+    pub(super) fn history(&self) -> &SharedHistory {
+        &self.0.history
     }
 
-    /// Connects, where the node listens. `random` decides what befalls the connection.
-    pub(super) fn connect(&self, client_id: &str, random: Random) -> Option<Connection> {
-        let mut lines = self.0.lock();
-        let (owner, router) = lines.node.clone()?;
-        lines.connections += 1;
-        let address = |port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    /// Of a thousand frames of clients so many lose their connection.
+    pub(super) fn breaks(&self) -> u64 {
+        self.0.state.lock().breaks
+    }
+
+    pub(super) fn set_breaks(&self, breaks: u64) {
+        self.0.state.lock().breaks = breaks;
+    }
+
+    /// The time that one frame takes.
+    pub(super) fn latency(&self) -> Duration {
+        let most = if self.0.random.next_u64().is_multiple_of(100) { 30_000 } else { 500 };
+        Duration::from_micros(self.0.random.next_u64() % most)
+    }
+
+    pub(super) fn bind(&self, address: (NodeId, u16), listener: Option<Listener>) {
+        self.0.state.lock().ports.insert(address, listener);
+    }
+
+    pub(super) fn unbind(&self, is_closed: impl Fn((NodeId, u16)) -> bool) {
+        let closed: Vec<_> = self.0.state.lock().ports.extract_if(.., |address, _| is_closed(*address)).collect();
+        drop(closed);
+    }
+
+    pub(super) fn is_bound(&self, address: (NodeId, u16)) -> bool {
+        self.0.state.lock().ports.contains_key(&address)
+    }
+
+    /// Blocks the traffic in one direction for this time.
+    pub(super) fn cut(&self, from: NodeId, to: NodeId, time: Duration) {
+        let mut state = self.0.state.lock();
+        let until = state.cuts.entry((from, to)).or_default();
+        *until = (*until).max(self.0.clock.monotonic() + time);
+    }
+
+    /// Resets about half of the connections between a node and its peers.
+    pub(super) fn reset_some(&self, node: NodeId) {
+        self.some_wires(node).iter().for_each(|wire| wire.reset.cancel());
+    }
+
+    /// Blocks about half of the connections between a node and its peers for this time. New connections work.
+    pub(super) fn silence_some(&self, node: NodeId, time: Duration) {
+        self.some_wires(node).iter().for_each(|wire| *wire.silent_until.lock() = self.0.clock.monotonic() + time);
+    }
+
+    fn some_wires(&self, node: NodeId) -> Vec<Arc<Wire>> {
+        let state = self.0.state.lock();
+        let wires = state.wires.iter().filter_map(Weak::upgrade);
+        wires.filter(|wire| wire.hosts.contains(&node) && self.0.random.next_u64().is_multiple_of(2)).collect()
+    }
+
+    /// Ends all faults.
+    pub(super) fn heal(&self) {
+        let mut state = self.0.state.lock();
+        state.cuts.clear();
+        state.breaks = 0;
+        state.wires.iter().filter_map(Weak::upgrade).for_each(|wire| *wire.silent_until.lock() = Duration::ZERO);
+        drop(state);
+        self.0.healed.notify_waiters();
+    }
+
+    /// Returns when a packet can get from one host to the other.
+    pub(super) async fn passable(&self, from: NodeId, to: NodeId) {
+        self.wait_while_blocked(|| self.cut_until(from, to)).await;
+    }
+
+    fn cut_until(&self, from: NodeId, to: NodeId) -> Duration {
+        self.0.state.lock().cuts.get(&(from, to)).copied().unwrap_or_default()
+    }
+
+    async fn wait_while_blocked(&self, until: impl Fn() -> Duration) {
+        while let Some(left) = until().checked_sub(self.0.clock.monotonic()).filter(|left| !left.is_zero()) {
+            tasks::timeout(left, self.0.healed.notified()).await;
+        }
+    }
+
+    /// Opens a connection, if a listener serves at the address.
+    pub(super) fn connect(&self, from: NodeId, (to, port): (NodeId, u16)) -> Option<End> {
+        let mut state = self.0.state.lock();
+        let listener = state.ports.get(&(to, port))?.clone()?;
+        let wire = Arc::new(Wire { hosts: [from, to], silent_until: Mutex::default(), reset: Default::default() });
+        if from != CLIENT_HOST {
+            state.wires.retain(|wire| wire.strong_count() > 0);
+            state.wires.push(Arc::downgrade(&wire));
+        }
+        state.connections += 1;
+        let address = |host: NodeId, port: u16| SocketAddr::from((Ipv4Addr::new(127, 0, 1, host as u8), port));
         let info = ConnectionInfo {
-            id: lines.connections,
-            listener: "PLAINTEXT".into(),
-            peer: address(40_000),
-            local: address(9092),
+            id: state.connections,
+            listener: listener.name.clone(),
+            peer: address(from, 40_000),
+            local: address(to, port),
             certificate: None,
         };
-        let (to_server, on_the_way) = mpsc::unbounded_channel();
-        let (arrives, inbound) = mpsc::unbounded_channel();
-        let (outbound, from_server) = mpsc::unbounded_channel();
-        let executor = lines.executor.clone();
-        drop(lines);
-        {
-            let _node = executor.enter(owner);
-            tasks::spawn(serve(router, info, inbound, outbound));
-        }
-        let _clients = executor.enter(CLIENTS);
-        tasks::spawn(carry(on_the_way, arrives));
-        let network = self.clone();
-        let client_id = client_id.to_owned();
-        Some(Connection {
-            network,
-            client_id,
-            random,
-            to_server,
-            from_server,
-            correlation: 0,
-            cut: None,
-            is_deaf: false,
-        })
-    }
-}
-
-/// Brings frames to the node, each after its time on the way, in their order; also when the client has closed its end.
-async fn carry(mut on_the_way: UnboundedReceiver<(tokio::time::Instant, Bytes)>, arrives: UnboundedSender<Bytes>) {
-    while let Some((at, frame)) = on_the_way.recv().await {
-        tasks::sleep_until(at).await;
-        if arrives.send(frame).is_err() {
-            return;
-        }
-    }
-}
-
-/// A client's end of a connection.
-pub(super) struct Connection {
-    network: Network,
-    client_id: String,
-    random: Random,
-    to_server: UnboundedSender<(tokio::time::Instant, Bytes)>,
-    from_server: UnboundedReceiver<Bytes>,
-    correlation: i32,
-    /// No answer arrives from this request on.
-    cut: Option<i32>,
-    /// Nor does any further frame of the client.
-    is_deaf: bool,
-}
-
-impl Connection {
-    /// Sends a request; gives back its number.
-    pub(super) fn send<R: Request>(&mut self, version: i16, request: &R) -> i32 {
-        self.correlation += 1;
-        let encoded = frame::request_frame(self.correlation, Some(&self.client_id), version, request);
-        let mut bytes = BytesMut::new();
-        for piece in encoded.expect("requests of scripted clients can be encoded").pieces {
-            match piece {
-                wire::Piece::Bytes(piece) => bytes.extend_from_slice(&piece),
-                wire::Piece::Deferred(_) => unreachable!("requests are in memory"),
-            }
-        }
-        let frame = bytes.freeze().slice(frame::LENGTH_SIZE..);
-        let below = |limit: u64| self.random.next_u64() % limit;
-        let mut delay_ms = if below(20) == 0 { below(200) } else { below(3) };
-        let (breaks, history) = {
-            let lines = self.network.0.lock();
-            (self.cut.is_none() && below(1000) < lines.breaks, lines.history.clone())
-        };
-        if breaks {
-            self.cut = Some(self.correlation);
-            match below(3) {
-                0 => self.is_deaf = true,
-                // In the buffers of somebody who was slow: it arrives when nobody thinks of it any more.
-                1 => {
-                    delay_ms = 1_000 + below(25_000);
-                    history.lock().sometimes("a request came when its client had given up");
-                }
-                _ => {}
-            }
-        }
-        if !self.is_deaf {
-            // A node that is gone hears nothing.
-            let _ = self.to_server.send((tasks::now() + Duration::from_millis(delay_ms), frame));
-        }
-        self.correlation
+        drop(state);
+        let (there, back) = (self.direction(&wire, from, to), self.direction(&wire, to, from));
+        let _node = self.0.executor.enter(listener.owner);
+        listener.accept(info, End { outbound: back.outbound, inbound: there.inbound });
+        Some(End { outbound: there.outbound, inbound: back.inbound })
     }
 
-    /// The next answer, which must be that to the request with this number.
-    pub(super) async fn receive<R: Request>(&mut self, number: i32, version: i16) -> Result<R::Response, Broken> {
-        if self.cut.is_some_and(|first| first <= number) {
-            // Most notice at once, some only when their patience ends.
-            let ms = if self.random.next_u64().is_multiple_of(4) { PATIENCE.as_millis() as u64 } else { 5 };
-            tasks::sleep(Duration::from_millis(ms)).await;
-            return Err(Broken);
-        }
-        let answer = tokio::select! {
-            biased;
-            answer = self.from_server.recv() => answer.ok_or(Broken)?,
-            () = tasks::sleep(PATIENCE) => return Err(Broken),
-        };
-        let (correlation, response) = frame::decode_response(answer.slice(frame::LENGTH_SIZE..), R::API, version)
-            .expect("an answer that can be read");
-        assert_eq!(correlation, number, "answers come in the order of the requests");
-        Ok(response)
-    }
-
-    /// Asks and waits for the answer.
-    pub(super) async fn ask<R: Request>(&mut self, version: i16, request: &R) -> Result<R::Response, Broken> {
-        let number = self.send(version, request);
-        self.receive::<R>(number, version).await
-    }
-}
-
-struct InFlight {
-    reply: Reply,
-    answer: Option<Answer>,
-}
-
-/// The node's end, which keeps to the rules of `net::Connection`: requests that are at hand together are started one after the other, then
-/// settled; answers keep the order of the requests.
-async fn serve(
-    router: Arc<Router>,
-    info: ConnectionInfo,
-    mut inbound: UnboundedReceiver<Bytes>,
-    outbound: UnboundedSender<Bytes>,
-) {
-    let session = router.connected(info);
-    let mut in_flight: VecDeque<InFlight> = VecDeque::new();
-    let mut is_open = true;
-    poll_fn(|context| {
-        loop {
-            poll_replies(&mut in_flight, context);
-            while in_flight.front().is_some_and(|request| request.answer.is_some()) {
-                let answer = in_flight.pop_front().and_then(|request| request.answer);
-                if !answer.is_some_and(|answer| send(answer, &outbound)) {
-                    return Poll::Ready(());
-                }
-            }
-            let mut started = 0;
-            while is_open {
-                match inbound.poll_recv(context) {
-                    Poll::Ready(Some(frame)) => {
-                        let mut reply = router.call(&session, frame);
-                        let answer = match reply.as_mut().poll(context) {
-                            Poll::Ready(answer) => Some(answer),
-                            Poll::Pending => None,
-                        };
-                        in_flight.push_back(InFlight { reply, answer });
-                        started += 1;
+    /// Starts the task that carries the frames of one direction, also after their sender has ended. The close follows
+    /// the last frame.
+    fn direction(&self, wire: &Arc<Wire>, from: NodeId, to: NodeId) -> End {
+        let ((frames, mut on_the_way), (arrived, inbound)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+        let (network, wire) = (self.clone(), wire.clone());
+        let _network = self.0.executor.enter(CLIENTS);
+        tasks::spawn(async move {
+            let blocked_until = || network.cut_until(from, to).max(*wire.silent_until.lock());
+            let carry = async {
+                while let Some((at, frame)) = on_the_way.recv().await {
+                    tasks::sleep(Duration::saturating_sub(at, network.0.clock.monotonic())).await;
+                    network.wait_while_blocked(blocked_until).await;
+                    if arrived.send(frame).is_err() {
+                        return;
                     }
-                    Poll::Ready(None) => {
-                        is_open = false;
-                        router.stopping(&session);
-                    }
-                    Poll::Pending => break,
                 }
+                tasks::sleep(network.latency()).await;
+                network.wait_while_blocked(blocked_until).await;
+            };
+            tokio::select! {
+                biased;
+                () = wire.reset.cancelled() => {}
+                () = carry => {}
             }
-            if started == 0 {
-                return if is_open || !in_flight.is_empty() { Poll::Pending } else { Poll::Ready(()) };
-            }
-            router.settle(&session);
-        }
-    })
-    .await;
-}
-
-fn poll_replies(in_flight: &mut VecDeque<InFlight>, context: &mut Context<'_>) {
-    for request in in_flight.iter_mut().filter(|request| request.answer.is_none()) {
-        if let Poll::Ready(answer) = request.reply.as_mut().poll(context) {
-            request.answer = Some(answer);
-        }
+        });
+        End { outbound: Outbound { network: self.clone(), frames }, inbound }
     }
-}
-
-/// Sends an answer; false where the connection ends with it.
-fn send(answer: Answer, outbound: &UnboundedSender<Bytes>) -> bool {
-    let (segments, goes_on) = match answer {
-        Answer::Send(segments) => (segments, true),
-        Answer::Last(segments) => (segments, false),
-        Answer::Nothing => return true,
-        Answer::Close => return false,
-        Answer::Pause(answer, _) => return send(*answer, outbound),
-    };
-    let mut frame = BytesMut::new();
-    for segment in segments {
-        match segment {
-            Segment::Bytes(bytes) => frame.extend_from_slice(&bytes),
-            Segment::File(slice) => match slice.read() {
-                Ok(bytes) => frame.extend_from_slice(&bytes),
-                Err(_) => return false,
-            },
-        }
-    }
-    // The client may have gone.
-    let _ = outbound.send(frame.freeze());
-    goes_on
 }

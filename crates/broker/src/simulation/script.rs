@@ -49,6 +49,46 @@ pub(super) enum Deed {
     Maintain,
     /// Somebody sets the clock ahead or back.
     SetClock { by_ms: i64 },
+    /// A process is paused, as by SIGSTOP.
+    Pause { ms: u64 },
+    /// The network is partitioned around a node.
+    Partition { kind: Cut, ms: u64 },
+    /// Some connections between a node and its peers are reset.
+    CloseConnections,
+    /// Some connections between a node and its peers carry nothing.
+    SilenceConnections { ms: u64 },
+    /// The active controller gets a hint that a running broker is down.
+    Suspect,
+    /// A node applies no metadata.
+    StallPublisher { ms: u64 },
+    /// All nodes lose their power at once.
+    CutAllPower,
+    /// A partition moves to other brokers.
+    Reassign,
+    /// The preferred replicas are elected.
+    ElectLeaders,
+}
+
+/// Which traffic between nodes a partition blocks. Clients still reach every node.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Cut {
+    /// All traffic of the node.
+    Isolate,
+    /// What the node sends.
+    Outgoing,
+    /// What is sent to the node.
+    Incoming,
+    /// What the node sends to one other node.
+    OneLink,
+}
+
+impl Deed {
+    /// Does this step inject a fault or move a leader?
+    pub(super) fn is_fault(self) -> bool {
+        use Deed::{ChangeTopics, Compact, Consume, DeleteRecords, GiveUp, Join, Maintain, Transact, Watch, Write};
+        let is_client = matches!(self, Write { .. } | GiveUp { .. } | Transact { .. } | Consume { .. } | Join { .. });
+        !is_client && !matches!(self, Watch | ChangeTopics | DeleteRecords | Compact | Maintain)
+    }
 }
 
 /// One step.
@@ -56,6 +96,7 @@ pub(super) enum Deed {
 pub(super) struct Step {
     /// So long after the step before.
     pub(super) pause_ms: u64,
+    /// Also chooses the node that a fault hits.
     pub(super) seed: u64,
     pub(super) deed: Deed,
 }
@@ -97,4 +138,32 @@ pub(super) fn script(seed: u64, length: usize) -> Vec<Step> {
         Step { pause_ms, seed: random.next_u64(), deed }
     };
     (0..length).map(step).collect()
+}
+
+/// The script of a seed for a cluster: one in five steps is replaced by a fault of the kinds that the seed allows.
+pub(super) fn cluster_script(seed: u64, length: usize) -> Vec<Step> {
+    let random = Random::seeded(seed ^ 0xc105);
+    let below = |limit: u64| random.next_u64() % limit;
+    let kinds: Vec<u64> = (0..14).filter(|_| below(3) > 0).collect();
+    let mut steps = script(seed, length);
+    for step in steps.iter_mut().filter(|_| below(5) == 0 && !kinds.is_empty()) {
+        let ms = if below(2) == 0 { below(800) } else { below(14_000) };
+        step.deed = match kinds[below(kinds.len() as u64) as usize] {
+            0 => Deed::Pause { ms },
+            1 => Deed::Partition { kind: Cut::Isolate, ms },
+            2 => Deed::Partition { kind: [Cut::Outgoing, Cut::Incoming][below(2) as usize], ms },
+            3 => Deed::Partition { kind: Cut::OneLink, ms },
+            4 => Deed::CloseConnections,
+            5 => Deed::SilenceConnections { ms },
+            6 => Deed::Suspect,
+            7 => Deed::StallPublisher { ms },
+            8 => Deed::Reassign,
+            9 => Deed::ElectLeaders,
+            10 => Deed::Kill,
+            11 => Deed::Stop,
+            12 if below(2) == 0 => Deed::CutAllPower,
+            _ => Deed::CutPower { after: below(20) },
+        };
+    }
+    steps
 }

@@ -3,24 +3,26 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::script::Step;
+use super::shape::Shape;
 use super::world::World;
 
-/// Scripts that are tried at the most.
+/// Scripts that are tried at the most, on one node and on a cluster.
 const TRIES: usize = 250;
+const CLUSTER_TRIES: usize = 30;
 
 /// What did not hold, and how it came about.
 pub(super) struct Failure {
     pub(super) what: String,
     pub(super) trace: Vec<String>,
-    /// What the disk did.
-    pub(super) disk: Vec<String>,
+    /// What each node's disk did.
+    pub(super) disks: Vec<Vec<String>>,
 }
 
 /// Plays a script to its end; gives the world back if everything held.
-pub(super) fn play(seed: u64, steps: &[Step]) -> Result<World, Failure> {
-    let mut world = World::new(seed);
+pub(super) fn play(shape: &Shape, steps: &[Step]) -> Result<World, Failure> {
+    let mut world = World::new(shape);
     let played = catch_unwind(AssertUnwindSafe(|| {
-        world.run_for(1_000);
+        world.employ();
         steps.iter().for_each(|step| world.step(step));
         world.make_peace();
     }));
@@ -32,22 +34,23 @@ pub(super) fn play(seed: u64, steps: &[Step]) -> Result<World, Failure> {
                 (_, Some(what)) => (*what).to_owned(),
                 _ => "a panic without words".to_owned(),
             };
-            let trace = world.history().lock().trace().to_vec();
-            Err(Failure { what, trace, disk: world.disk_trace() })
+            let trace = world.history.lock().trace().to_vec();
+            Err(Failure { what, trace, disks: world.disk_traces() })
         }
     }
 }
 
 /// Leaves out steps as long as it still fails, in halves, quarters and so on (Zeller's ddmin).
-pub(super) fn shrink(seed: u64, mut steps: Vec<Step>, mut failure: Failure) -> (Vec<Step>, Failure) {
+pub(super) fn shrink(shape: &Shape, mut steps: Vec<Step>, mut failure: Failure) -> (Vec<Step>, Failure) {
     let (mut size, mut tries) = (steps.len().div_ceil(2), 0);
-    while size > 0 && tries < TRIES {
+    let most = if shape.is_cluster() { CLUSTER_TRIES } else { TRIES };
+    while size > 0 && tries < most {
         let (mut start, before) = (0, steps.len());
-        while start < steps.len() && tries < TRIES {
+        while start < steps.len() && tries < most {
             let mut fewer = steps.clone();
             fewer.drain(start..(start + size).min(steps.len()));
             tries += 1;
-            match play(seed, &fewer) {
+            match play(shape, &fewer) {
                 Err(smaller) => (steps, failure) = (fewer, smaller),
                 Ok(_) => start += size,
             }

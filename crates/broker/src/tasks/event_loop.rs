@@ -56,10 +56,12 @@ pub(crate) type Step = Box<dyn FnMut() -> Option<Duration> + Send>;
 pub(crate) fn spawn_loop(name: &str, wakeup: Arc<Wakeup>, mut step: Step) -> io::Result<oneshot::Receiver<()>> {
     let (running, ended) = oneshot::channel::<()>();
     #[cfg(test)]
-    if crate::simulation::executor::here().is_some() {
+    if let Some(here) = crate::simulation::executor::here() {
+        let name = name.to_owned();
         super::spawn(async move {
             while let Some(wait) = step() {
                 super::timeout(wait.max(Duration::from_micros(1)), wakeup.simulated.notified()).await;
+                here.loop_delay(&name).await;
             }
             drop((step, running));
         });

@@ -136,7 +136,8 @@ impl LogDirectory {
         }
         self.update_checkpoints(&loaded, &partitions, &last)?;
         let is_complete = loaded.failed.is_empty() && loaded.missing.is_empty() && loaded.shortened.is_empty();
-        loaded.clean_broker_epoch = last.mark.filter(|_| is_complete);
+        loaded.clean_broker_epoch =
+            last.mark.filter(|_| is_complete || types::canary::planted("lost-log-counts-as-clean"));
         Ok(loaded)
     }
 

@@ -1,10 +1,11 @@
 //! An administrator: topics come and go, and so do records.
 
-use types::{ErrorCode, Offset};
+use types::{CONSUMER_OFFSETS, ErrorCode, NodeId, Offset, TRANSACTION_STATE};
 use wire::create_topics_request::{Config, Topic};
 use wire::{
-    CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest, FindCoordinatorRequest, MetadataRequest,
-    delete_records_request,
+    AlterPartitionReassignmentsRequest, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest,
+    ElectLeadersRequest, FindCoordinatorRequest, MetadataRequest,
+    alter_partition_reassignments_request as reassignment, delete_records_request,
 };
 
 use super::{Client, Worker, code, reader};
@@ -26,6 +27,8 @@ impl Worker for Admin {
         self.client.reseed(seed);
         match deed {
             Deed::DeleteRecords => delete_records(&mut self.client, &self.scrap).await,
+            Deed::Reassign => reassign_any(&mut self.client).await,
+            Deed::ElectLeaders => elect_preferred_leaders(&mut self.client).await,
             _ => change_topics(&mut self.client).await,
         }
     }
@@ -42,7 +45,7 @@ pub(in crate::simulation) async fn create(client: &mut Client, name: &str, parti
         let topic = Topic {
             name: name.into(),
             num_partitions: partitions,
-            replication_factor: 1,
+            replication_factor: -1,
             configs: configs.iter().map(config).collect(),
             ..Topic::default()
         };
@@ -83,7 +86,9 @@ async fn change_topics(client: &mut Client) {
         }
         client.note(|| format!("{PASSING} is gone"));
     }
-    if exists(client, PASSING).await == Some(is_there) {
+    // After a fault, the next response may come from a broker whose metadata lags.
+    let may_lag = |client: &Client| client.network.brokers().len() > 1 && client.history.lock().has_faults();
+    if exists(client, PASSING).await == Some(is_there) && !may_lag(client) {
         violated(format!("P1: {PASSING} is there: {is_there}, though its change was acknowledged"));
     }
 }
@@ -91,6 +96,36 @@ async fn change_topics(client: &mut Client) {
 async fn exists(client: &mut Client, name: &str) -> Option<bool> {
     let answer = client.ask(8, &MetadataRequest { topics: None, ..MetadataRequest::default() }).await.ok()?;
     Some(answer.topics.iter().any(|topic| topic.name.as_deref() == Some(name)))
+}
+
+/// Moves a partition to three brokers that the seed chooses.
+async fn reassign_any(client: &mut Client) {
+    let topic = ["orders", "scrap", CONSUMER_OFFSETS, TRANSACTION_STATE][client.below(4) as usize];
+    let place = (topic.to_owned(), if topic == "scrap" { 0 } else { client.below(2) as i32 });
+    let mut brokers = client.network.brokers();
+    let replicas = (0..3).map(|_| brokers.remove(client.below(brokers.len() as u64) as usize)).collect();
+    reassign(client, &place, replicas).await;
+}
+
+/// Starts a reassignment. Returns false if that failed or is not known.
+pub(in crate::simulation) async fn reassign(client: &mut Client, place: &Place, replicas: Vec<NodeId>) -> bool {
+    client.note(|| format!("reassigns {place:?} to {replicas:?}"));
+    let partition =
+        reassignment::Partition { partition_index: place.1, replicas: Some(replicas), ..Default::default() };
+    let topic =
+        reassignment::Topic { name: place.0.as_str().into(), partitions: vec![partition], ..Default::default() };
+    let request = AlterPartitionReassignmentsRequest { topics: vec![topic], ..Default::default() };
+    let is_started = client.ask(0, &request).await.is_ok_and(|it| it.responses[0].partitions[0].error_code == 0);
+    if is_started {
+        client.history.lock().sometimes("a partition was reassigned");
+    }
+    is_started
+}
+
+pub(in crate::simulation) async fn elect_preferred_leaders(client: &mut Client) {
+    client.note(|| "elects the preferred leaders".to_owned());
+    // The checks hold whether or not the election takes place.
+    let _ = client.ask(2, &ElectLeadersRequest { topic_partitions: None, ..Default::default() }).await;
 }
 
 /// Deletes the first half of a partition's records.

@@ -50,6 +50,8 @@ pub(in crate::simulation) async fn commit(
                     history.committed(member, partition, offset, told.is_none(), is_loose, was_past);
                     return told;
                 }
+                // The records may have been appended before the coordinator gave up.
+                is_loose |= told != ErrorCode::CoordinatorLoadInProgress;
             }
         }
         client.back_off().await;

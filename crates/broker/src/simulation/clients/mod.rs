@@ -5,6 +5,7 @@ mod classic;
 pub(super) mod committer;
 mod consumer;
 pub(super) mod reader;
+mod routes;
 mod transactor;
 mod watcher;
 mod writer;
@@ -13,18 +14,21 @@ pub(super) use classic::Classic;
 pub(super) use consumer::Consumer;
 pub(super) use transactor::Transactor;
 pub(super) use watcher::Watcher;
-pub(super) use writer::{Writer, key_of};
+pub(super) use writer::{Writer, key_of, produce};
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use runtime::Random;
-use types::ErrorCode;
-use wire::Request;
+use types::{ErrorCode, NodeId};
 
+use super::connection::{Broken, Connection};
 use super::history::SharedHistory;
-use super::network::{Broken, Connection, Network};
+use super::network::Network;
 use super::script::Deed;
 use crate::tasks;
+pub(super) use routes::Target;
+use routes::{Routed, Routes};
 
 /// So long a client tries before it gives up.
 pub(super) const DELIVERY: Duration = Duration::from_secs(120);
@@ -40,7 +44,8 @@ pub(super) struct Client {
     pub(super) name: String,
     pub(super) history: SharedHistory,
     network: Network,
-    connection: Option<Connection>,
+    connections: BTreeMap<NodeId, Connection>,
+    routes: Routes,
     random: Random,
     /// Something was asked and not answered: it may still arrive.
     has_loose_ends: bool,
@@ -53,7 +58,8 @@ impl Client {
             name: name.to_owned(),
             history,
             network,
-            connection: None,
+            connections: BTreeMap::new(),
+            routes: Routes::default(),
             random: Random::seeded(0),
             has_loose_ends: false,
         }
@@ -69,31 +75,62 @@ impl Client {
         self.random.next_u64() % limit.max(1)
     }
 
-    /// The connection, made now if there is none.
-    pub(super) async fn connected(&mut self) -> Result<&mut Connection, Broken> {
-        if self.connection.is_none() {
-            let seed = self.random.next_u64();
-            self.connection = self.network.connect(&self.name, Random::seeded(seed));
+    /// The connection to a broker, made now if there is none.
+    async fn connected(&mut self, broker: NodeId) -> Result<&mut Connection, Broken> {
+        if !self.connections.contains_key(&broker) {
+            let random = Random::seeded(self.random.next_u64());
+            let Some(connection) = Connection::open(&self.network, broker, &self.name, random) else {
+                self.routes.forget(broker);
+                tasks::sleep(Duration::from_millis(100)).await;
+                return Err(Broken);
+            };
+            self.connections.insert(broker, connection);
         }
-        if self.connection.is_none() {
-            tasks::sleep(Duration::from_millis(100)).await;
-        }
-        self.connection.as_mut().ok_or(Broken)
+        self.connections.get_mut(&broker).ok_or(Broken)
     }
 
-    /// Lets the connection go. What was sent on it may still arrive.
-    pub(super) fn hang_up(&mut self) {
-        self.connection = None;
+    /// Closes the connection to a broker. What was sent on it may still arrive.
+    fn hang_up(&mut self, broker: NodeId) {
+        self.connections.remove(&broker);
+        self.routes.forget(broker);
     }
 
-    /// Asks once.
-    pub(super) async fn ask<R: Request>(&mut self, version: i16, request: &R) -> Result<R::Response, Broken> {
-        let answer = self.connected().await?.ask(version, request).await;
-        if answer.is_err() {
+    /// Sends a request once, to the broker that is responsible for it.
+    pub(super) async fn ask<R: Routed>(&mut self, version: i16, request: &R) -> Result<R::Response, Broken> {
+        self.pipeline(version, std::slice::from_ref(request)).await.pop().ok_or(Broken)
+    }
+
+    /// Sends requests for one target without waiting in between. Returns the responses that arrived, in order.
+    pub(super) async fn pipeline<R: Routed>(&mut self, version: i16, requests: &[R]) -> Vec<R::Response> {
+        let target = requests[0].target();
+        let Ok(broker) = self.route(&target).await else { return Vec::new() };
+        let coordinator = R::reads_group().then(|| self.history.lock().coordinator_of(&target));
+        let mut responses = self.exchange(broker, version, requests).await;
+        // As in Kafka, a deposed coordinator serves reads from old state until it learns of its successor. The group
+        // checks do not hold for such responses, so they are lost on the way.
+        if let Some(before) = coordinator
+            && (before.is_some_and(|it| it.0 != broker) || before != self.history.lock().coordinator_of(&target))
+        {
+            self.hang_up(broker);
+            responses.clear();
+        }
+        responses.iter().for_each(|response| self.follow::<R>(&target, response));
+        responses
+    }
+
+    async fn exchange<R: wire::Request>(&mut self, broker: NodeId, version: i16, requests: &[R]) -> Vec<R::Response> {
+        let mut responses = Vec::new();
+        let Ok(connection) = self.connected(broker).await else { return responses };
+        let numbers: Vec<i32> = requests.iter().map(|request| connection.send(version, request)).collect();
+        for number in numbers {
+            let Ok(response) = connection.receive::<R>(number, version).await else { break };
+            responses.push(response);
+        }
+        if responses.len() < requests.len() {
             self.has_loose_ends = true;
-            self.hang_up();
+            self.hang_up(broker);
         }
-        answer
+        responses
     }
 
     /// What the client's clock says: the time of its records.
@@ -135,6 +172,8 @@ pub(super) fn is_passing(code: ErrorCode) -> bool {
             | ErrorCode::BrokerNotAvailable
             | ErrorCode::NotController
             | ErrorCode::LeaderNotAvailable
+            | ErrorCode::FencedLeaderEpoch
+            | ErrorCode::UnknownLeaderEpoch
     )
 }
 

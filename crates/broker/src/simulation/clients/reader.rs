@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use batch::{Batches, EndTransactionMarker, Records};
-use types::{ErrorCode, Offset};
+use types::{ErrorCode, LeaderEpoch, Offset};
 use wire::{FetchRequest, ListOffsetsRequest, fetch_request, list_offsets_request};
 
 use super::{Client, code};
@@ -36,6 +36,7 @@ pub(in crate::simulation) struct Page {
     pub(in crate::simulation) next: Offset,
     pub(in crate::simulation) high_watermark: Offset,
     pub(in crate::simulation) last_stable: Offset,
+    pub(in crate::simulation) leader_epoch: LeaderEpoch,
     /// Only what is committed was asked for.
     pub(in crate::simulation) committed: bool,
 }
@@ -47,7 +48,9 @@ pub(in crate::simulation) async fn fetch(
     offset: Offset,
     committed: bool,
 ) -> Option<Page> {
+    let leader_epoch = client.leader_epoch(place).await?;
     let wanted = fetch_request::Partition {
+        current_leader_epoch: leader_epoch,
         partition: place.1,
         fetch_offset: offset,
         partition_max_bytes: 1 << 16,
@@ -66,7 +69,7 @@ pub(in crate::simulation) async fn fetch(
     if code(told.error_code) == ErrorCode::OffsetOutOfRange {
         // Deleted meanwhile, or never known to be written.
         let next = first_offset(client, place).await.filter(|&first| first > offset)?;
-        return Some(Page { found: Vec::new(), next, high_watermark: -1, last_stable: -1, committed });
+        return Some(Page { found: Vec::new(), next, high_watermark: -1, last_stable: -1, leader_epoch, committed });
     }
     code(told.error_code).is_none().then_some(())?;
     let batches = told.records.as_ref().and_then(|records| records.as_bytes()).cloned().unwrap_or_default();
@@ -109,7 +112,7 @@ pub(in crate::simulation) async fn fetch(
         next = last + 1;
     }
     let (high_watermark, last_stable) = (told.high_watermark, told.last_stable_offset);
-    Some(Page { found, next, high_watermark, last_stable, committed })
+    Some(Page { found, next, high_watermark, last_stable, leader_epoch, committed })
 }
 
 async fn first_offset(client: &mut Client, place: &Place) -> Option<Offset> {

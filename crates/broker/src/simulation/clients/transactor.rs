@@ -20,6 +20,8 @@ use crate::tasks;
 
 /// Transactions stay open for so long at the most.
 pub(in crate::simulation) const TIMEOUT_MS: i32 = 15_000;
+/// Produce requests in flight.
+const IN_FLIGHT: u64 = 3;
 
 /// The producer.
 pub(in crate::simulation) struct Transactor {
@@ -194,31 +196,39 @@ impl Transactor {
         Err(Stop::Abort)
     }
 
+    /// Writes batches to a partition with all of them in flight, also while the broker verifies the first.
     async fn write(&mut self, number: u64, producer: (i64, i16), place: &Place) -> Result<(), Stop> {
-        self.written += 1;
-        let values = vec![format!("{}:{}", self.client.name, self.written)];
+        let (mut values, mut requests) = (Vec::new(), Vec::new());
+        for _ in 0..=self.client.below(IN_FLIGHT) {
+            self.written += 1;
+            let value = format!("{}:{}", self.client.name, self.written);
+            let sequence = self.sequences.entry(place.clone()).or_default();
+            let mut builder = BatchBuilder::new(0).producer(producer.0, producer.1, *sequence).transactional();
+            *sequence += 1;
+            builder.append(self.client.now_ms(), None, Some(value.as_bytes()), &[]);
+            requests.push(produce(place, builder.build().expect("a small batch"), Some(&self.id)));
+            values.push(value);
+        }
         self.client.history.lock().attempted(&values, place, Some(number));
-        let sequence = self.sequences.get(place).copied().unwrap_or(0);
-        let mut builder = BatchBuilder::new(0).producer(producer.0, producer.1, sequence).transactional();
-        builder.append(self.client.now_ms(), None, Some(values[0].as_bytes()), &[]);
-        let request = produce(place, builder.build().expect("a small batch"), Some(&self.id));
         let version = if self.bumps { 12 } else { 11 };
-        let until = tasks::now() + DELIVERY;
+        let (mut done, until) = (0, tasks::now() + DELIVERY);
         while tasks::now() < until {
-            if let Ok(answer) = self.client.ask(version, &request).await {
+            for answer in self.client.pipeline(version, &requests[done..]).await {
                 let told = &answer.responses[0].partition_responses[0];
-                match code(told.error_code) {
-                    ErrorCode::None | ErrorCode::DuplicateSequenceNumber => {
-                        self.sequences.insert(place.clone(), sequence + 1);
-                        let offset = (told.error_code == 0).then_some(told.base_offset);
-                        self.client.history.lock().acknowledged(&self.client.name, &values, offset);
-                        return Ok(());
-                    }
-                    code => {
-                        self.client.note(|| format!("{values:?}: {code}"));
-                        judge(code).map_or(Ok(()), Err)?;
-                    }
+                let code = code(told.error_code);
+                if !matches!(code, ErrorCode::None | ErrorCode::DuplicateSequenceNumber) {
+                    self.client.note(|| format!("{}: {code}", values[done]));
+                    self.client.history.lock().rejected(&self.client.name, code);
+                    judge(code).map_or(Ok(()), Err)?;
+                    // The later batches fail because of this one.
+                    break;
                 }
+                let offset = code.is_none().then_some(told.base_offset);
+                self.client.history.lock().acknowledged(&self.client.name, &values[done..=done], offset);
+                done += 1;
+            }
+            if done == requests.len() {
+                return Ok(());
             }
             self.client.back_off().await;
         }

@@ -49,14 +49,10 @@ impl Watcher {
 
     async fn look(&mut self, place: &Place, committed: bool) {
         let position = self.positions.entry((place.clone(), committed)).or_insert(0);
-        let run = self.client.history.lock().run();
         match reader::fetch(&mut self.client, place, *position, committed).await {
             Some(page) => {
                 *position = page.next;
-                let mut history = self.client.history.lock();
-                if history.run() == run {
-                    history.read(place, &page);
-                }
+                self.client.history.lock().read(place, &page);
             }
             // Perhaps the log ends before: a loss of power takes what nobody was told of.
             None => *position = 0,
@@ -66,6 +62,8 @@ impl Watcher {
     /// Looks at every partition once more.
     pub(in crate::simulation) async fn look_at_all(&mut self) {
         for place in self.places.clone() {
+            // The cached leader epoch may be old, and the first attempt finds that out.
+            self.look(&place, true).await;
             self.look(&place, true).await;
         }
     }

@@ -16,7 +16,7 @@ use crate::tasks;
 /// As many as a producer may have on the way without losing their order.
 const IN_FLIGHT: usize = 5;
 /// Produce without transactions.
-const PRODUCE: i16 = 9;
+const PRODUCE: i16 = 11;
 
 /// The producer.
 pub(in crate::simulation) struct Writer {
@@ -86,8 +86,6 @@ impl Writer {
         let until = tasks::now() + DELIVERY;
         while !self.waiting.is_empty() && tasks::now() < until {
             if self.round().await.is_none() {
-                // What is still on its way is sent again on another connection, in its order.
-                self.client.hang_up();
                 self.client.back_off().await;
             }
         }
@@ -168,15 +166,13 @@ impl Writer {
     async fn round(&mut self) -> Option<()> {
         let producer = self.identity().await?;
         let mut sequence = self.sequence;
-        let mut numbers = Vec::new();
+        let mut requests = Vec::new();
         for values in self.waiting.iter().take(IN_FLIGHT) {
-            let request = self.request(producer, sequence, values);
-            numbers.push(self.client.connected().await.ok()?.send(PRODUCE, &request));
+            requests.push(self.request(producer, sequence, values));
             sequence += values.len() as i32;
         }
-        for number in numbers {
-            let connection = self.client.connected().await.ok()?;
-            let answer = connection.receive::<ProduceRequest>(number, PRODUCE).await.ok()?;
+        let answers = self.client.pipeline(PRODUCE, &requests).await;
+        for answer in &answers {
             let told = &answer.responses[0].partition_responses[0];
             match code(told.error_code) {
                 // It is there, though nobody remembers where.
@@ -189,12 +185,13 @@ impl Writer {
                 code if is_passing(code) => return None,
                 // Of the first one on the way: the node has lost its track (KIP-360).
                 code => {
+                    self.client.history.lock().rejected(&self.client.name, code);
                     self.client.note(|| format!("begins anew after {code}"));
                     self.next_epoch();
                     return None;
                 }
             }
         }
-        Some(())
+        (answers.len() == requests.len()).then_some(())
     }
 }

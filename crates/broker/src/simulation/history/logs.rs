@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use types::Offset;
+use types::{LeaderEpoch, Offset};
 
 use super::{History, Place, violated};
 use crate::simulation::clients::key_of;
@@ -11,8 +11,8 @@ use crate::simulation::script::{COMPACTED, KEYS};
 
 #[derive(Default)]
 pub(super) struct Logs {
-    /// High watermark and last stable offset as they were last seen, and in which run of the node.
-    marks: BTreeMap<Place, (u32, Offset, Offset)>,
+    /// High watermark and last stable offset as they were last seen, and in which leader epoch.
+    marks: BTreeMap<Place, (LeaderEpoch, Offset, Offset)>,
 }
 
 /// Is there a record with the same key that was written later?
@@ -30,10 +30,9 @@ fn value_of(found: &Found) -> Option<&String> {
 }
 
 impl History {
-    /// Somebody has read a page, while one run of the node went on.
+    /// Somebody has read a page.
     pub(in crate::simulation) fn read(&mut self, place: &Place, page: &Page) {
-        let Page { found, high_watermark, last_stable, committed, .. } = page;
-        let run = self.run;
+        let Page { found, high_watermark, last_stable, committed, leader_epoch, .. } = page;
         if *high_watermark < 0 {
             return; // The answer was an error.
         }
@@ -45,12 +44,12 @@ impl History {
             violated(format!("P4: {beyond:?} of {place:?} was read beyond {end}"));
         }
         if let Some((known, high, stable)) = self.logs.marks.get(place)
-            && *known == run
+            && known == leader_epoch
             && (high > high_watermark || stable > last_stable)
         {
             violated(format!("P3: {place:?} went back to {high_watermark} and {last_stable} from {high} and {stable}"));
         }
-        self.logs.marks.insert(place.clone(), (run, *high_watermark, *last_stable));
+        self.logs.marks.insert(place.clone(), (*leader_epoch, *high_watermark, *last_stable));
         if *committed {
             found.iter().filter_map(value_of).for_each(|value| self.must_be_committed(value));
         }

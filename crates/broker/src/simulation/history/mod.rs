@@ -3,11 +3,11 @@
 //! | name | what must hold |
 //! |---|---|
 //! | P1 | a record that was acknowledged is there |
-//! | P3 | neither the high watermark nor the last stable offset goes back while a node runs |
+//! | P3 | neither the high watermark nor the last stable offset goes back within a leader epoch |
 //! | P4 | nobody reads beyond the high watermark, nor beyond the last stable offset who wants what is committed |
 //! | P10 | compaction keeps the last record of every key, also where it says that the key is deleted and somebody may not have read that yet |
 //! | X1 | a record of an idempotent producer is there once |
-//! | X2 | the records of a producer are in the order in which it sent them |
+//! | X2 | the records of a producer are in the order in which it sent them, and without a fault none is rejected as out of order |
 //! | X3 | of a transaction everything is visible or nothing, in all partitions and in the offsets of groups |
 //! | X4 | nobody who reads what is committed sees a record of a transaction that was not |
 //! | X5 | nothing is written any more by a producer whose transactional id another one has taken over |
@@ -34,7 +34,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use runtime::Clock;
-use types::Offset;
+use types::{CONSUMER_OFFSETS, ErrorCode, LeaderEpoch, NodeId, Offset};
+
+use super::clients::Target;
+use super::shape::INTERNAL_PARTITIONS;
+use crate::coordinator::partition_of;
 
 /// A partition: its topic's name and its number.
 pub(super) type Place = (String, i32);
@@ -59,8 +63,12 @@ pub(super) struct History {
     trace: Vec<String>,
     /// Counts what happens, so that before and after can be told even within a moment.
     moment: u64,
-    /// Which run of the node this is.
-    run: u32,
+    /// A fault has been injected.
+    has_faults: bool,
+    /// Notes are printed as they are made.
+    echoes: bool,
+    /// The newest leader of each partition that has taken up its role, and its epoch.
+    leaders: BTreeMap<Place, (NodeId, LeaderEpoch)>,
     /// What has happened at least once.
     seen: BTreeMap<&'static str, u64>,
     /// By value: each is written once.
@@ -78,12 +86,14 @@ pub(super) fn violated(what: String) -> ! {
 }
 
 impl History {
-    pub(super) fn new(clock: Clock) -> History {
+    pub(super) fn new(clock: Clock, echoes: bool) -> History {
         History {
             clock,
             trace: Vec::new(),
             moment: 0,
-            run: 0,
+            has_faults: false,
+            echoes,
+            leaders: BTreeMap::new(),
             seen: BTreeMap::new(),
             records: BTreeMap::new(),
             transactions: transactions::Transactions::default(),
@@ -104,7 +114,11 @@ impl History {
 
     pub(super) fn note(&mut self, who: &str, what: impl AsRef<str>) {
         let ms = self.clock.monotonic().as_micros() as f64 / 1000.0;
-        self.trace.push(format!("{ms:>12.3} {who}: {}", what.as_ref()));
+        let line = format!("{ms:>12.3} {who}: {}", what.as_ref());
+        if self.echoes {
+            eprintln!("{line}");
+        }
+        self.trace.push(line);
     }
 
     pub(super) fn trace(&self) -> &[String] {
@@ -117,13 +131,35 @@ impl History {
         self.moment
     }
 
-    /// The node starts.
-    pub(super) fn starts(&mut self) {
-        self.run += 1;
+    /// A fault is injected.
+    pub(super) fn fault(&mut self) {
+        self.has_faults = true;
     }
 
-    pub(super) fn run(&self) -> u32 {
-        self.run
+    pub(super) fn has_faults(&self) -> bool {
+        self.has_faults
+    }
+
+    /// A broker has taken up the leadership of a partition.
+    pub(super) fn leads(&mut self, place: Place, broker: NodeId, epoch: LeaderEpoch) {
+        self.note("world", format!("broker {broker} leads {}-{} in epoch {epoch}", place.0, place.1));
+        let newest = self.leaders.entry(place).or_insert((broker, epoch));
+        if newest.1 < epoch {
+            *newest = (broker, epoch);
+        }
+    }
+
+    /// The newest coordinator of a group, and its epoch.
+    pub(super) fn coordinator_of(&self, target: &Target) -> Option<(NodeId, LeaderEpoch)> {
+        let Target::Group(group) = target else { return None };
+        self.leaders.get(&(CONSUMER_OFFSETS.to_owned(), partition_of(group, INTERNAL_PARTITIONS))).copied()
+    }
+
+    /// A broker rejected a producer's oldest batch in flight.
+    pub(super) fn rejected(&self, who: &str, code: ErrorCode) {
+        if code == ErrorCode::OutOfOrderSequenceNumber && !self.has_faults {
+            violated(format!("X2: {who} got {code} without any fault"));
+        }
     }
 
     /// Something has happened that must happen now and then, or nothing is tested.

@@ -1,0 +1,101 @@
+//! A scripted client's connection: frames that come late, get lost with their connection, or arrive after their client
+//! has given up and asked again elsewhere.
+
+use std::time::Duration;
+
+use runtime::Random;
+use types::NodeId;
+use wire::{Encoded, Request, frame};
+
+use super::network::{BROKER_PORT, CLIENT_HOST, End, Network};
+use crate::tasks;
+
+/// So long a client waits for an answer before it takes its connection for dead.
+const PATIENCE: Duration = Duration::from_secs(8);
+
+/// The connection is gone, or nobody answers: what was asked may have happened, or may still happen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Broken;
+
+/// A client's end of a connection.
+pub(super) struct Connection {
+    network: Network,
+    client_id: String,
+    random: Random,
+    end: End,
+    correlation: i32,
+    /// No answer arrives from this request on.
+    cut: Option<i32>,
+    /// Nor does any further frame of the client.
+    is_deaf: bool,
+}
+
+impl Connection {
+    /// Connects, if the broker serves. `random` decides what befalls the connection.
+    pub(super) fn open(network: &Network, broker: NodeId, client_id: &str, random: Random) -> Option<Connection> {
+        Connection::open_port(network, (broker, BROKER_PORT), client_id, random)
+    }
+
+    /// The same on another listener.
+    pub(super) fn open_port(
+        network: &Network,
+        to: (NodeId, u16),
+        client_id: &str,
+        random: Random,
+    ) -> Option<Connection> {
+        let (end, client_id) = (network.connect(CLIENT_HOST, to)?, client_id.to_owned());
+        Some(Connection { network: network.clone(), client_id, random, end, correlation: 0, cut: None, is_deaf: false })
+    }
+
+    /// Sends a request; gives back its number.
+    pub(super) fn send<R: Request>(&mut self, version: i16, request: &R) -> i32 {
+        self.correlation += 1;
+        let encoded = frame::request_frame(self.correlation, Some(&self.client_id), version, request);
+        let frame = encoded.and_then(Encoded::into_bytes).expect("requests of scripted clients can be encoded");
+        let below = |limit: u64| self.random.next_u64() % limit;
+        let mut delay_ms = if below(20) == 0 { below(200) } else { below(3) };
+        if self.cut.is_none() && below(1000) < self.network.breaks() {
+            let history = self.network.history();
+            history.lock().fault();
+            self.cut = Some(self.correlation);
+            match below(3) {
+                0 => self.is_deaf = true,
+                // In the buffers of somebody who was slow: it arrives when nobody thinks of it any more.
+                1 => {
+                    delay_ms = 1_000 + below(25_000);
+                    history.lock().sometimes("a request came when its client had given up");
+                }
+                _ => {}
+            }
+        }
+        if !self.is_deaf {
+            self.end.outbound.send_after(Duration::from_millis(delay_ms), frame);
+        }
+        self.correlation
+    }
+
+    /// The next answer, which must be that to the request with this number.
+    pub(super) async fn receive<R: Request>(&mut self, number: i32, version: i16) -> Result<R::Response, Broken> {
+        if self.cut.is_some_and(|first| first <= number) {
+            // Most notice at once, some only when their patience ends.
+            let ms = if self.random.next_u64().is_multiple_of(4) { PATIENCE.as_millis() as u64 } else { 5 };
+            tasks::sleep(Duration::from_millis(ms)).await;
+            return Err(Broken);
+        }
+        let answer = tokio::select! {
+            biased;
+            answer = self.end.inbound.recv() => answer.ok_or(Broken)?,
+            () = tasks::sleep(PATIENCE) => return Err(Broken),
+        };
+        let (correlation, response) =
+            frame::decode_response(answer, R::API, version).expect("an answer that can be read");
+        assert_eq!(correlation, number, "answers come in the order of the requests");
+        Ok(response)
+    }
+
+    /// Asks and waits for the answer.
+    pub(super) async fn ask<R: Request>(&mut self, version: i16, request: &R) -> Result<R::Response, Broken> {
+        let number = self.send(version, request);
+        self.receive::<R>(number, version).await
+    }
+}

@@ -1,0 +1,209 @@
+//! The steps of a script that act on machines and on the network.
+//!
+//! With the default durability an acknowledged record is in the memory of two replicas, so it survives one power cut.
+//! As in Kafka, the controller cannot tell a killed broker from one that lost its power. Therefore, unless the cluster
+//! runs with `vltava.durability=synced`, a power cut must be the only unclean shutdown of a broker until all replicas
+//! are in sync again. A step that would break this rule becomes a milder one.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use groups::ConsumerGroupState;
+use metadata::Command;
+use metadata::controller::FenceBroker;
+use runtime::Fault;
+use transactions::TransactionState;
+use types::NodeId;
+
+use super::network::CLIENT_HOST;
+use super::script::{Cut, Deed};
+use super::world::{Event, World};
+use crate::tasks;
+
+/// The name of the publisher's event loop.
+const PUBLISHER: &str = "metadata";
+/// In a cluster, a planned power cut comes after this time at the latest.
+const POWER_CUT_MS: u64 = 3_000;
+
+/// What has happened to the machines.
+#[derive(Default)]
+pub(super) struct Outages {
+    /// Nodes whose power will go at a planned disk operation.
+    armed: BTreeSet<NodeId>,
+    /// Brokers that have shut down uncleanly since all replicas were last in sync.
+    unclean: BTreeSet<NodeId>,
+    /// One of them lost its power.
+    has_lost_power: bool,
+    /// Nodes stay down until the test starts them.
+    pub(super) is_directed: bool,
+}
+
+impl Outages {
+    pub(super) fn is_armed(&self, id: NodeId) -> bool {
+        self.armed.contains(&id)
+    }
+}
+
+impl World {
+    /// Carries out a step. `seed` chooses the node.
+    pub(super) fn inject(&mut self, seed: u64, deed: Deed) {
+        let count = self.shape.nodes().count() as u64;
+        let controller = self.active_controller().filter(|_| (seed >> 8).is_multiple_of(5));
+        let id = controller.unwrap_or(1 + (seed % count) as NodeId);
+        let (owner, time) = (self.machine(id).owner, Duration::from_millis);
+        if deed.is_fault() {
+            self.note(format!("node {id}: {deed:?}"));
+        }
+        match deed {
+            Deed::Compact if self.machine(id).compact() => self.history.lock().sometimes("a log was compacted"),
+            Deed::Maintain => self.machine(id).maintain(),
+            Deed::CutAllPower if self.shape.is_synced => self.shape.nodes().for_each(|id| self.lose_power(id)),
+            Deed::CutPower { after } if self.admits_unclean_shutdown(id, true) => self.arm(id, after),
+            Deed::Kill | Deed::CutPower { .. } if self.admits_unclean_shutdown(id, false) => self.kill(id),
+            Deed::Stop | Deed::Kill | Deed::CutPower { .. } => self.machine(id).terminate(),
+            Deed::SetClock { by_ms } => {
+                let clock = &self.machine(id).clock;
+                clock.set(clock.now_ms() + by_ms);
+                // A single node shares its machine with the clients.
+                if !self.shape.is_cluster() {
+                    self.clock.set(clock.now_ms());
+                }
+            }
+            Deed::Pause { ms } => {
+                self.executor.pause(owner);
+                self.plan(ms, Event::Resume(owner));
+            }
+            Deed::Partition { kind, ms } => self.partition(id, kind, ms),
+            Deed::CloseConnections => self.network.reset_some(id),
+            Deed::SilenceConnections { ms } => self.network.silence_some(id, time(ms)),
+            Deed::Suspect => self.suspect(id),
+            Deed::StallPublisher { ms } => self.stall_publisher(id, ms),
+            _ => {}
+        }
+        self.after_work_of(id);
+    }
+
+    /// The node that is the active controller in the highest epoch.
+    pub(super) fn active_controller(&self) -> Option<NodeId> {
+        let active = self.nodes().filter(|node| node.kraft.is_active_here());
+        active.max_by_key(|node| node.kraft.status().report().epoch).map(|node| node.id)
+    }
+
+    /// Applies the rule in this file's header, and records the shutdown if it is admitted.
+    fn admits_unclean_shutdown(&mut self, id: NodeId, loses_power: bool) -> bool {
+        if self.shape.is_synced || !self.shape.is_cluster() || !self.shape.brokers.contains(&id) {
+            return true;
+        }
+        if self.outages.armed.is_empty() && self.unsettled(false).is_none() {
+            (self.outages.unclean, self.outages.has_lost_power) = (BTreeSet::new(), false);
+        }
+        let is_alone = self.outages.unclean.iter().all(|&other| other == id);
+        let is_admitted = match loses_power {
+            // With `min.insync.replicas=1`, the controller can drop the other copy from the ISR at any moment.
+            true => is_alone && self.shape.min_in_sync > 1,
+            false => is_alone || !self.outages.has_lost_power,
+        };
+        if is_admitted {
+            self.outages.unclean.insert(id);
+            self.outages.has_lost_power |= loses_power;
+        }
+        is_admitted
+    }
+
+    fn arm(&mut self, id: NodeId, operations: u64) {
+        self.machine(id).simulated.fail_after(operations, Fault::PowerCut);
+        self.outages.armed.insert(id);
+        if self.shape.is_cluster() {
+            self.plan(POWER_CUT_MS, Event::CutPower(id));
+        }
+    }
+
+    pub(super) fn kill(&mut self, id: NodeId) {
+        self.look_back(id, "the node went between a decision and its markers");
+        if self.end_process(id) {
+            self.restart_later(id);
+        }
+    }
+
+    /// The machine loses its power. Its peers see no close of their connections before it is back.
+    pub(super) fn lose_power(&mut self, id: NodeId) {
+        self.note(format!("node {id} has lost its power"));
+        self.look_back(id, "the power went between a decision and its markers");
+        self.end_process(id);
+        self.machine(id).simulated.restore_power();
+        if self.shape.is_cluster() {
+            self.machine(id).simulated.clear_faults();
+        }
+        self.outages.armed.remove(&id);
+        let down_ms = self.restart_later(id);
+        self.partition(id, Cut::Isolate, down_ms);
+        self.network.cut(id, CLIENT_HOST, Duration::from_millis(down_ms));
+    }
+
+    /// Plans the next start of a node, and returns the time until then.
+    pub(super) fn restart_later(&mut self, id: NodeId) -> u64 {
+        if self.outages.is_directed {
+            return 0;
+        }
+        let outlasts_session = self.shape.is_cluster() && self.random.next_u64().is_multiple_of(4);
+        let down_ms = 10 + self.random.next_u64() % if outlasts_session { 12_000 } else { 3_000 };
+        self.plan_start(id, down_ms);
+        down_ms
+    }
+
+    /// Counts what was going on when the node went.
+    fn look_back(&self, id: NodeId, before_markers: &'static str) {
+        let Some(broker) = self.machine(id).node().and_then(|node| node.broker.as_ref()) else { return };
+        let mut history = self.history.lock();
+        let prepared = [TransactionState::PrepareCommit, TransactionState::PrepareAbort];
+        let counts = broker.transactions.count_by_state();
+        if prepared.into_iter().any(|state| counts[state as usize] > 0) {
+            history.sometimes(before_markers);
+        }
+        let rebalancing = [ConsumerGroupState::Assigning, ConsumerGroupState::Reconciling];
+        let census = broker.groups.census();
+        if rebalancing.into_iter().any(|state| census.consumer_in(state) > 0) {
+            history.sometimes("a rebalance met a restart");
+        }
+    }
+
+    pub(super) fn partition(&self, id: NodeId, kind: Cut, ms: u64) {
+        let mut others: Vec<NodeId> = self.shape.nodes().filter(|&other| other != id).collect();
+        if let Cut::OneLink = kind {
+            others = vec![others[(self.random.next_u64() % others.len() as u64) as usize]];
+        }
+        for other in others {
+            if !matches!(kind, Cut::Incoming) {
+                self.network.cut(id, other, Duration::from_millis(ms));
+            }
+            if matches!(kind, Cut::Incoming | Cut::Isolate) {
+                self.network.cut(other, id, Duration::from_millis(ms));
+            }
+        }
+    }
+
+    pub(super) fn stall_publisher(&self, id: NodeId, ms: u64) {
+        self.executor.stall(self.machine(id).owner, PUBLISHER, Duration::from_millis(ms));
+    }
+
+    /// Gives the active controller the hint that it gets when a broker's connections close.
+    pub(super) fn suspect(&self, broker_id: NodeId) {
+        let Some(controller) = self.active_controller().map(|id| self.machine(id)) else { return };
+        let Some(node) = controller.node().cloned() else { return };
+        let Some(broker_epoch) = node.cluster.image().broker(broker_id).map(|broker| broker.epoch) else { return };
+        let _controller = self.executor.enter(controller.owner);
+        tasks::spawn(async move {
+            // The controller may have resigned.
+            let _ =
+                node.kraft.ask_controller(Command::FenceBroker(FenceBroker { broker_id, broker_epoch }), None).await;
+        });
+    }
+
+    /// Heals the network and cancels planned power cuts. Nodes that are down or paused return by themselves.
+    pub(super) fn end_faults(&mut self) {
+        self.note("the faults end");
+        self.shape.nodes().for_each(|id| self.machine(id).simulated.clear_faults());
+        self.outages.armed.clear();
+        self.network.heal();
+    }
+}

@@ -1,0 +1,54 @@
+//! `Committed`: the batches of one partition that any replica has seen committed.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use batch::Batches;
+use storage::{Isolation, Log};
+use types::{LeaderEpoch, Offset};
+
+/// The committed prefix of a log.
+#[derive(Default)]
+pub(super) struct Committed {
+    /// The leader epoch and the CRC of each batch, by base offset.
+    batches: BTreeMap<Offset, (LeaderEpoch, u32)>,
+    /// Batches that were gone from a replica before they could be compared end here at the latest.
+    unseen_end: Offset,
+    pub(super) end: Offset,
+    /// The leaders from this epoch on must have everything before `end`.
+    pub(super) epoch: LeaderEpoch,
+}
+
+impl Committed {
+    /// Compares the batches in a range of one replica with the known ones, and adds the new ones.
+    pub(super) fn compare(&mut self, log: &Log, range: Range<Offset>, epoch: LeaderEpoch) -> Result<(), String> {
+        // Compaction removes batches, and records from batches.
+        let is_compacted = log.options().compact;
+        let mut offset = range.start.max(log.log_start_offset());
+        if offset > self.end {
+            self.unseen_end = offset;
+        }
+        while offset < range.end {
+            let read = log.read(offset, 1 << 20, true, Isolation::LogEnd).map_err(|error| error.to_string())?;
+            let Some(slice) = read.slice else { return Err(format!("no batch holds offset {offset}")) };
+            let bytes = slice.read().map_err(|error| error.to_string())?;
+            for batch in Batches::new(&bytes).map_while(Result::ok).take_while(|it| it.last_offset() < range.end) {
+                let (base, found) = (batch.base_offset(), (batch.leader_epoch(), batch.crc()));
+                match self.batches.get(&base) {
+                    Some(known) if known.0 == found.0 && (is_compacted || known.1 == found.1) => {}
+                    None if base >= self.end || base < self.unseen_end || is_compacted => {
+                        self.batches.insert(base, found);
+                    }
+                    known => {
+                        return Err(format!("offset {base} has epoch and CRC {found:?}, but {known:?} is committed"));
+                    }
+                }
+                if batch.next_offset() > self.end {
+                    (self.end, self.epoch) = (batch.next_offset(), self.epoch.max(epoch));
+                }
+            }
+            offset = read.next_offset;
+        }
+        Ok(())
+    }
+}

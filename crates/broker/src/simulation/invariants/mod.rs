@@ -1,0 +1,100 @@
+//! Invariants that look into the nodes. They are checked whenever a node has run and no task is ready.
+//!
+//! | name | what must hold |
+//! |---|---|
+//! | R1 | an epoch of the quorum has one leader |
+//! | R2 | a voter's epoch never decreases, also across restarts |
+//! | R3 | a voter votes once in an epoch |
+//! | R5 | the leader of the quorum has all committed metadata |
+//! | R6 | a committed metadata batch is the same on all nodes and never changes |
+//! | R7 | a process's high watermark of the metadata log never decreases |
+//! | R10 | all nodes have the same image at the same offset, from the log or from a snapshot |
+//! | R15 | without faults the quorum gets a leader, and all nodes join and catch up |
+//! | C3 | a fenced broker leads nothing |
+//! | C5 | the leader is in the ISR, the ISR is among the replicas, and a broker holds only the replicas assigned to it |
+//! | P1 | a new leader has all committed records, and so has every member of the ISR or of a proposed ISR |
+//! | P2 | a committed batch is the same on all replicas and never changes |
+//! | P3 | a leader's high watermark never decreases within its epoch |
+//! | P5 | no replica truncates committed records |
+//! | P7 | a process leads only by metadata that holds its own registration |
+//! | P8 | a leader epoch has one leader, which appends only batches of that epoch |
+//! | P11 | without faults all replicas join the ISR and reach the leader's log end |
+//! | D2 | with `vltava.durability=synced`, a follower acknowledges only what it has fsynced |
+
+mod committed;
+mod quorum;
+mod replicas;
+
+use metadata::ClusterImage;
+use types::NodeId;
+
+use super::history::SharedHistory;
+use super::machine::Machine;
+use crate::node::Node;
+
+/// What the checks remember.
+pub(super) struct Invariants {
+    quorum: quorum::Quorum,
+    replicas: replicas::Replicas,
+}
+
+impl Invariants {
+    pub(super) fn new(history: SharedHistory, is_synced: bool) -> Invariants {
+        Invariants {
+            quorum: quorum::Quorum::new(history.clone()),
+            replicas: replicas::Replicas::new(history, is_synced),
+        }
+    }
+
+    /// Checks a node that has run.
+    pub(super) fn check(&mut self, machines: &[Machine], id: NodeId) {
+        let Some(node) = machines[id as usize - 1].node() else { return };
+        let has_new_image = self.quorum.check(node);
+        self.replicas.check(machines, node, has_new_image);
+    }
+
+    /// A process ends.
+    pub(super) fn forget(&mut self, id: NodeId) {
+        self.quorum.forget(id);
+        self.replicas.forget(id);
+    }
+}
+
+/// Why the cluster has not recovered yet, if it has not.
+pub(super) fn unsettled(machines: &[Machine], are_logs_compared: bool) -> Option<String> {
+    if let Some(machine) = machines.iter().find(|machine| !machine.is_serving()) {
+        return Some(format!("R15: node {} does not serve", machine.id));
+    }
+    let nodes: Vec<&Node> = machines.iter().filter_map(|machine| machine.node().map(|node| &**node)).collect();
+    let Some(controller) = nodes.iter().find(|node| node.kraft.is_active_here()) else {
+        return Some("R15: there is no active controller".to_owned());
+    };
+    let (image, end) = (controller.cluster.image(), controller.kraft.status().report().log_end);
+    for node in &nodes {
+        if node.cluster.published_offset() + 1 != end {
+            return Some(format!("R15: node {} does not reach the metadata offset {end}", node.id));
+        }
+        if node.broker.is_some() && !image.is_active(node.id) {
+            return Some(format!("R15: broker {} is not active", node.id));
+        }
+    }
+    unsettled_partition(&nodes, &image, are_logs_compared)
+}
+
+fn unsettled_partition(nodes: &[&Node], image: &ClusterImage, are_logs_compared: bool) -> Option<String> {
+    for topic in image.topics() {
+        for (&number, partition) in topic.partitions.iter() {
+            if !partition.has_leader() || partition.isr.len() != partition.replicas.len() {
+                return Some(format!("P11: {}-{number} stays {partition:?}", topic.name));
+            }
+            let replica =
+                |id: NodeId| nodes[id as usize - 1].broker().partitions.topic_by_id(topic.id)?.partition(number);
+            let committed = replica(partition.leader).map(|it| it.high_watermark());
+            let ends: Vec<_> = partition.replicas.iter().map(|&id| replica(id).map(|it| it.log_end())).collect();
+            if are_logs_compared && ends.iter().any(|end| end.is_none() || *end != committed) {
+                return Some(format!("P11: the logs of {}-{number} end at {ends:?}, not at {committed:?}", topic.name));
+            }
+        }
+    }
+    None
+}

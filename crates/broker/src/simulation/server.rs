@@ -1,0 +1,196 @@
+//! A node's listeners, and its end of each connection.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::BytesMut;
+use net::{Answer, ConnectionInfo, Reply, Segment, Service};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::executor::Owner;
+use super::network::{End, Network, Outbound};
+use crate::lifecycle::process::Listeners;
+use crate::node::Node;
+use crate::peers::Role;
+use crate::router::Router;
+use crate::tasks::{self, BoxFuture};
+
+/// How long requests in progress may take once their listener closes.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A listener that accepts connections.
+#[derive(Clone)]
+pub(super) struct Listener {
+    pub(super) owner: Owner,
+    pub(super) name: Arc<str>,
+    router: Arc<Router>,
+    connections: Connections,
+}
+
+/// The connections to the listeners of one role.
+#[derive(Clone, Default)]
+struct Connections {
+    tracker: TaskTracker,
+    stop: CancellationToken,
+    cut: CancellationToken,
+}
+
+/// The listeners of one process.
+pub(super) struct Ports {
+    network: Network,
+    owner: Owner,
+    node: Arc<Node>,
+    by_role: [Connections; 2],
+}
+
+impl Ports {
+    /// Binds the ports. As with TCP, a peer that connects now waits until the listener serves.
+    pub(super) fn bind(network: &Network, owner: Owner, node: &Arc<Node>) -> Ports {
+        node.settings.listeners().all.iter().for_each(|listener| network.bind((node.id, listener.port), None));
+        Ports { network: network.clone(), owner, node: node.clone(), by_role: Default::default() }
+    }
+
+    /// The indexes of the listeners of a role.
+    fn of_role(&self, role: Role) -> Vec<usize> {
+        let listeners = self.node.settings.listeners();
+        let has_role =
+            |index: &usize| listeners.is_controller(&listeners.all[*index].name) == (role == Role::Controller);
+        (0..listeners.all.len()).filter(has_role).collect()
+    }
+}
+
+impl Listeners for Ports {
+    fn open(&mut self, node: &Arc<Node>, role: Role) {
+        for index in self.of_role(role) {
+            let (configured, door) = (&node.settings.listeners().all[index], node.doors[index].clone());
+            let traffic = node.metrics.traffic(&configured.name);
+            let router = Router { node: node.clone(), for_controllers: role == Role::Controller, door, traffic };
+            let listener = Listener {
+                owner: self.owner,
+                name: configured.name.as_str().into(),
+                router: Arc::new(router),
+                connections: self.by_role[role as usize].clone(),
+            };
+            self.network.bind((node.id, configured.port), Some(listener));
+        }
+    }
+
+    fn close(&mut self, role: Role) -> BoxFuture<'_, ()> {
+        let ports: Vec<u16> =
+            self.of_role(role).iter().map(|&it| self.node.settings.listeners().all[it].port).collect();
+        self.network.unbind(|(node, port)| node == self.node.id && ports.contains(&port));
+        let Connections { tracker, stop, cut } = &self.by_role[role as usize];
+        Box::pin(async move {
+            stop.cancel();
+            tracker.close();
+            if tasks::timeout(DRAIN_TIMEOUT, tracker.wait()).await.is_none() {
+                cut.cancel();
+                tracker.wait().await;
+            }
+        })
+    }
+}
+
+impl Listener {
+    /// Serves a connection in a task of the current owner.
+    pub(super) fn accept(self, info: ConnectionInfo, end: End) {
+        let Connections { tracker, stop, cut } = self.connections;
+        tasks::spawn(tracker.track_future(async move {
+            tokio::select! {
+                biased;
+                () = cut.cancelled() => {}
+                () = serve(&self.router, info, end, &stop) => {}
+            }
+        }));
+    }
+}
+
+struct InFlight {
+    reply: Reply,
+    answer: Option<Answer>,
+}
+
+/// The node's end, which keeps to the rules of `net::Connection`: requests that are at hand together are started one
+/// after the other unless the service is behind, and then settled; responses keep the order of the requests.
+async fn serve(router: &Router, info: ConnectionInfo, mut end: End, stop: &CancellationToken) {
+    let session = router.connected(info);
+    let mut in_flight: VecDeque<InFlight> = VecDeque::new();
+    let (mut is_open, mut stopped) = (true, pin!(stop.cancelled()));
+    poll_fn(|context| {
+        if is_open && stopped.as_mut().poll(context).is_ready() {
+            is_open = false;
+            router.stopping(&session);
+        }
+        loop {
+            poll_replies(&mut in_flight, context);
+            while in_flight.front().is_some_and(|request| request.answer.is_some()) {
+                let answer = in_flight.pop_front().and_then(|request| request.answer);
+                if !answer.is_some_and(|answer| send(answer, &end.outbound)) {
+                    return Poll::Ready(());
+                }
+            }
+            let (mut started, mut has_closed) = (0, false);
+            while is_open && !router.is_behind(&session) {
+                match end.inbound.poll_recv(context) {
+                    Poll::Ready(Some(frame)) => {
+                        let mut reply = router.call(&session, frame);
+                        let answer = match reply.as_mut().poll(context) {
+                            Poll::Ready(answer) => Some(answer),
+                            Poll::Pending => None,
+                        };
+                        in_flight.push_back(InFlight { reply, answer });
+                        started += 1;
+                    }
+                    Poll::Ready(None) => (is_open, has_closed) = (false, true),
+                    Poll::Pending => break,
+                }
+            }
+            if started > 0 {
+                router.settle(&session);
+            }
+            if has_closed {
+                router.closed(&session);
+            }
+            if started == 0 {
+                return if is_open || !in_flight.is_empty() { Poll::Pending } else { Poll::Ready(()) };
+            }
+        }
+    })
+    .await;
+}
+
+fn poll_replies(in_flight: &mut VecDeque<InFlight>, context: &mut Context<'_>) {
+    for request in in_flight.iter_mut().filter(|request| request.answer.is_none()) {
+        if let Poll::Ready(answer) = request.reply.as_mut().poll(context) {
+            request.answer = Some(answer);
+        }
+    }
+}
+
+/// Sends an answer; false where the connection ends with it.
+fn send(answer: Answer, outbound: &Outbound) -> bool {
+    let (segments, goes_on) = match answer {
+        Answer::Send(segments) => (segments, true),
+        Answer::Last(segments) => (segments, false),
+        Answer::Nothing => return true,
+        Answer::Close => return false,
+        Answer::Pause(answer, _) => return send(*answer, outbound),
+    };
+    let mut frame = BytesMut::new();
+    for segment in segments {
+        match segment {
+            Segment::Bytes(bytes) => frame.extend_from_slice(&bytes),
+            Segment::File(slice) => match slice.read() {
+                Ok(bytes) => frame.extend_from_slice(&bytes),
+                Err(_) => return false,
+            },
+        }
+    }
+    outbound.send(frame.freeze());
+    goes_on
+}
