@@ -41,7 +41,9 @@ pub(super) fn add_to_produce(context: &Context, response: &mut ProduceResponse) 
 
 pub(super) fn add_to_fetch(context: &Context, response: &mut FetchResponse) {
     if context.version() < FETCH_SINCE {
-        return;
+        // These versions have no field for the hint, and a response with one cannot be encoded.
+        let partitions = response.responses.iter_mut().flat_map(|topic| &mut topic.partitions);
+        return partitions.for_each(|partition| partition.current_leader = Default::default());
     }
     let mut leaders = BTreeSet::new();
     for topic in &mut response.responses {

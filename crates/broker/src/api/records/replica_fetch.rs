@@ -16,6 +16,7 @@ use types::ErrorCode;
 use wire::{FetchRequest, FetchResponse};
 
 use super::fetch::{self, Found, Slices};
+use super::leader_hints;
 use crate::fetch_sessions::{ReplicaSession, Slot, TopicRef};
 use crate::node::Node;
 use crate::partition::{ChangedSlots, ReadError};
@@ -76,7 +77,7 @@ pub(super) async fn handle(context: Context, request: FetchRequest) -> Outcome<F
         () = node.cluster.wait_for(may_join), if !is_eligible => break pass.results,
                }
     };
-    let outcome = respond(node, &mut session, results, is_full);
+    let outcome = respond(&context, &mut session, results, is_full);
     if session.id != 0 {
         context.session.peer().keep_replica_session(session);
     }
@@ -177,7 +178,13 @@ fn check(node: &Node, slot: &mut Slot, changed: &Arc<ChangedSlots>, fetch: &Foll
     *slot.checked.insert(partition.follower_fetched(&fetch, wanted.current_leader_epoch, wanted.last_fetched_epoch))
 }
 
-fn respond(node: &Node, session: &mut ReplicaSession, results: Vec<Found>, is_full: bool) -> Outcome<FetchResponse> {
+fn respond(
+    context: &Context,
+    session: &mut ReplicaSession,
+    results: Vec<Found>,
+    is_full: bool,
+) -> Outcome<FetchResponse> {
+    let node = &*context.node;
     let (mut slices, mut results, mut partitions) = (Slices::of(node), results.into_iter(), Vec::new());
     let (mut settled, mut sent_records) = (BTreeSet::new(), BTreeSet::new());
     session.each_active(|slot| {
@@ -200,7 +207,8 @@ fn respond(node: &Node, session: &mut ReplicaSession, results: Vec<Found>, is_fu
         }
     });
     session.responded(&settled, &sent_records);
-    let response =
+    let mut response =
         FetchResponse { session_id: session.id, responses: fetch::by_topic(partitions), ..Default::default() };
+    leader_hints::add_to_fetch(context, &mut response);
     Outcome::RespondWith(response, slices.deferred)
 }
