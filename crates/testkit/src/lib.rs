@@ -1,6 +1,7 @@
 //! A broker inside the test's own process, and what tests need around it.
 //!
 //! [`TestBroker`] starts in milliseconds on free ports, with its files in memory or in a directory that removes itself.
+//! [`TestCluster`] runs several nodes, and stops, kills and restarts each.
 //! [`TransactionalProducer`] does what a client library does for transactions.
 //! [`IdentityProvider`] signs tokens and answers for its keys.
 //! [`eventually`] waits for what cannot be heard of otherwise. [`skipped`] names what a machine does not let a test do.
@@ -13,6 +14,7 @@
 mod broker;
 mod certificates;
 mod client;
+mod cluster;
 mod eventually;
 pub mod history;
 mod identity_provider;
@@ -28,6 +30,7 @@ mod transactions;
 pub use broker::TestBroker;
 pub use certificates::Authority;
 pub use client::{Client, ClientError};
+pub use cluster::{ClusterBuilder, FIRST_CONTROLLER, Role, TestCluster};
 pub use eventually::eventually;
 pub use identity_provider::{AUDIENCE, ISSUER, IdentityProvider};
 pub use process::{BrokerProcess, free_port};

@@ -14,6 +14,7 @@ pub struct Proxy {
     address: SocketAddr,
     target: Arc<Mutex<Option<SocketAddr>>>,
     cuts: watch::Sender<u64>,
+    is_paused: watch::Sender<bool>,
     accepting: JoinHandle<()>,
 }
 
@@ -24,21 +25,24 @@ impl Proxy {
         let address = listener.local_addr().expect("it has an address");
         let target: Arc<Mutex<Option<SocketAddr>>> = Arc::default();
         let (cuts, cut) = watch::channel(0);
+        let (is_paused, pause) = watch::channel(false);
         let towards = target.clone();
         let accepting = tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 let Some(target) = *towards.lock() else { continue };
-                let mut cut = cut.clone();
+                let (mut cut, pause) = (cut.clone(), pause.clone());
                 cut.mark_unchanged();
                 tokio::spawn(async move {
                     tokio::select! {
-                        () = pass_on(client, target) => {}
+                        // A cut during a pause drops the delayed bytes.
+                        biased;
                         _ = cut.changed() => {}
+                        () = pausable(pass_on(client, target), pause) => {}
                     }
                 });
             }
         });
-        Proxy { address, target, cuts, accepting }
+        Proxy { address, target, cuts, is_paused, accepting }
     }
 
     /// Where clients connect.
@@ -55,6 +59,16 @@ impl Proxy {
     pub fn cut(&self) {
         self.cuts.send_modify(|cuts| *cuts += 1);
     }
+
+    /// Stops forwarding in both directions and keeps the connections open, as a silent network does.
+    pub fn pause(&self) {
+        self.is_paused.send_replace(true);
+    }
+
+    /// Forwards again, beginning with the bytes that were delayed.
+    pub fn resume(&self) {
+        self.is_paused.send_replace(false);
+    }
 }
 
 impl Drop for Proxy {
@@ -63,8 +77,22 @@ impl Drop for Proxy {
     }
 }
 
+/// Polls `work` only while the proxy is not paused.
+async fn pausable(work: impl Future<Output = ()>, mut is_paused: watch::Receiver<bool>) {
+    let mut work = std::pin::pin!(work);
+    while is_paused.wait_for(|is_paused| !is_paused).await.is_ok() {
+        tokio::select! {
+            biased;
+            Ok(()) = is_paused.changed() => {}
+            () = &mut work => return,
+        }
+    }
+}
+
 async fn pass_on(mut client: TcpStream, target: SocketAddr) {
     if let Ok(mut broker) = TcpStream::connect(target).await {
+        // The options fail only on a closed socket, which the copy reports too.
+        let _ = (client.set_nodelay(true), broker.set_nodelay(true));
         // Either side may go at any time.
         let _ = tokio::io::copy_bidirectional(&mut client, &mut broker).await;
     }

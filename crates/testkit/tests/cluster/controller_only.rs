@@ -1,0 +1,71 @@
+//! A controller-only node has no partitions or coordinators. No request and no gauge may depend on them.
+
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes};
+use testkit::{Client, FIRST_CONTROLLER};
+use wire::{ApiKey, ApiVersionsRequest, Probe, Sampler};
+
+use crate::logs;
+use crate::support::*;
+
+/// Random requests for each version, besides the default one.
+const SAMPLES: u64 = 2;
+/// Random requests may have long timeouts of their own. A slower response is not awaited.
+const WAIT: Duration = Duration::from_millis(200);
+
+fn frame(api: ApiKey, version: i16, body: &Bytes) -> Vec<u8> {
+    let mut frame = vec![0; 4];
+    frame.put_i16(api.code());
+    frame.put_i16(version);
+    // Correlation id, a null client id, and no tagged fields.
+    frame.put_i32(1);
+    frame.put_i16(-1);
+    frame.extend((api.request_header_version(version) >= 2).then_some(0));
+    frame.put_slice(body);
+    let length = frame.len() as i32 - 4;
+    frame[..4].copy_from_slice(&length.to_be_bytes());
+    frame
+}
+
+fn probe(api: ApiKey) -> &'static Probe {
+    let name = format!("{}Request", api.name());
+    wire::probes::ALL.iter().find(|probe| probe.name == name).expect("every API has a request")
+}
+
+#[tokio::test]
+async fn no_request_and_no_gauge_panics_on_a_controller() {
+    let cluster = separate(3, 1).start().await;
+    create(&cluster, "t", &[1], &[]).await;
+    let active = active_controller(&cluster).await;
+    let standby = if active == FIRST_CONTROLLER { active + 1 } else { FIRST_CONTROLLER };
+    let mut wrong = Vec::new();
+    for id in [standby, active] {
+        let address = cluster.controller_address(id);
+        let supported = Client::connect(address).await.ask(2, &ApiVersionsRequest::default()).await.api_keys;
+        for &api in ApiKey::ALL.iter().filter(|api| !api.versions().is_empty()) {
+            let range = supported.iter().find(|range| range.api_key == api.code());
+            assert!(range.is_none() || api.on_controller(), "{api} is not a controller API");
+            let versions =
+                range.map_or(*api.versions().end()..=*api.versions().end(), |it| it.min_version..=it.max_version);
+            for (version, seed) in versions.flat_map(|version| (0..=SAMPLES).map(move |seed| (version, seed))) {
+                let probe = probe(api);
+                let body =
+                    if seed == 0 { (probe.default)(version) } else { (probe.sample)(&mut Sampler::new(seed), version) };
+                let mut client = Client::connect(address).await;
+                client.send_raw(&frame(api, version, &body.expect("the request is encoded"))).await;
+                let response = tokio::time::timeout(WAIT, client.receive_raw()).await;
+                if response.is_ok_and(|response| response.is_some() != range.is_some()) {
+                    wrong.push(format!("{api} v{version}, seed {seed}, node {id}"));
+                }
+            }
+        }
+        let metrics = cluster.server(id).metrics();
+        assert!(metrics.contains("kafka_controller_kafkacontroller_globaltopiccount"), "{metrics}");
+        assert_eq!(logs::panics_of(&cluster.thread_name(id)), Vec::<String>::new());
+    }
+    assert!(wrong.is_empty(), "a supported request gets a response, and any other a disconnect: {wrong:#?}");
+    assert!(cluster.server(1).metrics().contains("kafka_server_replicamanager_leadercount 1"));
+    assert_eq!(cluster.server(active).address(), None);
+    create(&cluster, "after", &[1], &[]).await;
+}

@@ -1,0 +1,116 @@
+//! TLS, SASL and ACLs between nodes, and the principal of forwarded requests.
+
+use security::{Operation, PatternType, Permission, ResourceType};
+use testkit::{Authority, Client, ClusterBuilder, FIRST_CONTROLLER, TestCluster, eventually, produce_request};
+use types::ErrorCode;
+use wire::{
+    AllocateProducerIdsRequest, BrokerHeartbeatRequest, CreateAclsRequest, EnvelopeRequest, create_acls_request,
+};
+
+use crate::forwarding::create_topic;
+use crate::support::*;
+
+/// The JAAS line of a node that authenticates as `node` with this password.
+pub(crate) fn node_login(password: &str) -> String {
+    format!(
+        "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"node\" password=\"{password}\" \
+         user_node=\"node-secret\" user_admin=\"admin-secret\" user_alice=\"alice-secret\" user_bob=\"bob-secret\";"
+    )
+}
+
+/// Clients authenticate with PLAIN, and nodes use `protocol` between each other.
+pub(crate) fn secured(builder: ClusterBuilder, protocol: &str, authority: &Authority) -> ClusterBuilder {
+    let (key, chain) = authority.issue("localhost");
+    let listeners =
+        ["client", "replication", "controller"].map(|it| format!("listener.name.{it}.plain.sasl.jaas.config"));
+    listeners
+        .iter()
+        .fold(builder, |builder, key| builder.set(key, &node_login("node-secret")))
+        .set(
+            "listener.security.protocol.map",
+            &format!("CLIENT:SASL_PLAINTEXT,REPLICATION:{protocol},CONTROLLER:{protocol}"),
+        )
+        .set("sasl.enabled.mechanisms", "PLAIN")
+        .set("sasl.mechanism.inter.broker.protocol", "PLAIN")
+        .set("sasl.mechanism.controller.protocol", "PLAIN")
+        .set("connection.failed.authentication.delay.ms", "0")
+        .set("ssl.keystore.type", "PEM")
+        .set("ssl.keystore.key", &key)
+        .set("ssl.keystore.certificate.chain", &chain)
+        .set("ssl.truststore.type", "PEM")
+        .set("ssl.truststore.certificates", &authority.certificate())
+        .set("ssl.client.auth", if protocol == "SSL" { "required" } else { "none" })
+        .set("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+        .set("super.users", "User:admin;User:node;User:CN=localhost")
+}
+
+async fn allow_creating(cluster: &TestCluster, user: &str, prefix: &str) {
+    let acl = create_acls_request::Creation {
+        resource_type: ResourceType::Topic.code(),
+        resource_name: prefix.into(),
+        resource_pattern_type: PatternType::Prefixed.code(),
+        principal: format!("User:{user}").into(),
+        host: "127.0.0.1".into(),
+        operation: Operation::Create.code(),
+        permission_type: Permission::Allow.code(),
+        ..Default::default()
+    };
+    let request = CreateAclsRequest { creations: vec![acl], ..Default::default() };
+    assert_eq!(Client::login(cluster.address(1), "admin").await.ask(3, &request).await.results[0].error_code, 0);
+}
+
+#[tokio::test]
+async fn nodes_vote_and_replicate_over_tls_and_sasl() {
+    for protocol in ["SASL_SSL", "SSL"] {
+        let cluster = secured(combined(3), protocol, &Authority::default()).start().await;
+        let mut clients = Vec::new();
+        for broker in 1..=3 {
+            clients.push(Client::login(cluster.address(broker), "admin").await);
+        }
+        assert_eq!(create_topic(&mut clients[0], "t").await, ErrorCode::None, "{protocol}");
+        let request = produce_request("t", 0, &["a"]);
+        let mut turns = (0..3).cycle();
+        eventually("the leader acknowledges", async || {
+            let client = &mut clients[turns.next().expect("endless")];
+            client.ask(PRODUCE, &request).await.responses[0].partition_responses[0].error_code == 0
+        })
+        .await;
+        for broker in 1..=3 {
+            assert_eq!(stored(&cluster, broker, "t"), ["a"], "broker {broker} with {protocol}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_forwarded_request_has_the_permissions_of_its_caller() {
+    let cluster = secured(brokers(1), "SASL_PLAINTEXT", &Authority::default()).start().await;
+    allow_creating(&cluster, "alice", "shared-").await;
+    let mut alice = Client::login(cluster.address(1), "alice").await;
+    let mut bob = Client::login(cluster.address(1), "bob").await;
+    // Both users reach the controller over the broker's forwarding connection, with the same resource names.
+    for name in ["shared-1", "shared-2"] {
+        assert_eq!(create_topic(&mut bob, name).await, ErrorCode::TopicAuthorizationFailed);
+        assert_eq!(create_topic(&mut alice, name).await, ErrorCode::None);
+        assert_eq!(create_topic(&mut bob, name).await, ErrorCode::TopicAuthorizationFailed);
+    }
+    assert_eq!(create_topic(&mut alice, "other").await, ErrorCode::TopicAuthorizationFailed);
+    allow_creating(&cluster, "bob", "other").await;
+    assert_eq!(create_topic(&mut bob, "other").await, ErrorCode::None);
+    assert_eq!(create_topic(&mut alice, "other").await, ErrorCode::TopicAuthorizationFailed);
+}
+
+#[tokio::test]
+async fn requests_between_nodes_need_cluster_action() {
+    let cluster = secured(brokers(1), "SASL_PLAINTEXT", &Authority::default()).start().await;
+    let mut alice = Client::login(cluster.controller_address(FIRST_CONTROLLER), "alice").await;
+    let codes = [
+        alice.ask(1, &BrokerHeartbeatRequest { broker_id: 1, want_fence: true, ..Default::default() }).await.error_code,
+        alice.ask(0, &AllocateProducerIdsRequest { broker_id: 1, ..Default::default() }).await.error_code,
+        alice.ask(0, &EnvelopeRequest::default()).await.error_code,
+        alice.ask(1, &wire::VoteRequest::default()).await.error_code,
+        alice.ask(1, &wire::FetchSnapshotRequest::default()).await.error_code,
+        alice.ask(17, &wire::FetchRequest::default()).await.error_code,
+        alice.ask(3, &wire::AlterPartitionRequest::default()).await.error_code,
+    ];
+    assert_eq!(codes.map(ErrorCode::from_code), [ErrorCode::ClusterAuthorizationFailed; 7]);
+}
