@@ -12,6 +12,7 @@ mod completion;
 mod config_file;
 mod configs;
 mod connect;
+mod dev;
 mod exit;
 mod features;
 mod format;
@@ -58,6 +59,7 @@ struct Arguments {
 #[derive(Debug, Subcommand)]
 enum Command {
     Serve(serve::Serve),
+    Dev(dev::Dev),
     Format(format::Format),
     Produce(stdio::produce::Produce),
     Consume(stdio::consume::Consume),
@@ -99,6 +101,7 @@ fn main() -> ExitCode {
     };
     let result = match command {
         Command::Serve(command) => command.run(),
+        Command::Dev(command) => command.run(),
         Command::Format(command) => command.run(),
         Command::Produce(command) => command.run(),
         Command::Consume(command) => command.run(),

@@ -1,6 +1,9 @@
 //! The first command of the README, and Kafka's own file: what a node says when it is up, how it stops, and that its data is there afterwards.
 #![allow(clippy::disallowed_methods, reason = "tests touch real files and processes")]
 
+#[path = "first_start/cluster.rs"]
+mod cluster;
+
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;

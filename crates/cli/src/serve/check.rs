@@ -4,10 +4,12 @@ use broker::{DirectoryPreview, Preview, ServerOptions, preview};
 use config::{Settings, Warning};
 use serde_json::{Value, json};
 
+use super::roles;
 use crate::exit::Failure;
 use crate::output::{Report, terminal};
 
-/// Exit code 0 means that a start would succeed as things are now.
+/// Exit code 0 means that a start would succeed as things are now, provided that the controller quorum accepts the
+/// node. No other node is contacted.
 pub(super) fn run(options: &ServerOptions, warnings: &[Warning]) -> Result<Report, Failure> {
     let mut told: Vec<String> = warnings.iter().map(Warning::to_string).collect();
     told.iter().for_each(|warning| terminal::warn(warning));
@@ -57,14 +59,22 @@ fn describe(preview: &Preview, settings: &Settings, report: &mut Report) {
         Some(cluster) => report.line(format!("  cluster      {cluster} (node {node})")),
         None => report.line(format!("  cluster      a new one: the directories would be formatted (node {node})")),
     }
+    report.line(format!("  roles        {}", roles::names(settings).join(",")));
+    if let Some(quorum) = roles::quorum(settings) {
+        report.line(format!("  quorum       {quorum}, not contacted by this check"));
+    }
     report.line(format!("  memory       {}", super::start_page::memory(settings)));
     let mode = settings.get_str("vltava.durability");
-    report.line(format!("  durability   {mode}: {}", super::start_page::durability(mode)));
+    if settings.is_broker() {
+        report.line(format!("  durability   {mode}: {}", super::start_page::durability(mode)));
+    }
     report.set("listeners", Value::Array(listeners));
     report.set("metrics", preview.metrics.map(|metrics| metrics.to_string()));
     report.set("directories", Value::Array(directories));
     report.set("cluster_id", preview.cluster_id.clone());
     report.set("node_id", node);
+    report.set("roles", roles::names(settings));
+    report.set("controllers", roles::controllers(settings));
     report.set("memory_bytes", settings.get_long("vltava.memory.bytes"));
     report.set("durability", mode);
 }

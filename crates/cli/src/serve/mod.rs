@@ -1,6 +1,8 @@
 //! `vltava serve [FILE] [--set KEY=VALUE]…`: a node, until Ctrl-C or SIGTERM.
 
 mod check;
+mod parent;
+mod roles;
 mod start_page;
 
 use std::path::PathBuf;
@@ -15,6 +17,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use crate::config_file;
 use crate::exit::Failure;
 use crate::output::terminal;
+pub(crate) use start_page::READY_LINE;
 
 /// A node that is told to stop before it is up may take so long to be up and stop cleanly.
 const LONGEST_START: Duration = Duration::from_secs(5);
@@ -42,12 +45,15 @@ pub(crate) struct Serve {
     /// With --check: answer with one JSON document.
     #[arg(long, requires = "check")]
     json: bool,
+    /// Stop as on SIGTERM when standard input ends. `vltava dev cluster` starts its nodes with this.
+    #[arg(long, hide = true)]
+    stop_on_eof: bool,
 }
 
 impl Serve {
     /// A node with this file and these pairs on top, for `kafka-server-start`.
     pub(crate) fn of(file: PathBuf, set: Vec<String>) -> Serve {
-        Serve { file: Some(file), set, log: "info".to_owned(), check: false, json: false }
+        Serve { file: Some(file), set, log: "info".to_owned(), check: false, json: false, stop_on_eof: false }
     }
 
     pub(crate) fn run(self) -> Result<ExitCode, Failure> {
@@ -65,6 +71,9 @@ impl Serve {
             let options = ServerOptions { loggers, ..options };
             // Before the node says that it is up: whoever has heard that may stop it.
             let mut signals = StopSignals::listen()?;
+            if self.stop_on_eof {
+                parent::stop_on_eof()?;
+            }
             // On a task of its own, because a long recovery must not keep a signal waiting.
             let (cancel, cancelled) = tokio::sync::oneshot::channel::<()>();
             let mut starting = tokio::spawn(Server::start_unless(options, async { drop(cancelled.await) }));

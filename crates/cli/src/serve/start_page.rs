@@ -5,8 +5,11 @@ use std::fmt::Display;
 use broker::Server;
 use config::{SecurityProtocol, Settings, Warning};
 
+use super::roles;
 use crate::output::terminal;
 
+/// The last line of the page. `vltava dev cluster` waits for it.
+pub(crate) const READY_LINE: &str = "Stop with Ctrl-C.";
 /// Warnings that are printed one by one; the rest is counted.
 const MAX_WARNINGS: usize = 20;
 
@@ -29,15 +32,24 @@ pub(crate) fn print(server: &Server, settings: &Settings, warnings: &[Warning]) 
     if let Some(metrics) = server.metrics_address() {
         page.push(row("metrics", &format!("http://{metrics}/metrics")));
     }
-    page.push(row("data", &settings.log_dirs().join(", ")));
+    page.push(row("data", &roles::directories(settings).join(", ")));
     page.push(row("cluster", &format!("{} (node {})", server.cluster_id(), server.node_id())));
+    page.push(row("roles", &roles::names(settings).join(",")));
+    page.extend(roles::quorum(settings).map(|quorum| row("quorum", &quorum)));
     page.push(row("memory", &memory(settings)));
-    page.push(row("durability", &durability(settings.get_str("vltava.durability"))));
+    if settings.is_broker() {
+        page.push(row("durability", &durability(settings.get_str("vltava.durability"))));
+    }
     page.push(String::new());
     if let Some(lines) = first_record(server, settings) {
         page.extend(["Send a first record:".to_owned(), lines]);
+    } else if let Some(line) = describe_quorum(server, settings) {
+        page.extend([
+            "This node is a controller only: clients connect to a broker. Describe the quorum:".to_owned(),
+            line,
+        ]);
     }
-    page.push("Stop with Ctrl-C.\n".to_owned());
+    page.push(format!("{READY_LINE}\n"));
     terminal::tell(&page.join("\n"));
 }
 
@@ -62,6 +74,17 @@ fn first_record(server: &Server, settings: &Settings) -> Option<String> {
     let protocol = settings.listeners().all.iter().find(|it| it.name == *name)?.security_protocol;
     // Where the node listens may be no address to connect to, such as [::].
     Some(example(&server.advertised_address().unwrap_or_else(|| address.to_string()), protocol))
+}
+
+/// How to query a controller-only node.
+fn describe_quorum(server: &Server, settings: &Settings) -> Option<String> {
+    let (name, address) = server.addresses().first()?;
+    let listener = settings.listeners().all.iter().find(|it| it.name == *name)?;
+    let address =
+        if address.ip().is_unspecified() { format!("localhost:{}", address.port()) } else { address.to_string() };
+    let is_plain = listener.security_protocol == SecurityProtocol::Plaintext;
+    let config = if is_plain { "" } else { " --command-config client.properties" };
+    Some(format!("  vltava quorum describe --bootstrap-controller {address}{config}"))
 }
 
 fn example(address: &str, protocol: SecurityProtocol) -> String {
