@@ -6,12 +6,16 @@ use crate::node::Node;
 
 pub(super) fn print(node: &Node, page: &mut Page) {
     node.memory.print(page);
-    let groups = node.broker().groups.usage();
+    // A controller-only node has no coordinators.
+    let (members, offsets, transactions) = node.broker.as_ref().map_or((0, 0, 0), |broker| {
+        let groups = broker.groups.usage();
+        (groups.member_bytes(), groups.offset_bytes(), broker.markers.remembered().get())
+    });
     let counted = [
         ("metadata", node.cluster.image().entry_bytes(), "vltava.metadata.memory.bytes"),
-        ("members", groups.member_bytes(), "vltava.group.memory.bytes"),
-        ("offsets", groups.offset_bytes(), "vltava.offset.memory.bytes"),
-        ("transactions", node.broker().markers.remembered().get(), "vltava.transaction.memory.bytes"),
+        ("members", members, "vltava.group.memory.bytes"),
+        ("offsets", offsets, "vltava.offset.memory.bytes"),
+        ("transactions", transactions, "vltava.transaction.memory.bytes"),
         ("producers", node.memory.logs.producer_bytes(), "vltava.producer.memory.bytes"),
         ("indexes", node.memory.logs.index_bytes(), "vltava.index.memory.bytes"),
         ("connections", node.memory.connections.used(), "vltava.connection.memory.bytes"),
