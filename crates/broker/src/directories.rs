@@ -38,6 +38,8 @@ pub(crate) struct Place {
     pub(crate) assigned: Uuid,
     /// The replica has come while this node runs: it cannot have records yet.
     pub(crate) is_new: bool,
+    /// Another broker leads and this replica is outside the ISR, so an empty log loses nothing.
+    pub(crate) can_be_fetched: bool,
 }
 
 /// Removals that wait for their time, by number, and those whose time has come.
@@ -198,7 +200,7 @@ impl Directories {
             // Where nothing else is known, it may be in any that cannot be read.
             None => match self.all.all().iter().find_map(|directory| directory.failure()) {
                 Some(reason) => Err(reason),
-                None if place.assigned.is_reserved() => choose(),
+                None if place.assigned.is_reserved() || place.can_be_fetched => choose(),
                 None => Err(format!(
                     "no directory in log.dirs has the id {}; put the one that has it back and start again, or delete the topic if \
                      it is lost",

@@ -127,7 +127,8 @@ impl ReplicaPublisher {
             // A log that could not be opened stays offline until the next start.
             if here.is_none() && !was_here(number) {
                 let assigned = registration.directory_of(self.node).unwrap_or(Uuid::DIRECTORY_UNASSIGNED);
-                let place = Place { assigned, is_new: self.is_started() };
+                let can_be_fetched = registration.has_leader() && !registration.isr.contains(&self.node);
+                let place = Place { assigned, is_new: self.is_started(), can_be_fetched };
                 here = self.open(TopicPartition::new(topic.name.as_str(), number), topic.id, place, config);
                 opened.extend(here.clone());
             }
