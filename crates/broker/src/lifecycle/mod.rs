@@ -26,6 +26,7 @@ mod quorum_wait;
 mod room;
 mod sockets;
 mod start;
+mod voter_list;
 
 pub use preview::{DirectoryPreview, Preview, preview};
 pub use start::{Server, ServerOptions, StartError};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::assemble::Assembled;
-use super::{StartError, background, membership, quorum_wait};
+use super::{StartError, background, membership, quorum_wait, voter_list};
 use crate::moves;
 use crate::node::{Broker, Node};
 use crate::peers::Role;
@@ -82,6 +82,7 @@ impl Process {
         let node = &self.node;
         // A node that has not read the metadata log yet would hold its registration while it catches up.
         node.cluster.reached(0).await;
+        voter_list::check(node).await?;
         if node.settings.is_controller() {
             membership::register_controller(node).await?;
         }
