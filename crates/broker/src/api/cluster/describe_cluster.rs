@@ -17,7 +17,7 @@ const CONTROLLERS: i8 = 2;
 
 pub(crate) async fn handle(context: Context, request: DescribeClusterRequest) -> DescribeClusterResponse {
     let served = if context.session.is_for_controllers() { CONTROLLERS } else { BROKERS };
-    if context.version() >= 1 && request.endpoint_type != served {
+    if request.endpoint_type != served {
         let (code, message) = match request.endpoint_type {
             CONTROLLERS => {
                 (ErrorCode::MismatchedEndpointType, "this is a broker's listener: ask a controller for controllers")
@@ -25,6 +25,8 @@ pub(crate) async fn handle(context: Context, request: DescribeClusterRequest) ->
             BROKERS => (ErrorCode::MismatchedEndpointType, "this is a controller's listener: ask a broker for brokers"),
             _ => (ErrorCode::UnsupportedEndpointType, "the endpoint type is neither 1 (brokers) nor 2 (controllers)"),
         };
+        // Version 0 always means brokers, and predates both error codes.
+        let code = if context.version() == 0 { ErrorCode::InvalidRequest } else { code };
         return DescribeClusterResponse {
             error_code: code.code(),
             error_message: Some(message.into()),
