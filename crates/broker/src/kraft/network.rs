@@ -74,10 +74,11 @@ impl Network {
                 _ => Err(ErrorCode::BrokerNotAvailable),
             });
             // The contact explains a misconfiguration. To the quorum, such a peer is unreachable.
-            let is_misconfigured = matches!(problem, Some(PeerError::Misconfigured(_)));
+            let is_misconfigured = matches!(problem, Some(PeerError::Misconfigured(_)))
+                || matches!(reply, Err(ErrorCode::ClusterAuthorizationFailed));
             let reply = if is_misconfigured { Err(ErrorCode::BrokerNotAvailable) } else { reply };
             network.kraft.post(QuorumMessage::Input(Input::Response { from: to.id, correlation, reply }));
-            network.note(Contact { id: to.id, address, problem }).await;
+            network.note(Contact { id: to.id, address, problem }, is_misconfigured).await;
         });
     }
 
@@ -90,9 +91,9 @@ impl Network {
         Ok(response)
     }
 
-    async fn note(&self, contact: Contact) {
+    async fn note(&self, contact: Contact, is_misconfigured: bool) {
         let previous = self.kraft.0.contacts.lock().insert(contact.id, contact.clone());
-        let is_serious = matches!(contact.problem, Some(PeerError::Misconfigured(_) | PeerError::Malformed(_)));
+        let is_serious = is_misconfigured || matches!(contact.problem, Some(PeerError::Malformed(_)));
         // While the node starts, the start-up reports the contacts.
         if is_serious && previous.as_ref() != Some(&contact) && self.kraft.status().report().has_caught_up {
             tracing::warn!("cannot use {contact}");
