@@ -19,7 +19,7 @@ use wire::Request;
 use super::error::AdminError;
 use super::{Admin, Each};
 use crate::cluster::{Broker, CoordinatorKind, Metadata, Purpose, refusal_of};
-use crate::connection::{Connection, RequestError};
+use crate::connection::{Connection, RequestError, ServerKind};
 use crate::together::{Boxed, together};
 
 /// A topic that is missing may have been created a moment ago on another broker: so often it is looked for.
@@ -266,7 +266,7 @@ impl Admin {
             Err(error) => return vec![Err(without_metadata(error)); keys.len()],
         };
         match targets {
-            Targets::Any => vec![Ok(cluster.any_broker()); keys.len()],
+            Targets::Any => vec![Ok(self.any_node()); keys.len()],
             Targets::Controller => {
                 let controller = cluster.broker(metadata.controller, Purpose::Data);
                 vec![Ok(controller.unwrap_or_else(|_| cluster.any_broker())); keys.len()]
@@ -282,9 +282,16 @@ impl Admin {
         }
     }
 
+    /// Any broker, or else the active controller: a standby controller forwards nothing (KIP-919).
+    fn any_node(&self) -> Broker {
+        let cluster = self.cluster();
+        let active = (cluster.kind() == ServerKind::Controller).then(|| cluster.metadata().controller);
+        active.and_then(|id| cluster.broker(id, Purpose::Data).ok()).unwrap_or_else(|| cluster.any_broker())
+    }
+
     fn at_node(&self, node: Option<i32>) -> Place {
         let Some(node) = node else {
-            return Ok(self.cluster().any_broker());
+            return Ok(self.any_node());
         };
         // The metadata is fresh enough: a node that it does not name will not come into being.
         self.cluster().broker(node, Purpose::Data).map_err(|error| Trouble::Lasting(error.into()))

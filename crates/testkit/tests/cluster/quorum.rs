@@ -2,13 +2,9 @@
 
 use testkit::{ClusterBuilder, FIRST_CONTROLLER, Role, TestCluster, eventually};
 use types::{CLUSTER_METADATA, NodeId};
-use vltava_client::{Admin, AdminConfig, QuorumDescription, VoterEndpoint};
+use vltava_client::{Admin, AdminConfig, ConfigChange, ConfigResource, Execution, QuorumDescription, VoterEndpoint};
 
 use crate::support::*;
-
-fn controller_admin(cluster: &TestCluster) -> Admin {
-    Admin::new(AdminConfig::for_controllers(&cluster.bootstrap_controllers())).expect("a valid configuration")
-}
 
 async fn describe(cluster: &TestCluster) -> QuorumDescription {
     admin(cluster).describe_quorum().await.expect("the quorum is described")
@@ -70,11 +66,25 @@ async fn a_stopping_controller_hands_over_without_a_timeout() {
     cluster.stop(old).await;
     let new = active_controller(&cluster).await;
     create(&cluster, "t", &[1], &[]).await;
+    assert_eq!(describe(&cluster).await.leader, new);
+}
 
-    let admin = controller_admin(&cluster);
-    assert_eq!(admin.describe_quorum().await.expect("described").leader, new);
-    let described = admin.describe_cluster(false).await.expect("described");
-    assert_eq!(described.controller, Some(new));
+#[tokio::test]
+async fn an_admin_that_starts_at_a_standby_reaches_the_active_controller() {
+    let cluster = separate(3, 0).start().await;
+    let active = active_controller(&cluster).await;
+    for id in cluster.controllers().into_iter().cycle().take(6) {
+        let admin =
+            Admin::new(AdminConfig::for_controllers(&cluster.controller_address(id).to_string())).expect("valid");
+        assert_eq!(admin.describe_cluster(false).await.expect("described").controller, Some(active), "from {id}");
+        assert_eq!(admin.describe_quorum().await.expect("described").leader, active, "from {id}");
+        let change = [(ConfigResource::brokers(), vec![ConfigChange::set("log.retention.ms", format!("{id}000"))])];
+        assert_eq!(
+            admin.alter_configs(change, Execution::Apply).await[&ConfigResource::brokers()],
+            Ok(()),
+            "from {id}"
+        );
+    }
 }
 
 #[tokio::test]
