@@ -313,7 +313,9 @@ fn check_placed(records: &Bytes, origin: Origin, epoch: LeaderEpoch) -> Result<V
         }
         let log_end = placed.last().map_or(0, |(before, _)| before.next_offset());
         let gap = origin == Origin::RaftLeader && !placed.is_empty() && batch.base_offset() != log_end;
-        if batch.base_offset() < log_end || batch.last_offset_delta() < 0 || gap {
+        // The CRC does not cover the base offset, and `next_offset` saturates.
+        let overflows = batch.next_offset() == Offset::MAX;
+        if batch.base_offset() < log_end || batch.last_offset_delta() < 0 || gap || overflows {
             let (first, last) = (batch.base_offset(), batch.last_offset());
             return Err(StorageError::UnexpectedOffset { first, last, log_end });
         }
