@@ -476,7 +476,7 @@ impl Driver {
     }
 
     fn install_snapshot(&mut self, id: SnapshotId) -> Result<Input, String> {
-        let downloaded = match self.log.check_download(id) {
+        let downloaded = match self.log.check_download(id, &self.committed) {
             Ok(downloaded) => downloaded,
             Err(error) => {
                 tracing::warn!(%error, snapshot = %id, "rejected the leader's metadata snapshot");

@@ -52,11 +52,15 @@ impl MetadataLog {
     }
 
     /// Decodes a complete download and applies it to an empty image. This changes nothing.
-    pub(super) fn check_download(&self, id: SnapshotId) -> Result<Downloaded, String> {
+    pub(super) fn check_download(&self, id: SnapshotId, current: &ClusterImage) -> Result<Downloaded, String> {
         let content = Bytes::from(self.disk.read(&self.partial(id)).map_err(|error| error.to_string())?);
         let checkpoint = Checkpoint::decode(&content)?;
         let mut image = ClusterImage::new();
         checkpoint.records.iter().try_for_each(|record| image.apply(record)).map_err(|error| error.to_string())?;
+        // No record removes metadata.version. Such an image would make the broker delete its replicas.
+        if image.finalized_metadata_version().is_none() && current.finalized_metadata_version().is_some() {
+            return Err("it has no metadata.version".to_owned());
+        }
         let (mut kraft_version, mut voters) = (0, None);
         for record in checkpoint.quorum {
             match record {
