@@ -10,7 +10,7 @@ use super::broker_registration::MAX_ENTRIES;
 use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: ControllerRegistrationRequest) -> ControllerRegistrationResponse {
-    if request.listeners.len().max(request.features.len()) > MAX_ENTRIES {
+    if request.controller_id < 0 || request.listeners.len().max(request.features.len()) > MAX_ENTRIES {
         let code = context.require_cluster_action().err().unwrap_or(ErrorCode::InvalidRegistration);
         return ControllerRegistrationResponse { error_code: code.code(), ..Default::default() };
     }
