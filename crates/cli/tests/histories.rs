@@ -1,15 +1,19 @@
 //! What clients see of a process that is killed, paused, cut off and without room while they write, read and copy: a checker in the manner of Jepsen's
-//! Kafka workload finds nothing wrong with it (`testkit::history`).
+//! Kafka workload finds nothing wrong with it (`testkit::history`). `cluster.rs` runs the same clients on three nodes.
 #![allow(clippy::disallowed_methods, reason = "the clients live in real time")]
 
 #[path = "histories/clients.rs"]
 mod clients;
+#[path = "histories/cluster.rs"]
+mod cluster;
 #[path = "histories/faults.rs"]
 mod faults;
 #[path = "histories/librdkafka.rs"]
 mod librdkafka;
 #[path = "histories/load.rs"]
 mod load;
+#[path = "histories/nodes.rs"]
+mod nodes;
 #[path = "histories/state.rs"]
 mod state;
 #[path = "histories/work.rs"]
@@ -52,24 +56,29 @@ async fn survive(durability: &str, seed: u64, time: Duration, python: Option<&Pa
     process.start().await;
     proxy.pass_to(process.address());
     let clients = Clients::new(proxy.address().to_string());
-    clients.create_topics().await;
+    clients.create_topics(1).await;
 
     let load = Load::start(&clients, seed, python);
     let done = Faults::new(seed).run(&mut process, &proxy, disk.as_ref(), time).await;
     load.finish().await;
     let seen = clients.read_everything().await;
+    println!("seed {seed}: {done:?}");
+    assert_no_anomaly(&clients, &seen, seed);
+    assert!([Fault::Kill, Fault::Pause, Fault::Cut].iter().all(|fault| done.contains_key(fault)), "{done:?}");
+}
 
+/// Checks the clients' history, and the records that the final read has `seen`.
+fn assert_no_anomaly(clients: &Clients, seen: &[Seen], seed: u64) {
     let history = clients.recorder.history();
     let count = |outcome| history.0.iter().filter(|operation| operation.outcome == outcome).count();
     let counts = [Outcome::Done, Outcome::Failed, Outcome::Unknown].map(count);
-    println!("seed {seed}: {done:?}; operations done, failed, unknown: {counts:?}");
+    println!("seed {seed}: operations done, failed, unknown: {counts:?}");
     let mut wrong = clients.recorder.complaints();
     wrong.extend(check(&history).iter().map(ToString::to_string));
-    wrong.extend(check_copies(&seen));
+    wrong.extend(check_copies(seen));
     assert!(wrong.is_empty(), "seed {seed}, {} findings:\n{}", wrong.len(), wrong[..wrong.len().min(20)].join("\n"));
     // A run in which nothing happened proves nothing.
     assert!(counts[0] > 200 && counts[1] > 0, "{counts:?}");
-    assert!([Fault::Kill, Fault::Pause, Fault::Cut].iter().all(|fault| done.contains_key(fault)), "{done:?}");
 }
 
 /// consume-counts: what was copied is there once for each record, and none was left out.

@@ -7,6 +7,7 @@
 //! [`eventually`] waits for what cannot be heard of otherwise. [`skipped`] names what a machine does not let a test do.
 //! [`on_terminal`] shows what a program prints where somebody looks.
 //! [`history`] writes down what clients do and finds what is wrong with it; [`Proxy`] cuts their connections.
+//! [`Network`] puts real processes into network namespaces and partitions them.
 //! [`Client`] speaks to any broker, one request at a time or several at once, in the version that the test names.
 
 #![allow(clippy::disallowed_methods, reason = "tests touch real files and processes")]
@@ -18,6 +19,7 @@ mod cluster;
 mod eventually;
 pub mod history;
 mod identity_provider;
+mod network;
 mod process;
 mod proxy;
 mod records;
@@ -33,6 +35,7 @@ pub use client::{Client, ClientError};
 pub use cluster::{ClusterBuilder, FIRST_CONTROLLER, Role, TestCluster};
 pub use eventually::eventually;
 pub use identity_provider::{AUDIENCE, ISSUER, IdentityProvider};
+pub use network::{Block, Host, Network};
 pub use process::{BrokerProcess, free_port};
 pub use proxy::Proxy;
 pub use records::{committed_values, produce_request, records_of, values_of};

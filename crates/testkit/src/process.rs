@@ -1,6 +1,6 @@
 //! A real process of the program under test: started, killed, started again on the same files.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::LazyLock;
@@ -10,6 +10,8 @@ use std::time::Duration;
 use runtime::Random;
 use tempfile::TempDir;
 use tokio::net::TcpStream;
+
+use crate::Host;
 
 /// How long a start may take before the test gives up.
 const START_PATIENCE: Duration = Duration::from_secs(60);
@@ -21,6 +23,9 @@ pub struct BrokerProcess {
     directory: TempDir,
     /// Name and port of each listener; that for clients who need no password comes first.
     listeners: Vec<(String, u16)>,
+    address: Ipv4Addr,
+    /// The argument for `nsenter`, if the process runs on a [`Host`].
+    namespace: Option<String>,
     keeps_log: bool,
     threads: Option<usize>,
     open_files: Option<usize>,
@@ -33,18 +38,35 @@ impl BrokerProcess {
         BrokerProcess::prepare_with(program, &["PLAINTEXT", "CONTROLLER"], set)
     }
 
-    /// The same with these listeners; `CONTROLLER` must be one of them.
+    /// The same with these listeners; `CONTROLLER` must be one of them, unless `set` names the voters.
     pub fn prepare_with(program: &Path, listeners: &[&str], set: &[(&str, &str)]) -> BrokerProcess {
+        let listeners = listeners.iter().map(|name| ((*name).to_owned(), free_port())).collect();
+        BrokerProcess::configure(program, Ipv4Addr::LOCALHOST, listeners, set)
+    }
+
+    /// Prepares a node that runs on a host of a private network. Clients use port 9092, and controllers port 9093.
+    pub fn prepare_on(program: &Path, host: &Host, set: &[(&str, &str)]) -> BrokerProcess {
+        let listeners = vec![("PLAINTEXT".to_owned(), 9092), ("CONTROLLER".to_owned(), 9093)];
+        let mut process = BrokerProcess::configure(program, host.address(), listeners, set);
+        process.namespace = Some(host.nsenter_argument());
+        process
+    }
+
+    fn configure(
+        program: &Path,
+        address: Ipv4Addr,
+        listeners: Vec<(String, u16)>,
+        set: &[(&str, &str)],
+    ) -> BrokerProcess {
         let directory = tempfile::tempdir().expect("a temporary directory can be made");
-        let listeners: Vec<(String, u16)> = listeners.iter().map(|name| ((*name).to_owned(), free_port())).collect();
-        let controller = port_of(&listeners, "CONTROLLER");
-        let places: Vec<String> = listeners.iter().map(|(name, port)| format!("{name}://127.0.0.1:{port}")).collect();
+        let controller = listeners.iter().find(|(name, _)| name == "CONTROLLER").map_or(0, |(_, port)| *port);
+        let places: Vec<String> = listeners.iter().map(|(name, port)| format!("{name}://{address}:{port}")).collect();
         let mut lines = vec![
             "process.roles=broker,controller".to_owned(),
             "node.id=1".to_owned(),
             format!("listeners={}", places.join(",")),
             "controller.listener.names=CONTROLLER".to_owned(),
-            format!("controller.quorum.voters=1@127.0.0.1:{controller}"),
+            format!("controller.quorum.voters=1@{address}:{controller}"),
             format!("log.dirs={}", directory.path().join("data").display()),
             "offsets.topic.num.partitions=3".to_owned(),
             "offsets.topic.replication.factor=1".to_owned(),
@@ -60,6 +82,8 @@ impl BrokerProcess {
             program: program.to_owned(),
             directory,
             listeners,
+            address,
+            namespace: None,
             keeps_log: false,
             threads: None,
             open_files: None,
@@ -121,12 +145,12 @@ impl BrokerProcess {
 
     /// Where clients connect.
     pub fn address(&self) -> SocketAddr {
-        SocketAddr::from(([127, 0, 0, 1], self.listeners[0].1))
+        SocketAddr::from((self.address, self.listeners[0].1))
     }
 
     /// Where the listener of this name is reached.
     pub fn address_of(&self, listener: &str) -> SocketAddr {
-        SocketAddr::from(([127, 0, 0, 1], port_of(&self.listeners, listener)))
+        SocketAddr::from((self.address, port_of(&self.listeners, listener)))
     }
 
     /// What it has logged so far.
@@ -185,6 +209,10 @@ impl BrokerProcess {
         if let Some(limit) = self.open_files {
             command = Command::new("sh");
             command.args(["-c", &format!("ulimit -n {limit} && exec \"$0\" \"$@\"")]).arg(&self.program);
+        }
+        if let Some(namespace) = &self.namespace {
+            let inner = std::mem::replace(&mut command, Command::new("nsenter"));
+            command.arg(namespace).arg(inner.get_program()).args(inner.get_args());
         }
         command.args(["serve", "--log", level]).arg(self.configuration()).env("VLTAVA_CLOCK", self.clock());
         command.envs(self.threads.map(|threads| ("TOKIO_WORKER_THREADS", threads.to_string())));

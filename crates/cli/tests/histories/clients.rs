@@ -87,8 +87,8 @@ impl Clients {
         Admin::new(AdminConfig::new(self.servers.as_str())).expect("a valid configuration")
     }
 
-    pub async fn create_topics(&self) {
-        let topics = [TOPIC, COPY].map(|name| NewTopic::new(name, PARTITIONS, 1));
+    pub async fn create_topics(&self, replication_factor: i16) {
+        let topics = [TOPIC, COPY].map(|name| NewTopic::new(name, PARTITIONS, replication_factor));
         let created = self.admin().create_topics(topics, Execution::Apply).await;
         created.into_values().for_each(|created| drop(created.expect("created")));
     }

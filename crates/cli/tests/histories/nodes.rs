@@ -1,0 +1,211 @@
+//! Three real nodes, each a broker and a controller on a host of its own: their roles, their logs and their replicas.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use batch::Batches;
+use testkit::{BrokerProcess, Client, Network, eventually};
+use wire::{DescribeQuorumRequest, FindCoordinatorRequest, MetadataRequest, Request, describe_quorum_request};
+
+use crate::clients::COPIERS;
+use crate::{PATIENCE, TOPIC};
+
+pub const NODES: usize = 3;
+/// Short enough that a fault of a few seconds causes fencing, an election and a smaller ISR.
+const SETTINGS: &[(&str, &str)] = &[
+    ("broker.session.timeout.ms", "2500"),
+    ("broker.heartbeat.interval.ms", "400"),
+    ("replica.lag.time.max.ms", "2000"),
+    ("replica.socket.timeout.ms", "3000"),
+    ("min.insync.replicas", "2"),
+    ("offsets.topic.replication.factor", "3"),
+    ("transaction.state.log.replication.factor", "3"),
+    ("transaction.state.log.min.isr", "2"),
+    ("log.segment.bytes", "1048576"),
+    ("group.initial.rebalance.delay.ms", "0"),
+];
+/// Log lines that no fault justifies.
+const FORBIDDEN_LINES: [&str; 3] = ["panicked", "truncated committed records", "this node stops"];
+/// After this time, the next node gets the request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The role that a fault is aimed at.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Target {
+    /// The leader of the first partition.
+    Leader,
+    /// A follower of that partition. It is not the active controller.
+    Follower,
+    GroupCoordinator,
+    TransactionCoordinator,
+    ActiveController,
+}
+
+/// The nodes. A node's index is its id minus one.
+pub struct Nodes {
+    pub processes: Vec<BrokerProcess>,
+    /// Holds one log file for each start of a node. It stays after the test.
+    logs: PathBuf,
+    starts: usize,
+}
+
+/// The base offset and the bytes of each batch of a replica.
+type Replica = Vec<(i64, Vec<u8>)>;
+
+impl Nodes {
+    pub async fn start(network: &Network, durability: &str, logs: PathBuf) -> Nodes {
+        // An earlier run may have left its logs.
+        let _ = std::fs::remove_dir_all(&logs);
+        std::fs::create_dir_all(&logs).expect("a directory can be created");
+        let hosts = || (1..).zip(network.hosts());
+        let voters: Vec<String> = hosts().map(|(id, host)| format!("{id}@{}:9093", host.address())).collect();
+        let voters = voters.join(",");
+        let processes = hosts().map(|(id, host): (i32, _)| {
+            let id = id.to_string();
+            let own = [("node.id", &*id), ("controller.quorum.voters", &voters), ("vltava.durability", durability)];
+            BrokerProcess::prepare_on(Path::new(env!("CARGO_BIN_EXE_vltava")), host, &[&own, SETTINGS].concat())
+        });
+        let mut nodes = Nodes { processes: processes.collect(), logs, starts: 0 };
+        for node in 0..NODES {
+            nodes.processes[node].format();
+            nodes.start_node(node).await;
+        }
+        nodes.wait_until_recovered().await;
+        nodes
+    }
+
+    pub async fn start_node(&mut self, node: usize) {
+        self.starts += 1;
+        let log = self.logs.join(format!("node-{}.{:04}.log", node + 1, self.starts));
+        self.processes[node].start_into(&log).await;
+    }
+
+    /// `bootstrap.servers`.
+    pub fn servers(&self) -> String {
+        self.processes.iter().map(|process| process.address().to_string()).collect::<Vec<_>>().join(",")
+    }
+
+    async fn request<R: Request>(&self, node: usize, version: i16, request: &R) -> Option<R::Response> {
+        let address = self.processes[node].address();
+        let exchange = async { Client::try_connect(address).await?.try_ask(version, request).await.ok() };
+        tokio::time::timeout(REQUEST_TIMEOUT, exchange).await.ok().flatten()
+    }
+
+    async fn metadata(&self, node: usize) -> Option<wire::MetadataResponse> {
+        self.request(node, 12, &MetadataRequest { topics: None, ..Default::default() }).await
+    }
+
+    /// Waits until every node reports that all brokers are unfenced and all ISRs are complete.
+    pub async fn wait_until_recovered(&self) {
+        let is_complete = |metadata: wire::MetadataResponse| {
+            let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
+            metadata.brokers.len() == NODES && partitions.all(|it| it.leader_id > 0 && it.isr_nodes.len() == NODES)
+        };
+        for node in 0..NODES {
+            let what = format!("node {} reports complete ISRs (logs in {})", node + 1, self.logs.display());
+            eventually(&what, async || self.metadata(node).await.is_some_and(is_complete)).await;
+        }
+    }
+
+    /// The index of the node that has this role now.
+    pub async fn find(&self, target: Target) -> usize {
+        let (mut node, mut found) = (0, None);
+        eventually(&format!("a node is the {target:?}"), async || {
+            node = (node + 1) % NODES;
+            found = self.id_of(target, node).await.filter(|&id| id > 0);
+            found.is_some()
+        })
+        .await;
+        found.expect("it was found") as usize - 1
+    }
+
+    async fn id_of(&self, target: Target, node: usize) -> Option<i32> {
+        let coordinator = async |key: &str, key_type| {
+            let request = FindCoordinatorRequest { key: key.into(), key_type, ..Default::default() };
+            self.request(node, 2, &request).await.filter(|it| it.error_code == 0).map(|it| it.node_id)
+        };
+        match target {
+            Target::Leader => self.leader(node).await,
+            Target::Follower => {
+                let others = [self.leader(node).await?, self.active_controller(node).await?];
+                (1..=NODES as i32).find(|id| !others.contains(id))
+            }
+            Target::GroupCoordinator => coordinator(COPIERS, 0).await,
+            Target::TransactionCoordinator => coordinator("writer-0", 1).await,
+            Target::ActiveController => self.active_controller(node).await,
+        }
+    }
+
+    async fn leader(&self, node: usize) -> Option<i32> {
+        let topic = self.metadata(node).await?.topics.into_iter().find(|it| it.name.as_deref() == Some(TOPIC))?;
+        topic.partitions.iter().find(|it| it.partition_index == 0).map(|it| it.leader_id)
+    }
+
+    async fn active_controller(&self, node: usize) -> Option<i32> {
+        let topic = describe_quorum_request::Topic {
+            topic_name: types::CLUSTER_METADATA.into(),
+            partitions: vec![Default::default()],
+            ..Default::default()
+        };
+        let request = DescribeQuorumRequest { topics: vec![topic], ..Default::default() };
+        let response = self.request(node, 0, &request).await?;
+        response.topics.first()?.partitions.first().filter(|it| it.error_code == 0).map(|it| it.leader_id)
+    }
+
+    /// Waits until the replicas of each partition have the same batches on disk, byte for byte. This includes the
+    /// internal topics and the metadata log. Returns the differences that remain.
+    pub async fn compare_replicas(&self) -> Vec<String> {
+        let began = Instant::now();
+        loop {
+            let nodes: Vec<_> = self.processes.iter().map(|process| replicas_in(&process.data())).collect();
+            let partitions: BTreeSet<&String> = nodes.iter().flat_map(BTreeMap::keys).collect();
+            assert!(nodes[0].get(&format!("{TOPIC}-0")).is_some_and(|it| !it.is_empty()), "no batch was read");
+            let differences: Vec<String> = partitions.into_iter().filter_map(|name| difference(name, &nodes)).collect();
+            if differences.is_empty() || began.elapsed() > PATIENCE {
+                return differences;
+            }
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    }
+
+    /// The log lines that show a bug.
+    pub fn forbidden_lines(&self) -> Vec<String> {
+        let mut found = Vec::new();
+        for path in entries(&self.logs) {
+            let log = std::fs::read_to_string(&path).expect("a log can be read");
+            let lines = log.lines().filter(|line| FORBIDDEN_LINES.iter().any(|text| line.contains(text)));
+            found.extend(lines.map(|line| format!("{}: {line}", path.display())));
+        }
+        found
+    }
+}
+
+fn difference(partition: &str, nodes: &[BTreeMap<String, Replica>]) -> Option<String> {
+    let batch = |node: usize, index: usize| nodes[node].get(partition)?.get(index);
+    let longest = nodes.iter().filter_map(|node| node.get(partition)).map(Vec::len).max()?;
+    let index = (0..longest).find(|&index| (1..NODES).any(|node| batch(node, index) != batch(0, index)))?;
+    let offsets: Vec<Option<i64>> = (0..NODES).map(|node| batch(node, index).map(|(offset, _)| *offset)).collect();
+    Some(format!("the replicas of {partition} differ in batch {index}, whose base offsets are {offsets:?}"))
+}
+
+fn replicas_in(data: &Path) -> BTreeMap<String, Replica> {
+    let name = |path: &Path| path.file_name().expect("it has a name").to_string_lossy().into_owned();
+    entries(data).iter().filter(|path| path.is_dir()).map(|path| (name(path), batches_in(path))).collect()
+}
+
+/// The batches of a partition directory. A segment's zero padding is left out.
+fn batches_in(directory: &Path) -> Replica {
+    let mut batches = Vec::new();
+    for path in entries(directory).iter().filter(|path| path.extension().is_some_and(|ending| ending == "log")) {
+        let segment = std::fs::read(path).unwrap_or_default();
+        let complete = Batches::new(&segment).map_while(Result::ok);
+        batches.extend(complete.map(|batch| (batch.base_offset(), batch.bytes().to_vec())));
+    }
+    batches
+}
+
+fn entries(directory: &Path) -> BTreeSet<PathBuf> {
+    let entries = std::fs::read_dir(directory).expect("a directory can be listed");
+    entries.map(|entry| entry.expect("an entry").path()).collect()
+}
