@@ -10,12 +10,16 @@
 mod administration;
 mod batches;
 mod bystander;
+mod controller;
 mod encrypted;
 mod frames;
 mod groups;
+mod leaders;
 mod logins;
+mod mock_leader;
 mod packed;
 mod peers;
+mod quorum;
 mod repeated;
 mod settings;
 mod stage;
@@ -37,8 +41,8 @@ const TABLE: &[&[Row]] = &[
     administration::ROWS,
     logins::ROWS,
 ];
-/// These need certificates, tokens and files that the test has made.
-const OWN: &[&[Row]] = &[encrypted::ROWS, tokens::ROWS, settings::ROWS];
+/// These need certificates, tokens, files and listeners that the test has made, or depend on the epochs of a new node.
+const OWN: &[&[Row]] = &[encrypted::ROWS, tokens::ROWS, settings::ROWS, controller::ROWS, quorum::ROWS];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whatever_comes_is_answered_as_it_deserves_and_nobody_else_notices() {

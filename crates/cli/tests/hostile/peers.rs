@@ -5,29 +5,28 @@ use types::{Str, Uuid};
 use wire::fetch_request::{Partition, ReplicaState, Topic};
 use wire::write_txn_markers_request::{self as markers, Marker};
 use wire::{
-    AddRaftVoterRequest, BeginQuorumEpochRequest, BrokerRegistrationRequest, DeleteRecordsRequest,
-    EndQuorumEpochRequest, FetchRequest, FetchSnapshotRequest, MetadataRequest, OffsetForLeaderEpochRequest,
-    RemoveRaftVoterRequest, Request, UpdateRaftVoterRequest, VoteRequest, WriteTxnMarkersRequest,
+    AddRaftVoterRequest, BrokerRegistrationRequest, DeleteRecordsRequest, FetchRequest, MetadataRequest,
+    OffsetForLeaderEpochRequest, RemoveRaftVoterRequest, UpdateRaftVoterRequest, WriteTxnMarkersRequest,
     delete_records_request as records, metadata_request as metadata, offset_for_leader_epoch_request as epochs,
 };
 
 use crate::batches::good;
+use crate::quorum::{self, NODE, distinct, send};
 use crate::stage::{Row, Stage, TOPIC, UNPACKED, ask, frame, reaction, row};
 
-/// The node that the rows are played against.
-const NODE: i32 = 1;
 /// Who says that he is this replica may read what is not committed yet, as far as his rights go.
 const DEBUGGING: i32 = -2;
 const ANOTHER_CLUSTER: &str = "another-cluster";
 
-/// What a controller answers to these requests of a node that belongs to another cluster.
+/// Sends these requests to the controller with another cluster's id.
 macro_rules! from_another_cluster {
-    ($it:expr, $($request:ident),*) => {
-        vec![$({
-            // Some name it always, and some need not.
-            let request = $request { cluster_id: Str::from(ANOTHER_CLUSTER).into(), ..Default::default() };
-            of_node($it, &request, |answer| answer.error_code).await
-        }),*]
+    ($it:expr, $($request:expr),*) => {
+        distinct([$({
+            let mut request = $request;
+            // The field is optional in some requests.
+            request.cluster_id = Str::from(ANOTHER_CLUSTER).into();
+            send(&mut $it.connect_controller().await, &request).await
+        }),*])
     };
 }
 
@@ -38,6 +37,14 @@ pub const ROWS: &[Row] = &[
     }),
     row!("a fetch of a replica that the partition does not have", "NOT_LEADER_OR_FOLLOWER", async |it: &Stage| {
         fetch(&mut it.connect().await, FetchRequest { replica_id: 77, ..at(0) }).await
+    }),
+    row!("a non-replica's fetch in the current leader epoch", "UNKNOWN_LEADER_EPOCH", async |it: &Stage| {
+        let mut request = FetchRequest { replica_id: 77, ..at(0) };
+        request.topics[0].partitions[0].current_leader_epoch = 0;
+        fetch(&mut it.connect().await, request).await
+    }),
+    row!("a follower's fetch in a session that does not exist", "FETCH_SESSION_ID_NOT_FOUND", async |it: &Stage| {
+        fetch(&mut it.connect().await, FetchRequest { replica_id: 77, session_id: 77, session_epoch: 5, ..at(0) }).await
     }),
     row!("a follower's fetch in an epoch that it never had", "NOT_LEADER_OR_FOLLOWER", async |it: &Stage| {
         let mut client = it.connect().await;
@@ -142,30 +149,29 @@ pub const ROWS: &[Row] = &[
     row!("a fetch that belongs to another cluster", "NONE", async |it: &Stage| {
         fetch_by(&mut it.connect().await, 12, FetchRequest { cluster_id: Some(ANOTHER_CLUSTER.into()), ..at(0) }).await
     }),
-    row!("nodes of another cluster", "closed", kafka("INCONSISTENT_CLUSTER_ID"), async |it: &Stage| {
-        let mut seen = from_another_cluster!(
+    row!("nodes of another cluster", "INCONSISTENT_CLUSTER_ID", async |it: &Stage| {
+        from_another_cluster!(
             it,
-            VoteRequest,
-            BeginQuorumEpochRequest,
-            EndQuorumEpochRequest,
-            FetchSnapshotRequest,
-            AddRaftVoterRequest,
-            RemoveRaftVoterRequest,
-            UpdateRaftVoterRequest,
-            BrokerRegistrationRequest
-        );
-        seen.dedup();
-        seen.join(", ")
+            quorum::vote(99),
+            quorum::begin_epoch(77, 99),
+            quorum::end_epoch(77, 99),
+            quorum::fetch(1, 0),
+            quorum::fetch_snapshot(1),
+            AddRaftVoterRequest::default(),
+            RemoveRaftVoterRequest::default(),
+            UpdateRaftVoterRequest::default(),
+            BrokerRegistrationRequest::default()
+        )
     }),
-    row!("Vote", "closed", kafka("answered"), async |it: &Stage| of_quorum(it, 52, 0, &[0, 1, 0]).await),
-    row!("BeginQuorumEpoch", "closed", kafka("answered"), async |it: &Stage| of_quorum(
+    row!("Vote", "answered", async |it: &Stage| of_quorum(it, 52, 0, &[0, 1, 0]).await),
+    row!("BeginQuorumEpoch", "answered", async |it: &Stage| of_quorum(
         it,
         53,
         1,
         &[0, 0xff, 0xff, 0xff, 0xff, 1, 1, 0]
     )
     .await),
-    row!("what only nodes say to controllers", "closed", kafka("answered, closed"), async |it: &Stage| {
+    row!("what only nodes say to controllers", "answered, closed", async |it: &Stage| {
         let mut seen = Vec::new();
         // EndQuorumEpoch, AlterPartition, FetchSnapshot, BrokerRegistration, BrokerHeartbeat, AllocateProducerIds, AddRaftVoter.
         for key in [54, 56, 59, 62, 63, 67, 80] {
@@ -175,13 +181,7 @@ pub const ROWS: &[Row] = &[
         seen.dedup();
         seen.join(", ")
     }),
-    row!("Envelope with nothing in it", "closed", kafka("answered"), async |it: &Stage| of_quorum(
-        it,
-        58,
-        0,
-        &[1, 0, 1, 0]
-    )
-    .await),
+    row!("Envelope with nothing in it", "answered", async |it: &Stage| of_quorum(it, 58, 0, &[1, 0, 1, 0]).await),
 ];
 
 /// Reads one partition from an offset, in version 11.
@@ -211,7 +211,7 @@ async fn end_of(it: &Stage, leader_epoch: i32, current_leader_epoch: i32) -> Str
 }
 
 /// The id of a topic.
-async fn id_of(client: &mut Client, topic: &str) -> Uuid {
+pub async fn id_of(client: &mut Client, topic: &str) -> Uuid {
     let topic = metadata::Topic { name: Some(topic.into()), ..Default::default() };
     client.ask(12, &MetadataRequest { topics: Some(vec![topic]), ..Default::default() }).await.topics[0].topic_id
 }
@@ -229,11 +229,6 @@ async fn mark(client: &mut Client, producer_epoch: i16) -> String {
 async fn write(client: &mut Client, version: i16, marker: Marker) -> String {
     let request = WriteTxnMarkersRequest { markers: vec![marker], ..Default::default() };
     ask(client, version, &request, |answer| answer.markers[0].topics[0].partitions[0].error_code).await
-}
-
-/// What a controller answers to a node.
-async fn of_node<R: Request>(it: &Stage, request: &R, find: impl Fn(&R::Response) -> i16) -> String {
-    ask(&mut it.connect_controller().await, *R::API.stable_versions().end(), request, find).await
 }
 
 async fn of_quorum(it: &Stage, key: i16, version: i16, body: &[u8]) -> String {

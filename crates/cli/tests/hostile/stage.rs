@@ -37,6 +37,8 @@ const MEMORY: u64 = 2 * REQUEST_MEMORY + (256 << 20);
 /// Nobody waits longer for an answer, or for the end of a connection.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
+const PROTOCOLS: &str = "PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT,SSL:SSL,SASL_SSL:SASL_SSL,\
+    CONTROLLER:PLAINTEXT,CONTROLLER_SASL:SASL_PLAINTEXT";
 const USERS: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required user_alice=\"alice-secret\";";
 
 /// What stands in a file that the node's own configuration may look into, and that no request may bring to light.
@@ -119,6 +121,7 @@ struct Own {
     key: SigningKey,
     encrypted: SocketAddr,
     for_tokens: SocketAddr,
+    controller_sasl: SocketAddr,
     files: TempDir,
 }
 
@@ -192,6 +195,9 @@ impl Stage {
             ("super.users", "User:ANONYMOUS"),
             ("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256"),
             ("listener.name.sasl_plaintext.plain.sasl.jaas.config", USERS),
+            ("controller.listener.names", "CONTROLLER,CONTROLLER_SASL"),
+            ("listener.security.protocol.map", PROTOCOLS),
+            ("listener.name.controller_sasl.plain.sasl.jaas.config", USERS),
             ("listener.name.sasl_ssl.sasl.enabled.mechanisms", "OAUTHBEARER,SCRAM-SHA-256"),
             ("sasl.oauthbearer.jwks.endpoint.url", &keys),
             ("sasl.oauthbearer.expected.issuer", ISSUER),
@@ -217,12 +223,13 @@ impl Stage {
             ("vltava.request.memory.bytes", &memory),
         ];
         let program = Path::new(env!("CARGO_BIN_EXE_vltava"));
-        let listeners = ["PLAINTEXT", "SASL_PLAINTEXT", "CONTROLLER", "SSL", "SASL_SSL"];
+        let listeners = ["PLAINTEXT", "SASL_PLAINTEXT", "CONTROLLER", "SSL", "SASL_SSL", "CONTROLLER_SASL"];
         let mut process = BrokerProcess::prepare_with(program, &listeners, &set).keeping_log();
         process.format();
         process.start().await;
-        let [plain, sasl, controller, encrypted, for_tokens] = listeners.map(|name| process.address_of(name));
-        let own = Some(Own { authority, key, encrypted, for_tokens, files });
+        let [plain, sasl, controller, encrypted, for_tokens, controller_sasl] =
+            listeners.map(|name| process.address_of(name));
+        let own = Some(Own { authority, key, encrypted, for_tokens, controller_sasl, files });
         Stage { process: Some(process), plain, sasl, controller, own }
     }
 
@@ -281,6 +288,11 @@ impl Stage {
     /// A connection to the controller.
     pub async fn connect_controller(&self) -> Client {
         Client::connect(self.controller).await
+    }
+
+    /// A connection to the controller that needs a password.
+    pub async fn connect_controller_sasl(&self) -> Client {
+        Client::connect(self.own().controller_sasl).await
     }
 
     /// Where no password is needed.
