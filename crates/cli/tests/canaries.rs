@@ -22,6 +22,9 @@ type Canary = (&'static str, &'static str, &'static str, &'static str);
 /// The seeds that every run of the tests has.
 const SIMULATION: &str = "simulation::clients_see_what_they_were_promised";
 
+/// The same for whole clusters.
+const CLUSTER: &str = "simulation::cluster_keeps_its_invariants_under_faults";
+
 /// Coordinators that lose their power, also inside the recovery.
 const COORDINATORS: &str = "coordinator::crash_tests";
 
@@ -31,7 +34,10 @@ fn proof(&(_, package, target, tests): &Canary) -> Option<&'static str> {
         ("storage", "lib", "log::crash_tests" | "log::tests::padding")
         | ("broker", "lib", COORDINATORS)
         | ("testkit", "power_cuts", _) => Some("power cuts"),
-        ("broker", "lib", SIMULATION) | ("quorum", "simulation", _) => Some("simulation"),
+        ("quorum", "simulation", _) => Some("simulation"),
+        ("broker", "lib", _) if tests.starts_with("simulation::") => Some("simulation"),
+        // This bug needs a thread switch inside the publisher's step, which the simulation does not make.
+        ("broker", "lib", _) if tests.starts_with("coordinator::tests::deposed") => Some("a directed test"),
         ("vltava", "histories", _) => Some("histories"),
         _ => None,
     }
@@ -72,6 +78,23 @@ const CANARIES: &[Canary] = &[
     ("commit-answered-before-its-record", "broker", "lib", SIMULATION),
     ("commit-answered-before-its-record", "broker", "lib", COORDINATORS),
     ("metadata-not-synced", "broker", "lib", SIMULATION),
+    // A simulated cluster, in directed scenarios and under random faults.
+    ("wait-ignores-term", "broker", "lib", "simulation::scenarios::deposed_leader"),
+    ("removed-replica-keeps-leading", "broker", "lib", "simulation::scenarios::replica_that_is_reassigned"),
+    ("queue-outlives-leadership", "broker", "lib", "simulation::scenarios::queued_batch"),
+    ("fetched-batch-ignores-role", "broker", "lib", "simulation::scenarios::new_leader_drops"),
+    ("empty-epoch-unknown", "broker", "lib", "simulation::scenarios::leader_without_records"),
+    ("old-image-published", "broker", "lib", "simulation::scenarios::restarted_broker"),
+    ("lost-log-counts-as-clean", "broker", "lib", "simulation::scenarios::broker_that_lost"),
+    ("forwarded-requests-share-permissions", "broker", "lib", "simulation::scenarios::forwarded_request"),
+    ("hint-elects-uncleanly", "broker", "lib", "simulation::scenarios::false_suspicion"),
+    ("no-fsync-at-isr-shrink", "broker", "lib", "simulation::scenarios::last_replica"),
+    ("follower-skips-fsync", "broker", "lib", "simulation::scenarios::synced_records"),
+    ("proposed-follower-not-awaited", "broker", "lib", "simulation::scenarios::high_watermark_waits"),
+    ("follower-joins-isr-early", "broker", "lib", "simulation::scenarios::follower_joins"),
+    ("deposed-coordinator-uses-new-epoch", "broker", "lib", "coordinator::tests::deposed_coordinator"),
+    ("old-image-published", "broker", "lib", CLUSTER),
+    ("follower-skips-fsync", "broker", "lib", CLUSTER),
     // The node: power cuts in the test's process, and what clients see of a real one.
     ("acknowledged-before-sync", "testkit", "power_cuts", ""),
     ("commit-answered-before-its-record", "testkit", "power_cuts", ""),

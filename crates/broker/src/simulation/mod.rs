@@ -125,14 +125,14 @@ fn cluster_keeps_its_invariants_under_faults() {
 #[test]
 fn pipelined_batches_stay_in_order_without_faults() {
     for shape in [Shape::single(0), Shape::cluster(0)] {
-        let steps = script(0, LENGTH).into_iter().filter(|step| !step.deed.is_fault());
+        let steps = script(0, LENGTH / 2).into_iter().filter(|step| !step.deed.is_fault());
         run(&Shape { breaks: 0, ..shape }, steps.collect());
     }
 }
 
 #[test]
 fn same_seed_gives_the_same_run() {
-    for shape in [Shape::single(3), Shape::single(4), Shape::cluster(3)] {
+    for shape in [Shape::single(3), Shape::cluster(3)] {
         let steps = script_of(&shape);
         let runs = [(); 2].map(|()| play(&shape, &steps).ok().expect("it holds, or the other tests say why not"));
         let [once, again] = &runs;

@@ -11,8 +11,8 @@ use metadata::image::Partition as Registration;
 use runtime::Random;
 use types::{ErrorCode, NodeId};
 use wire::{
-    CreateAclsRequest, ElectLeadersRequest, OffsetForLeaderEpochRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
-    create_acls_request, offset_for_leader_epoch_request,
+    CreateAclsRequest, ElectLeadersRequest, FetchRequest, OffsetForLeaderEpochRequest, SaslAuthenticateRequest,
+    SaslHandshakeRequest, create_acls_request, fetch_request, offset_for_leader_epoch_request,
 };
 
 use super::clients::reader::{self, What};
@@ -119,6 +119,8 @@ impl World {
     /// Keeps a follower from fetching until it has left the ISR. It stays unfenced.
     fn drop_from_isr(&mut self, follower: NodeId, value: &str) {
         self.network.cut(follower, A, Duration::from_millis(FOREVER_MS));
+        // The leader may still answer a parked fetch with this record.
+        self.write(A, "first");
         self.write(A, value);
         assert!(!self.registration().isr.contains(&follower));
     }
@@ -280,7 +282,7 @@ fn false_suspicion_causes_no_unclean_election() {
     assert!(world.registration().leader_epoch > epoch, "the hint fences the leader");
     world.network.heal();
     world.settle();
-    assert_eq!(world.values(), ["only on the leader"]);
+    assert_eq!(world.values(), ["first", "only on the leader"]);
 }
 
 #[test]
@@ -326,14 +328,46 @@ fn follower_joins_the_isr_only_with_all_committed_records() {
 #[test]
 fn high_watermark_waits_for_a_follower_whose_addition_is_pending() {
     let mut world = cluster(&shape(1), &[A, B], &[]);
-    world.drop_from_isr(B, "first");
+    world.drop_from_isr(B, "second");
     world.network.heal();
     // The controller adds the follower, and the leader does not learn of it.
     world.network.cut(1, A, Duration::from_millis(3_000));
     world.wait_for("P11: the follower does not join", WAIT_MS, |world| world.registration().isr.contains(&B));
     world.network.cut(A, B, Duration::from_millis(1_000));
-    let response = world.begin(world.send(A, "second"));
+    let response = world.begin(world.send(A, "third"));
     world.run_for(500);
     assert_eq!(*response.lock(), None, "P1: acknowledged without a member of the ISR");
     assert_eq!(world.finish(&response), Some(ErrorCode::None));
+}
+
+#[test]
+fn follower_rejects_a_consumer_fetch_in_every_version() {
+    let mut world = cluster(&shape(1), &[A, B], &[]);
+    let (network, topic_id) = (world.network.clone(), world.replica(B).unwrap().topic_id());
+    world.complete(async move {
+        let mut connection = Connection::open(&network, B, "consumer", Random::seeded(0)).unwrap();
+        for version in wire::ApiKey::Fetch.stable_versions() {
+            let mut topic = fetch_request::Topic { partitions: vec![Default::default()], ..Default::default() };
+            match version {
+                ..13 => topic.topic = TOPIC.into(),
+                _ => topic.topic_id = topic_id,
+            }
+            let request = FetchRequest { topics: vec![topic], ..Default::default() };
+            let response = connection.ask(version, &request).await.unwrap();
+            let rejected = &response.responses[0].partitions[0];
+            assert_eq!(code(rejected.error_code), ErrorCode::NotLeaderOrFollower, "version {version}");
+            assert_eq!(rejected.current_leader.leader_id, if version < 12 { -1 } else { A }, "version {version}");
+        }
+    });
+}
+
+#[test]
+fn follower_of_an_idle_partition_rejoins_the_isr_after_a_false_suspicion() {
+    let mut world = cluster(&shape(1), &[A, B, C], &[]);
+    world.run_for(10_000);
+    let partition_epoch = world.registration().partition_epoch;
+    world.suspect(C);
+    world.run_for(10);
+    world.settle();
+    assert_eq!(world.registration().partition_epoch, partition_epoch + 2, "the follower leaves and joins");
 }

@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::executor::Owner;
+use super::history::violated;
 use super::network::{End, Network, Outbound};
 use crate::lifecycle::process::Listeners;
 use crate::node::Node;
@@ -178,7 +179,7 @@ fn send(answer: Answer, outbound: &Outbound) -> bool {
         Answer::Send(segments) => (segments, true),
         Answer::Last(segments) => (segments, false),
         Answer::Nothing => return true,
-        Answer::Close => return false,
+        Answer::Close => violated("S4: a node closed a connection after a valid request".to_owned()),
         Answer::Pause(answer, _) => return send(*answer, outbound),
     };
     let mut frame = BytesMut::new();

@@ -80,8 +80,9 @@ pub(super) struct History {
     deleted: BTreeMap<Place, Offset>,
 }
 
-/// Something does not hold. It goes up to whoever runs the script, without a word on the way.
+/// Something does not hold. It goes up to whoever runs the script.
 pub(super) fn violated(what: String) -> ! {
+    eprintln!("{what}");
     std::panic::resume_unwind(Box::new(what))
 }
 

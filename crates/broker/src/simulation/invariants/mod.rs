@@ -20,6 +20,8 @@
 //! | P8 | a leader epoch has one leader, which appends only batches of that epoch |
 //! | P11 | without faults all replicas join the ISR and reach the leader's log end |
 //! | D2 | with `vltava.durability=synced`, a follower acknowledges only what it has fsynced |
+//!
+//! S4 fails when a node ends by itself, or closes a connection because it cannot respond.
 
 mod committed;
 mod quorum;

@@ -142,6 +142,12 @@ impl Replicas {
             let Some(replica) = replica.filter(|it| follower.log_end >= 0 && it.leader_epoch() == now.epoch) else {
                 continue;
             };
+            // The controller may have removed a restarted follower in a change that the leader has not seen yet.
+            let registered =
+                node.and_then(|it| it.cluster.image().partition(partition.topic_name(), partition.number()).cloned());
+            if registered.is_none_or(|it| it.partition_epoch > now.partition_epoch) {
+                continue;
+            }
             let is_proposed = leader.pending_change().is_some_and(|it| it.isr.iter().any(|member| member.0 == id));
             let (is_member, end) = (is_proposed || leader.in_sync().contains(&id), replica.log_end());
             if is_member && end < now.committed {
