@@ -395,7 +395,7 @@ def journey(kinds, signals, java):
                 travel.go_on(name)
                 travel.check(f"{name}, as left")
                 if number + 1 < len(kinds):
-                    # After a kill Apache Kafka may skip the markers of a decided transaction, whoever wrote the files (docs/moving.md).
+                    # After a kill Apache Kafka may skip the markers of a decided transaction, whoever wrote the files (docs/migration.md).
                     if (ends_with, kinds[number + 1]) != (signal.SIGKILL, "kafka"):
                         travel.decide_transactions()
                 else:
