@@ -62,8 +62,10 @@ impl Describe {
         report.line(format!("cluster {}", cluster.cluster_id));
         let mut table = Table::new(&["NODE", "ADDRESS", "RACK", "STATE"]);
         let mut nodes = Vec::new();
+        // Brokers name an arbitrary broker as the controller, because each of them forwards requests.
+        let controller = cluster.controller.filter(|_| admin.is_for_controllers() || cluster.nodes.len() == 1);
         for it in cluster.nodes {
-            let role = match (it.is_fenced, cluster.controller == Some(it.node.id)) {
+            let role = match (it.is_fenced, controller == Some(it.node.id)) {
                 (true, _) => "fenced",
                 (_, true) => "controller",
                 _ => "alive",

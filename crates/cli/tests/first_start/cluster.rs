@@ -135,6 +135,11 @@ async fn a_second_run_reuses_the_data_and_no_node_outlives_the_command() {
         let json = ask(port + 1, &[verb, &["--json"]].concat(), "");
         assert_eq!(serde_json::from_str::<Value>(&json).expect("JSON")["errors"], Value::Array(Vec::new()), "{json}");
     }
+    assert_eq!(
+        ask(port, &["cluster", "describe"], "").matches("alive").count(),
+        3,
+        "no broker is called the controller"
+    );
     let mut metrics = TcpStream::connect(("127.0.0.1", port + 552 + 2)).expect("the metrics port of node 3");
     std::io::Write::write_all(&mut metrics, b"GET /metrics HTTP/1.1\r\nConnection: close\r\n\r\n").expect("sent");
     let mut status = [0; 12];
