@@ -3,6 +3,7 @@
 use security::{Operation, PatternType, Permission, ResourceType};
 use testkit::{Authority, Client, ClusterBuilder, FIRST_CONTROLLER, TestCluster, eventually, produce_request};
 use types::ErrorCode;
+use vltava_client::{Acl, Admin, AdminConfig, Execution, Granted, NewTopic, ScramChange, ScramMechanism};
 use wire::{
     AllocateProducerIdsRequest, BrokerHeartbeatRequest, CreateAclsRequest, EnvelopeRequest, create_acls_request,
 };
@@ -113,4 +114,49 @@ async fn requests_between_nodes_need_cluster_action() {
         alice.ask(3, &wire::AlterPartitionRequest::default()).await.error_code,
     ];
     assert_eq!(codes.map(ErrorCode::from_code), [ErrorCode::ClusterAuthorizationFailed; 7]);
+}
+
+#[tokio::test]
+async fn a_broker_joins_by_an_acl_and_replicates_with_scram() {
+    let scram = "org.apache.kafka.common.security.scram.ScramLoginModule required username=\"bob\" password=\"scram\";";
+    let as_bob = node_login("node-secret").replace("\"node\" password=\"node-", "\"bob\" password=\"bob-");
+    let mut cluster = secured(brokers(2), "SASL_PLAINTEXT", &Authority::default())
+        .set("listener.name.replication.sasl.enabled.mechanisms", "SCRAM-SHA-256")
+        .set("listener.name.replication.scram-sha-256.sasl.jaas.config", scram)
+        .set("sasl.mechanism.inter.broker.protocol", "SCRAM-SHA-256")
+        .set_for(2, "listener.name.controller.plain.sasl.jaas.config", &as_bob)
+        .format()
+        .await;
+    cluster.begin_start(2);
+    cluster.start(&[FIRST_CONTROLLER, 1]).await;
+    let (servers, login) = (cluster.bootstrap_servers(), node_login("node-secret"));
+    let (config, _) = AdminConfig::from_properties([
+        ("bootstrap.servers", servers.as_str()),
+        ("security.protocol", "SASL_PLAINTEXT"),
+        ("sasl.mechanism", "PLAIN"),
+        ("sasl.jaas.config", login.as_str()),
+    ])
+    .expect("valid keys");
+    let admin = Admin::new(config).expect("valid");
+    let credential = ScramChange::Set { mechanism: ScramMechanism::Sha256, password: "scram".into(), iterations: None };
+    assert_eq!(admin.alter_scram_credentials([("bob".to_owned(), credential)]).await["bob"], Ok(()));
+    assert_eq!(admin.describe_cluster(true).await.expect("described").nodes.len(), 1, "broker 2 may not register yet");
+
+    let acl = Acl {
+        kind: ResourceType::Cluster,
+        pattern: PatternType::Literal,
+        name: "kafka-cluster".into(),
+        principal: "User:bob".into(),
+        host: "*".into(),
+        operation: Granted::One(Operation::ClusterAction),
+        permission: Permission::Allow,
+    };
+    assert_eq!(admin.create_acls([acl.clone()]).await[&acl], Ok(()));
+    cluster.finish_start(2).await.expect("ClusterAction is enough to join");
+    let topic = NewTopic::assigned("t", [(0, vec![1, 2])].into());
+    admin.create_topics([topic], Execution::Apply).await["t"].as_ref().expect("created");
+    let (mut client, request) = (Client::login(cluster.address(1), "admin").await, produce_request("t", 0, &["a"]));
+    let is_written = async || client.ask(PRODUCE, &request).await.responses[0].partition_responses[0].error_code == 0;
+    eventually("the leader acknowledges", is_written).await;
+    assert_eq!(stored(&cluster, 2, "t"), ["a"]);
 }
