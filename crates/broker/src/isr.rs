@@ -8,6 +8,7 @@ use std::time::Duration;
 use metadata::controller::{AlterPartition, AlterPartitionTopic, IsrMember, NewPartitionState, PartitionState};
 use metadata::image::LeaderRecoveryState;
 use metadata::{Answer, Command};
+use observe::Seldom;
 use replication::{IsrChange, IsrReason};
 use runtime::Clock;
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -88,9 +89,21 @@ impl IsrManager {
     /// Sends one request. The changes that must be sent again stay in `changes`. Returns false if any change failed.
     async fn send(&self, changes: &mut Changes) -> bool {
         let command = Command::AlterPartition(self.command(changes));
-        let Ok(Answer::AlterPartition(Ok(topics))) = self.controller.ask(command).await else {
-            self.metrics.failed_isr_updates.add(changes.len() as u64);
-            return false;
+        let result = self.controller.ask(command).await.and_then(|answer| match answer {
+            Answer::AlterPartition(result) => result.map_err(|refusal| refusal.code),
+            _ => Err(ErrorCode::UnknownServerError),
+        });
+        let topics = match result {
+            Ok(topics) => topics,
+            Err(code) => {
+                self.metrics.failed_isr_updates.add(changes.len() as u64);
+                static LINE: Seldom = Seldom::new();
+                LINE.say(
+                    self.clock.monotonic(),
+                    |left_out| tracing::warn!(%code, left_out, "AlterPartition failed; retrying"),
+                );
+                return false;
+            }
         };
         let (asked, mut accepted) = (changes.len(), 0);
         for topic in topics {

@@ -224,6 +224,16 @@ fn replicas_in_a_failed_directory_leave_the_in_sync_set() {
     assert_eq!(cluster.told("t", 1), "leader 2 isr [2] elr []");
     assert_eq!(cluster.image().broker(1).expect("registered").log_dirs, [directory(1, 0)]);
     assert!(cluster.wrote(Command::BrokerHeartbeat(failed)).1.is_empty(), "said again, nothing is written again");
+
+    // The replica can still be caught up, but its leader cannot bring it back.
+    use metadata::controller::{AlterPartition, AlterPartitionTopic, IsrMember, NewPartitionState};
+    let (leader_epoch, partition_epoch) =
+        (cluster.partition("t", 1).leader_epoch, cluster.partition("t", 1).partition_epoch);
+    let isr = [2, 1].map(|broker_id| IsrMember { broker_id, broker_epoch: -1 }).to_vec();
+    let state = NewPartitionState { partition: 1, leader_epoch, partition_epoch, isr, leader_recovery_state: 0 };
+    let topics = vec![AlterPartitionTopic { topic_id: id, partitions: vec![state] }];
+    cluster.ask(Command::AlterPartition(AlterPartition { broker_id: 2, broker_epoch: cluster.epoch(2), topics }));
+    assert_eq!(cluster.told("t", 1), "leader 2 isr [2] elr []");
 }
 
 #[test]

@@ -22,6 +22,8 @@ const FIRST_PAUSE: Duration = Duration::from_millis(50);
 /// That pause at the most.
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
+/// How often the pause doubles while the ISR is below `min.insync.replicas`.
+const MAX_DOUBLINGS_BELOW_MIN_ISR: u32 = 2;
 /// An fsync that takes this long counts as failed.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Bytes read at once while loading.
@@ -236,17 +238,22 @@ impl<L: Hosted> Host<L> {
 
     /// Tells the ledger something that nobody waits for; one that is being loaded, or pauses, hears it afterwards.
     pub(super) fn tell(self: &Arc<Host<L>>, command: L::Command) {
+        // A coordinator that is gone has nothing to hear.
+        let _ = self.try_tell(command);
+    }
+
+    /// The same, with the error of a coordinator that cannot take the command now.
+    pub(super) fn try_tell(self: &Arc<Host<L>>, command: L::Command) -> Result<(), ErrorCode> {
         {
             let mut state = self.state.lock();
             if matches!(state.phase, Phase::Loading | Phase::Pausing(_)) {
                 if state.told_meanwhile.len() < MOST_TOLD {
                     state.told_meanwhile.push(command);
                 }
-                return;
+                return Ok(());
             }
         }
-        // A coordinator that is gone has nothing to hear.
-        let _ = self.ask(command);
+        self.ask(command).map(|_| ())
     }
 
     /// Lets time pass; says when it wants to be called again.
@@ -399,6 +406,10 @@ impl<L: Hosted> Host<L> {
             if let Some(sender) = state.waiting.remove(&ticket) {
                 let _ = sender.send(answer);
             }
+        }
+        if code == ErrorCode::NotEnoughReplicas {
+            // The ISR can grow at any moment, so the pause stays short.
+            state.refusals = state.refusals.min(MAX_DOUBLINGS_BELOW_MIN_ISR);
         }
         self.go_on_later(state);
     }

@@ -205,7 +205,11 @@ impl MarkerWriter {
         let left_aside = self.in_work.lock().remove(&name).unwrap_or(false);
         // A coordinator that leads on in a newer epoch has not been loaded again, and so has not ordered them again.
         if left_aside || (!is_marked && host.epoch() != Some(epoch)) {
-            host.tell(Command::OrderMarkers(order.transactional_id));
+            // The coordinator rejects commands while its ISR is too small, and nothing else would order them again.
+            let again = || host.try_tell(Command::OrderMarkers(order.transactional_id.clone()));
+            while again() == Err(ErrorCode::CoordinatorNotAvailable) {
+                tasks::sleep(LONGEST_PAUSE).await;
+            }
         }
     }
 

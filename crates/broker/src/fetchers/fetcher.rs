@@ -84,13 +84,17 @@ impl Fetcher {
         let changes = std::mem::take(&mut *self.mailbox.changes.lock());
         for (key, change) in changes {
             // A partition starts without its backoff under a new epoch.
-            self.session.remove(&key);
-            self.partitions.remove(&key);
+            self.remove(&key);
             if let Some((partition, epoch)) = change {
                 self.session.set(key, partition.position(epoch));
                 self.partitions.insert(key, (partition, epoch));
             }
         }
+    }
+
+    fn remove(&mut self, key: &Key) {
+        self.session.remove(key);
+        self.partitions.remove(key);
     }
 
     /// Waits while no partition can be fetched.
@@ -122,7 +126,13 @@ impl Fetcher {
     }
 
     async fn fetch(&mut self, fetch: SessionFetch<Key>, next_retry: Option<Duration>) -> Result<(), PeerError> {
-        fsync_if_required(&self.parts, &self.partitions, &fetch).await;
+        let failed = fsync_if_required(&self.parts, &self.partitions, &fetch).await;
+        if !failed.is_empty() {
+            // Their directory is offline now. The fetch must not acknowledge them, so it is built again without them.
+            failed.iter().for_each(|key| self.remove(key));
+            self.session.reset();
+            return Ok(());
+        }
         let (max_wait, socket_timeout) = (self.parts.options.max_wait, self.parts.options.socket_timeout);
         let max_wait = next_retry.map_or(max_wait, |due| max_wait.min(due + Duration::from_millis(1)));
         let exchange = tasks::timeout(max_wait + socket_timeout, self.exchange(&fetch, max_wait)).await;
@@ -274,17 +284,26 @@ async fn has_new_partitions(mailbox: &Mailbox) {
     }
 }
 
-/// With `vltava.durability=synced` or a flush rule, a follower acknowledges only what is on its disk.
-async fn fsync_if_required(parts: &FetcherParts, partitions: &BTreeMap<Key, Followed>, fetch: &SessionFetch<Key>) {
+/// With `vltava.durability=synced` or a flush rule, a follower acknowledges only what is on its disk. Returns the
+/// partitions whose fsync failed.
+async fn fsync_if_required(
+    parts: &FetcherParts,
+    partitions: &BTreeMap<Key, Followed>,
+    fetch: &SessionFetch<Key>,
+) -> Vec<Key> {
     let always = parts.durability == Durability::Synced && !types::canary::planted("follower-skips-fsync");
     let now_ms = parts.clock.now_ms();
     let named = fetch.partitions.iter().filter_map(|(key, _)| partitions.get(key));
     let due: Vec<_> =
         named.map(|(partition, _)| partition).filter(|it| always || it.log().needs_sync(now_ms)).collect();
     due.iter().for_each(|partition| partition.begin_sync_up_to(partition.log_end()));
+    let mut failed = Vec::new();
     for partition in due {
-        // A failed fsync takes the directory offline. The controller then removes its replicas from the ISRs.
-        let deadline = || tasks::now() + parts.options.socket_timeout;
-        while partition.synced(partition.log_end(), deadline()).await == ErrorCode::RequestTimedOut {}
+        let mut code = ErrorCode::RequestTimedOut;
+        while code == ErrorCode::RequestTimedOut {
+            code = partition.synced(partition.log_end(), tasks::now() + parts.options.socket_timeout).await;
+        }
+        failed.extend((!code.is_none()).then_some((partition.topic_id(), partition.number())));
     }
+    failed
 }

@@ -486,6 +486,13 @@ impl Driver {
         };
         self.log.install_snapshot(id)?;
         tracing::info!(end_offset = id.end_offset, "installed the leader's metadata snapshot");
+        // This node never sees the records that deleted the topics which the snapshot lacks.
+        let logged = self
+            .uncommitted
+            .iter()
+            .filter_map(|(_, it)| if let MetadataRecord::Topic(topic) = it { Some(topic.topic_id) } else { None });
+        let known = self.committed.topics().map(|topic| topic.id).chain(logged);
+        self.deleted_topics.extend(known.filter(|&id| downloaded.image.topic_by_id(id).is_none()));
         (self.committed, self.committed_end) = (downloaded.image, id.end_offset);
         self.uncommitted.clear();
         self.since_snapshot = 0;

@@ -100,7 +100,8 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &Group) {
 
 /// Repeats work that waits for the disk.
 fn repeat_blocking(node: &Arc<Node>, group: &Group, every: Duration, work: impl Fn(&Node) + Send + Sync + 'static) {
-    let (node, runner, work): (_, _, Arc<dyn Fn(&Node) + Send + Sync>) = (node.clone(), group.clone(), Arc::new(work));
+    let work: Arc<dyn Fn(&Node) + Send + Sync> = Arc::new(work);
+    let (node, runner) = (node.clone(), group.clone());
     group.spawn(async move {
         loop {
             tasks::sleep(every).await;

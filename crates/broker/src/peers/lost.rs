@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use metadata::ClusterImage;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 use types::NodeId;
 
@@ -25,6 +26,7 @@ const DELAY_PERIOD: Duration = Duration::from_secs(1);
 pub(crate) struct LostBrokers {
     cluster: Cluster,
     losses: Arc<Mutex<BTreeMap<NodeId, Loss>>>,
+    found: Arc<Notify>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -37,7 +39,7 @@ struct Loss {
 
 impl LostBrokers {
     pub(crate) fn new(cluster: Cluster) -> LostBrokers {
-        LostBrokers { cluster, losses: Arc::default() }
+        LostBrokers { cluster, losses: Arc::default(), found: Arc::default() }
     }
 
     /// A node closed a connection, or refused a new one.
@@ -53,7 +55,9 @@ impl LostBrokers {
 
     /// The node has accepted a connection.
     pub(crate) fn found(&self, node: NodeId) {
-        self.losses.lock().remove(&node);
+        if self.losses.lock().remove(&node).is_some() {
+            self.found.notify_waiters();
+        }
     }
 
     /// The brokers that refused a connection within the given time, each with its broker epoch.
@@ -71,8 +75,18 @@ impl LostBrokers {
             };
             !self.losses.lock().iter().any(is_open)
         };
-        if !is_settled(&self.cluster.image()) {
-            tasks::timeout(MAX_DELAY, self.cluster.wait_for(is_settled)).await;
+        if is_settled(&self.cluster.image()) {
+            return;
+        }
+        let deadline = tasks::now() + MAX_DELAY;
+        loop {
+            let found = self.found.notified();
+            tokio::select! {
+                biased;
+                () = self.cluster.wait_for(is_settled) => return,
+                () = tasks::sleep_until(deadline) => return,
+                () = found => {}
+            }
         }
     }
 }

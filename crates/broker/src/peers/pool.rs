@@ -10,9 +10,6 @@ use wire::Request;
 
 use super::{Address, Connection, PeerError, Peers, Role};
 
-/// Idle connections that are kept to one address.
-const MAX_IDLE: usize = 8;
-
 /// Connections for one purpose.
 pub(crate) struct Pool {
     peers: Peers,
@@ -34,7 +31,7 @@ pub(crate) struct Lease {
 }
 
 impl Pool {
-    /// A pool with at most `max_per_address` requests in flight to one address. Further callers wait.
+    /// A pool with at most `max_per_address` connections to one address. Further callers wait.
     pub(crate) fn new(peers: Peers, role: Role, max_per_address: usize) -> Pool {
         Pool { peers, role, max_per_address, slots: Mutex::default() }
     }
@@ -52,7 +49,7 @@ impl Pool {
     /// Returns a connection that has no request in flight.
     pub(crate) fn release(&self, mut lease: Lease) {
         lease.connection.release_buffer();
-        if let Some(slot) = self.slots.lock().get_mut(&lease.address).filter(|slot| slot.idle.len() < MAX_IDLE) {
+        if let Some(slot) = self.slots.lock().get_mut(&lease.address) {
             slot.idle.push(lease.connection);
         }
     }

@@ -187,9 +187,12 @@ impl ReplicaPublisher {
             (true, TRANSACTION_STATE) => self.transactions.resign(partition.number()),
             _ => {}
         }
-        match leader {
-            NO_NODE => self.fetchers.remove(partition),
-            leader => self.fetchers.follow(partition, leader, epoch),
+        let is_online =
+            self.directories.at(partition.directory()).is_some_and(|directory| directory.failure().is_none());
+        if leader != NO_NODE && is_online {
+            self.fetchers.follow(partition, leader, epoch);
+        } else {
+            self.fetchers.remove(partition);
         }
     }
 

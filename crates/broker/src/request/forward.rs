@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use observe::Seldom;
 use security::Principal;
 use types::{ErrorCode, NO_OFFSET, Offset};
 use wire::frame::{self, LENGTH_SIZE};
@@ -109,7 +110,15 @@ impl Context {
         let code = ErrorCode::from_code(response.error_code);
         let Some(inner) = response.response_data.filter(|_| code.is_none()) else {
             // The error is about this broker, so the client must not take it for its own.
-            tracing::warn!(%code, api = %self.api, "the controller rejected a forwarded request; this broker's principal needs ClusterAction");
+            let remedy = if code == ErrorCode::ClusterAuthorizationFailed {
+                "; this broker's principal needs ClusterAction"
+            } else {
+                ""
+            };
+            static LINE: Seldom = Seldom::new();
+            LINE.say(self.node.clock.monotonic(), |left_out| {
+                tracing::warn!(%code, api = %self.api, left_out, "the controller rejected a forwarded request{remedy}");
+            });
             return Err(ErrorCode::UnknownServerError);
         };
         let tagged = response.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == VLTAVA_TAG);

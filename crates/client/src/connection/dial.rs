@@ -69,15 +69,17 @@ impl Dialer {
 
     async fn reach(&self, peer: Peer, setup_timeout: Duration) -> Result<Connection, ConnectFailure> {
         let login = self.begin_login().await?;
-        let stream = self.transport(&peer.address, setup_timeout).await?;
+        let stream = self.tcp(&peer.address, setup_timeout).await?;
+        let stream = self.secure(stream, &peer.address).await?;
         open(stream, peer, self.kind, &self.config, login).await
     }
 
     /// Connects and authenticates, and leaves the stream to the caller.
     pub(super) async fn connect_raw(&self, address: &str, setup: Duration) -> Result<RawConnection, ConnectFailure> {
         let exchange = self.begin_login().await?.map(|(_, exchange)| exchange);
-        let stream = self.transport(address, setup).await?;
-        greet(stream, self.kind, &self.config, self.software_name, exchange).await
+        let stream = self.tcp(address, setup).await?;
+        stream.set_zero_linger().map_err(|error| ConnectFailure::Unreachable(error.to_string()))?;
+        greet(self.secure(stream, address).await?, self.kind, &self.config, self.software_name, exchange).await
     }
 
     /// Fetches a token if the mechanism needs one. This comes first, so that no server waits for it.
@@ -88,8 +90,7 @@ impl Dialer {
         }
     }
 
-    async fn transport(&self, address: &str, setup_timeout: Duration) -> Result<Box<dyn Stream>, ConnectFailure> {
-        let stream = self.tcp(address, setup_timeout).await?;
+    async fn secure(&self, stream: TcpStream, address: &str) -> Result<Box<dyn Stream>, ConnectFailure> {
         let Some(config) = &self.security()?.tls else { return Ok(Box::new(stream)) };
         let name = server_name(address)?;
         match timeout(self.config.request_timeout, TlsConnector::from(config.clone()).connect(name, stream)).await {

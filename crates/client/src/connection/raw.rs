@@ -19,7 +19,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
 /// An authenticated connection with no request in flight.
 pub struct RawConnection {
-    /// The stream.
+    /// The stream. Dropping it resets the connection and discards unsent bytes, so that the kernel cannot deliver an
+    /// abandoned request after its retry.
     pub stream: Box<dyn Stream>,
     /// The server's response to ApiVersions.
     pub api_versions: ApiVersionsResponse,

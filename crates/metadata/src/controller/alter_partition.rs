@@ -119,7 +119,7 @@ fn alter_one(
     };
     check_epochs(sender, partition, wanted)?;
     let recovery_state = check_set(partition, wanted)?;
-    check_members(draft, wanted)?;
+    check_members(draft, partition, wanted)?;
     let mut change = draft.change(&topic, wanted.partition, partition);
     change.isr = wanted.isr.iter().map(|member| member.broker_id).collect();
     change.leader_recovery_state = recovery_state;
@@ -200,7 +200,7 @@ fn check_set(partition: &Partition, wanted: &NewPartitionState) -> Result<Leader
     Ok(recovery_state)
 }
 
-fn check_members(draft: &Draft<'_>, wanted: &NewPartitionState) -> Result<(), Refusal> {
+fn check_members(draft: &Draft<'_>, partition: &Partition, wanted: &NewPartitionState) -> Result<(), Refusal> {
     for member in &wanted.isr {
         let ineligible = |why: &str| {
             let message = format!("Broker {} cannot be in sync: it {why}.", member.broker_id);
@@ -212,6 +212,14 @@ fn check_members(draft: &Draft<'_>, wanted: &NewPartitionState) -> Result<(), Re
             Some(broker) if broker.fenced => return ineligible("is fenced"),
             Some(broker) if member.broker_epoch != -1 && member.broker_epoch != broker.epoch => {
                 return ineligible(&format!("is registered with epoch {}, not {}", broker.epoch, member.broker_epoch));
+            }
+            Some(broker)
+                if !partition.isr.contains(&broker.id)
+                    && partition
+                        .directory_of(broker.id)
+                        .is_some_and(|directory| !broker.has_online_directory(directory)) =>
+            {
+                return ineligible("has this replica in an offline log directory");
             }
             Some(_) => {}
         }

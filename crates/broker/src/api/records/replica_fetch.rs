@@ -1,9 +1,10 @@
 //! Fetch (1) from a follower: the fetch offsets acknowledge records, and the response carries records up to the log end.
 //!
 //! Behaviour: the fetch is parked until an append, an error, `max_wait_ms`, or another request on its connection. A
-//! follower sends such a request when it has new partitions to fetch. If the follower's metadata is ahead of this
-//! broker's, the response waits briefly for the metadata, because Apache Kafka's followers back off for a second after
-//! an error. No quota applies.
+//! Vltava follower sends such a request when it has new partitions to fetch. An Apache Kafka follower cannot, so its
+//! fetch ends soon after any change of the metadata. If the follower's metadata is ahead of this broker's, the
+//! response waits briefly for the metadata, because Apache Kafka's followers back off for a second after an error. No
+//! quota applies.
 //! Authorization: ClusterAction on the cluster, checked by `fetch.rs`.
 
 use std::collections::BTreeSet;
@@ -20,6 +21,7 @@ use super::leader_hints;
 use crate::fetch_sessions::{ReplicaSession, Slot, TopicRef};
 use crate::node::Node;
 use crate::partition::{ChangedSlots, ReadError};
+use crate::peers::SOFTWARE_NAME;
 use crate::request::{Context, Outcome};
 use crate::tasks;
 
@@ -54,12 +56,13 @@ pub(super) async fn handle(context: Context, request: FetchRequest) -> Outcome<F
 
     let (arrivals, began) = (context.session.arrivals(), tasks::now());
     let changed = session.changed.clone();
-    let mut parked = None;
+    let (mut parked, mut respond_by) = (None, began + max_wait);
+    let can_interrupt = context.session.software() == Some(SOFTWARE_NAME);
     let results = loop {
         let published = node.cluster.published_offset();
         let pass = read_active(node, &mut session, &fetch, max_bytes);
         let is_ready = pass.is_urgent || pass.bytes >= min_bytes;
-        let deadline = began + if pass.lacks_metadata { METADATA_TIMEOUT.min(max_wait) } else { max_wait };
+        let deadline = if pass.lacks_metadata { respond_by.min(began + METADATA_TIMEOUT) } else { respond_by };
         if is_ready || context.session.arrivals() > arrivals {
             break pass.results;
         }
@@ -72,7 +75,11 @@ pub(super) async fn handle(context: Context, request: FetchRequest) -> Outcome<F
                    }
                    () = changed.marked() => {}
                    () = context.session.another_after(arrivals) => {}
-                   () = node.cluster.reached(published + 1), if pass.lacks_metadata => {}
+                   () = node.cluster.reached(published + 1), if pass.lacks_metadata || !can_interrupt => {
+                if !can_interrupt {
+                    respond_by = respond_by.min(tasks::now() + METADATA_TIMEOUT);
+                }
+            }
         // The follower has been unfenced, and its next fetch can bring it into the ISRs.
         () = node.cluster.wait_for(may_join), if !is_eligible => break pass.results,
                }
