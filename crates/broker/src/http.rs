@@ -16,6 +16,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::kraft::ActiveController;
 use crate::node::Node;
 
 /// Prometheus' text format.
@@ -45,10 +46,13 @@ async fn metrics(State(node): State<Arc<Node>>) -> impl IntoResponse {
     ([(header::CONTENT_TYPE, TEXT)], node.metrics.registry.print())
 }
 
-/// 200 while the broker serves, 503 while it does not: starting, fenced, or with every directory offline.
+/// 200 while the node serves. A broker gets 503 while it is fenced or all its directories are offline, and a node that
+/// is only a controller while it knows no active controller.
 async fn health(State(node): State<Arc<Node>>) -> impl IntoResponse {
-    let image = node.cluster.image();
-    let serving = image.is_active(node.id) && node.directories.iter().any(|directory| !directory.is_offline());
+    let serving = match node.broker {
+        Some(_) => node.cluster.image().is_active(node.id) && node.directories.iter().any(|it| !it.is_offline()),
+        None => matches!(node.kraft.active().get(), ActiveController::Here(_) | ActiveController::At { .. }),
+    };
     let (code, word) = if serving { (StatusCode::OK, "ok") } else { (StatusCode::SERVICE_UNAVAILABLE, "not serving") };
     (code, format!("{word}\n"))
 }

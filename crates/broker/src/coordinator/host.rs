@@ -327,8 +327,9 @@ impl<L: Hosted> Host<L> {
         appended.map(|_| ()).map_err(|error| {
             static LINE: observe::Seldom = observe::Seldom::new();
             LINE.say(self.clock.monotonic(), |left_out| {
- tracing::warn!(partition = %self.partition, %error, left_out, "records of {} cannot be written", L::HOLDS);
- });
+                let partition = &self.partition;
+                tracing::warn!(%partition, %error, left_out, "records of {} cannot be written", L::HOLDS);
+            });
             error.code()
         })
     }

@@ -40,12 +40,13 @@ pub(super) async fn watch(node: &Node) -> String {
             );
         } else if contacts.is_empty() {
             tracing::warn!(
-                "waiting for the controller quorum, but no voter is known: set controller.quorum.bootstrap.servers, or format this node with --standalone or --initial-controllers"
+                "waiting for the controller quorum, but no voter is known: set controller.quorum.bootstrap.servers, or \
+                 format this node with --standalone or --initial-controllers"
             );
         } else {
             tracing::warn!(
-                "waiting for the controller quorum, which needs a majority of its voters: {}; start the missing controllers, \
-                 or correct controller.quorum.voters or controller.quorum.bootstrap.servers",
+                "waiting for the controller quorum, which needs a majority of its voters: {}; start the missing \
+                 controllers, or correct controller.quorum.voters or controller.quorum.bootstrap.servers",
                 list(contacts.iter())
             );
         }

@@ -78,22 +78,22 @@ impl Serve {
             let (cancel, cancelled) = tokio::sync::oneshot::channel::<()>();
             let mut starting = tokio::spawn(Server::start_unless(options, async { drop(cancelled.await) }));
             let server = tokio::select! {
-                           server = &mut starting => server??,
-                           () = signals.any() => {
-                               drop(cancel);
-            // It may have served somebody already, and stops cleanly then; unless that takes long, or somebody insists.
-                               tokio::select! {
-                                   server = &mut starting => {
-                                       if let Some(server) = server?? {
-                                           server.stop().await.map_err(Failure::new)?;
-                                       }
-                                   }
-                                   () = signals.any() => {}
-                                   () = tokio::time::sleep(LONGEST_START) => {}
-                               }
-                               return Ok(());
-                           }
-                       };
+                server = &mut starting => server??,
+                () = signals.any() => {
+                    drop(cancel);
+                    // It may have served somebody already, and stops cleanly then; unless that takes long, or somebody insists.
+                    tokio::select! {
+                        server = &mut starting => {
+                            if let Some(server) = server?? {
+                                server.stop().await.map_err(Failure::new)?;
+                            }
+                        }
+                        () = signals.any() => {}
+                        () = tokio::time::sleep(LONGEST_START) => {}
+                    }
+                    return Ok(());
+                }
+            };
             let Some(server) = server else { return Ok(()) };
             start_page::print(&server, &settings, &warnings);
             let stopped = until_stopped(&server, &mut signals).await;

@@ -69,3 +69,15 @@ async fn no_request_and_no_gauge_panics_on_a_controller() {
     assert_eq!(cluster.server(active).address(), None);
     create(&cluster, "after", &[1], &[]).await;
 }
+
+#[tokio::test]
+async fn controller_with_a_quorum_is_healthy() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    let cluster = separate(1, 1).set("vltava.metrics.listener", "127.0.0.1:0").start().await;
+    let address = cluster.server(FIRST_CONTROLLER).metrics_address().expect("a metrics listener");
+    let mut stream = tokio::net::TcpStream::connect(address).await.expect("a connection");
+    stream.write_all(b"GET /health HTTP/1.0\r\n\r\n").await.expect("a request");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.expect("a response");
+    assert!(response.starts_with("HTTP/1.0 200"), "{response}");
+}

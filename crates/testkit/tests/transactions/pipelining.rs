@@ -11,13 +11,17 @@ const IN_FLIGHT: i32 = 5;
 const PRODUCE_VERSION: i16 = 12;
 
 fn frame<R: Request>(correlation: i32, version: i16, request: &R) -> Vec<u8> {
-    wire::frame::request_frame(correlation, None, version, request).unwrap().into_bytes().unwrap().to_vec()
+    wire::frame::request_frame(correlation, None, version, request)
+        .and_then(wire::Encoded::into_bytes)
+        .expect("a frame")
+        .to_vec()
 }
 
 fn transactional_write((id, epoch): (i64, i16), sequence: i32) -> ProduceRequest {
     let mut builder = BatchBuilder::new(0).producer(id, epoch, sequence).transactional();
     builder.append(runtime::Clock::system().now_ms(), None, Some(b"value"), &[]);
-    let data = PartitionData { index: 0, records: Some(builder.build().unwrap().into()), ..Default::default() };
+    let data =
+        PartitionData { index: 0, records: Some(builder.build().expect("a batch").into()), ..Default::default() };
     let topic_data = vec![TopicData { name: "t".into(), partition_data: vec![data], ..Default::default() }];
     ProduceRequest {
         transactional_id: Some("id".into()),

@@ -68,21 +68,21 @@ pub(super) async fn handle(context: Context, request: FetchRequest) -> Outcome<F
         }
         parked.get_or_insert_with(|| node.metrics.replication.parked_fetches.hold());
         tokio::select! {
-                   biased;
-                   () = tasks::sleep_until(deadline) => {
-                       node.metrics.replication.parked_fetches.expire();
-                       break read_active(node, &mut session, &fetch, max_bytes).results;
-                   }
-                   () = changed.marked() => {}
-                   () = context.session.another_after(arrivals) => {}
-                   () = node.cluster.reached(published + 1), if pass.lacks_metadata || !can_interrupt => {
+            biased;
+            () = tasks::sleep_until(deadline) => {
+                node.metrics.replication.parked_fetches.expire();
+                break read_active(node, &mut session, &fetch, max_bytes).results;
+            }
+            () = changed.marked() => {}
+            () = context.session.another_after(arrivals) => {}
+            () = node.cluster.reached(published + 1), if pass.lacks_metadata || !can_interrupt => {
                 if !can_interrupt {
                     respond_by = respond_by.min(tasks::now() + METADATA_TIMEOUT);
                 }
             }
-        // The follower has been unfenced, and its next fetch can bring it into the ISRs.
-        () = node.cluster.wait_for(may_join), if !is_eligible => break pass.results,
-               }
+            // The follower has been unfenced, and its next fetch can bring it into the ISRs.
+            () = node.cluster.wait_for(may_join), if !is_eligible => break pass.results,
+        }
     };
     let outcome = respond(&context, &mut session, results, is_full);
     if session.id != 0 {
