@@ -135,6 +135,19 @@ async fn commit_without_markers(world: &World) -> (Arc<Partition>, Arc<Partition
     (state, written, id)
 }
 
+#[tokio::test(start_paused = true)]
+async fn markers_are_not_forgotten_where_the_new_epoch_starts_below_the_minimum_isr() {
+    let world = World::on(&Disk::memory());
+    let (state, written, id) = commit_without_markers(&world).await;
+    state.set_rules(Arc::new(TopicRules { produce: ProduceRules::default(), min_in_sync: 2, deletes: true }));
+    state.become_leader(LeaderView { replicas: vec![1, 2], ..view(2) });
+    sleep(PAUSES).await;
+    state.become_leader(LeaderView { partition_epoch: 3, ..view(2) });
+    lead(&written, 1);
+    sleep(PAUSES).await;
+    assert_eq!((world.state(&id).await, written.log_end()), (TransactionState::CompleteCommit, 1));
+}
+
 /// The publisher changes the role of the partition first, and unloads the coordinator a moment later.
 #[tokio::test(start_paused = true)]
 async fn deposed_coordinator_writes_no_marker_in_the_epoch_of_its_successor() {
