@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use config::Settings;
+use quorum::{CheckpointName, Stage};
 use runtime::{Clock, Disk};
 use storage::{DirectoryError, LogDirectory};
 use types::{CLUSTER_METADATA, TopicPartition, Uuid};
@@ -98,7 +99,13 @@ impl Survey {
 /// the place of a disk that was lost.
 fn check_metadata(disk: &Disk, metadata: &Path, paths: &[PathBuf]) -> Result<(), StartError> {
     let log = metadata.join(TopicPartition::new(CLUSTER_METADATA, 0).to_string());
-    if disk.list(&log).is_ok_and(|files| files.iter().any(|file| file.name.ends_with(".log"))) {
+    // While a voter replaces its log with the leader's snapshot, it has no segment for a moment.
+    let is_snapshot =
+        |name: &str| CheckpointName::parse(name).is_some_and(|it| it.stage == Stage::Complete && it.id.end_offset > 0);
+    if disk
+        .list(&log)
+        .is_ok_and(|files| files.iter().any(|file| file.name.ends_with(".log") || is_snapshot(&file.name)))
+    {
         return Ok(());
     }
     match paths.iter().find(|path| LogDirectory::has_partitions_besides(disk, path, &log)) {
@@ -132,6 +139,10 @@ mod tests {
         assert_eq!(refusal(), None);
         disk.create_dir_all(Path::new("/b/t-0")).unwrap();
         assert!(refusal().is_some_and(|told| told.contains("/b holds partitions")), "the disk at /a is a new one");
+        let snapshot = Path::new("/a/__cluster_metadata-0/00000000000000000040-0000000002.checkpoint");
+        disk.write_durably(snapshot, b"").unwrap();
+        assert_eq!(refusal(), None, "the install of a snapshot was interrupted");
+        disk.remove_file(snapshot).unwrap();
         disk.write_durably(Path::new("/a/__cluster_metadata-0/00000000000000000000.log"), b"").unwrap();
         assert_eq!(refusal(), None);
     }
