@@ -63,7 +63,7 @@ const CANARIES: &[Canary] = &[
     ("stale-commit-taken", "groups", "coordinator", ""),
     ("epoch-not-bumped", "transactions", "coordinator", ""),
     // The whole node in a simulation, with its clients.
-    ("dedup-window-of-four", "broker", "lib", SIMULATION),
+    ("dedup-window-of-four", "broker", "lib", "simulation::scenarios::new_leader_recognizes"),
     ("fence-skipped", "broker", "lib", SIMULATION),
     ("last-stable-offset-one-ahead", "broker", "lib", SIMULATION),
     ("aborted-entry-skipped", "broker", "lib", SIMULATION),

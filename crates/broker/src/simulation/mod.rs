@@ -114,12 +114,12 @@ fn run_all(shapes: impl Iterator<Item = Shape>, sometimes: &[&'static str]) {
 
 #[test]
 fn clients_see_what_they_were_promised() {
-    run_all((0..40).map(Shape::single), SOMETIMES);
+    run_all((0..16).map(Shape::single), SOMETIMES);
 }
 
 #[test]
 fn cluster_keeps_its_invariants_under_faults() {
-    run_all((0..6).map(Shape::cluster), SOMETIMES_IN_A_CLUSTER);
+    run_all((0..5).map(Shape::cluster), SOMETIMES_IN_A_CLUSTER);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::time::Duration;
 use batch::BatchBuilder;
 use bytes::Bytes;
 use metadata::image::Partition as Registration;
-use runtime::Random;
+use runtime::{Fault, Random};
 use types::{ErrorCode, NodeId};
 use wire::{
     CreateAclsRequest, ElectLeadersRequest, FetchRequest, OffsetForLeaderEpochRequest, SaslAuthenticateRequest,
@@ -370,4 +370,63 @@ fn follower_of_an_idle_partition_rejoins_the_isr_after_a_false_suspicion() {
     world.run_for(10);
     world.settle();
     assert_eq!(world.registration().partition_epoch, partition_epoch + 2, "the follower leaves and joins");
+}
+
+#[test]
+fn voter_starts_after_a_power_cut_at_any_operation_of_a_snapshot_install() {
+    let settings =
+        vec![("metadata.log.max.record.bytes.between.snapshots", "1"), ("metadata.max.retention.bytes", "1")];
+    let combined = Shape { controllers: vec![1, 2, 3], brokers: vec![1, 2, 3], settings, ..shape(2) };
+    let mut world = cluster(&combined, &[1, 2, 3], &[]);
+    world.write(1, "kept");
+    let voter = if world.active_controller() == Some(2) { 3 } else { 2 };
+    let disk = world.machine(voter).simulated.clone();
+    for operation in 0.. {
+        world.kill(voter);
+        // The leader's log moves past the voter's end.
+        let mut client = world.client("admin");
+        world.complete(async move {
+            for order in [[1, 3, 2], [1, 2, 3], [1, 3, 2], [1, 2, 3]] {
+                while !admin::reassign(&mut client, &place(), order.to_vec()).await {}
+            }
+        });
+        world.start(voter);
+        let kraft = world.machine(voter).node().unwrap().kraft.clone();
+        disk.fail_after(operation, Fault::PowerCut);
+        world.wait_for("D1: the power stays", WAIT_MS, |world| world.machine(voter).node().is_none());
+        world.restart(voter);
+        world.settle();
+        if kraft.status().report().has_caught_up {
+            assert!(operation > 5, "the voter has caught up without a snapshot");
+            break;
+        }
+    }
+    assert_eq!(world.values(), ["kept"]);
+}
+
+#[test]
+fn new_leader_recognizes_the_retries_of_five_batches_in_flight() {
+    let mut world = cluster(&shape(2), &[A, B, C], &[]);
+    for leader in [A, B] {
+        world.await_leader(leader);
+        let mut client = world.client("producer");
+        let request = |sequence: i32| {
+            let mut builder = BatchBuilder::new(0).producer(7, 0, sequence);
+            builder.append(1_780_000_000_000, None, Some(b"once"), &[]);
+            produce(&place(), builder.build().unwrap(), None)
+        };
+        let requests: Vec<_> = (0..5).map(request).collect();
+        world.run_for(500);
+        let responses = world.complete(async move {
+            loop {
+                let responses = client.pipeline(11, &requests).await;
+                if !responses.is_empty() {
+                    return responses;
+                }
+            }
+        });
+        let offsets: Vec<_> = responses.iter().map(|it| it.responses[0].partition_responses[0].base_offset).collect();
+        assert_eq!(offsets, [0, 1, 2, 3, 4], "X1: the offsets that broker {leader} returns");
+        world.kill(A);
+    }
 }

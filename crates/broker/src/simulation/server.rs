@@ -131,6 +131,10 @@ async fn serve(router: &Router, info: ConnectionInfo, mut end: End, stop: &Cance
             poll_replies(&mut in_flight, context);
             while in_flight.front().is_some_and(|request| request.answer.is_some()) {
                 let answer = in_flight.pop_front().and_then(|request| request.answer);
+                // A controller closes its quorum connections when it stops.
+                if matches!(answer, Some(Answer::Close)) && !router.for_controllers {
+                    violated("S4: a broker closed a connection after a valid request".to_owned());
+                }
                 if !answer.is_some_and(|answer| send(answer, &end.outbound)) {
                     return Poll::Ready(());
                 }
@@ -179,7 +183,7 @@ fn send(answer: Answer, outbound: &Outbound) -> bool {
         Answer::Send(segments) => (segments, true),
         Answer::Last(segments) => (segments, false),
         Answer::Nothing => return true,
-        Answer::Close => violated("S4: a node closed a connection after a valid request".to_owned()),
+        Answer::Close => return false,
         Answer::Pause(answer, _) => return send(*answer, outbound),
     };
     let mut frame = BytesMut::new();

@@ -203,7 +203,7 @@ impl World {
         }
     }
 
-    fn start(&mut self, id: NodeId) {
+    pub(super) fn start(&mut self, id: NodeId) {
         match self.machines[id as usize - 1].start() {
             Ok(()) => self.note(format!("node {id} starts")),
             Err(_) if !self.machine(id).simulated.is_powered() => {

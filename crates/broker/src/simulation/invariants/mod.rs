@@ -21,7 +21,7 @@
 //! | P11 | without faults all replicas join the ISR and reach the leader's log end |
 //! | D2 | with `vltava.durability=synced`, a follower acknowledges only what it has fsynced |
 //!
-//! S4 fails when a node ends by itself, or closes a connection because it cannot respond.
+//! S4 fails when a node ends by itself, or a broker closes a connection because it cannot respond.
 
 mod committed;
 mod quorum;
