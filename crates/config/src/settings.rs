@@ -533,7 +533,7 @@ mod tests {
         let warnings =
             warned(&[("replication.quota.window.num", "5"), ("num.io.threads", "8"), ("rsm.config.bucket", "b")]);
         assert_eq!(warnings.len(), 3);
-        assert!(warnings.iter().any(|warning| warning.contains("clusters of several nodes")), "{warnings:?}");
+        assert!(warnings.iter().any(|warning| warning.contains("replication is not throttled")), "{warnings:?}");
         assert!(warnings.iter().any(|warning| warning.starts_with("num.io.threads is set but has no effect")));
         assert!(warned(&[("num.partitions", "3")]).is_empty());
     }
