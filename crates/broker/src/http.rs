@@ -16,7 +16,6 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::kraft::ActiveController;
 use crate::node::Node;
 
 /// Prometheus' text format.
@@ -46,12 +45,18 @@ async fn metrics(State(node): State<Arc<Node>>) -> impl IntoResponse {
     ([(header::CONTENT_TYPE, TEXT)], node.metrics.registry.print())
 }
 
-/// 200 while the node serves. A broker gets 503 while it is fenced or all its directories are offline, and a node that
-/// is only a controller while it knows no active controller.
+/// 200 while the node serves. A broker gets 503 while it starts, is fenced or has all its directories offline,
+/// and a node that is only a controller while it cannot reach the active controller.
 async fn health(State(node): State<Arc<Node>>) -> impl IntoResponse {
     let serving = match node.broker {
-        Some(_) => node.cluster.image().is_active(node.id) && node.directories.iter().any(|it| !it.is_offline()),
-        None => matches!(node.kraft.active().get(), ActiveController::Here(_) | ActiveController::At { .. }),
+        Some(_) => {
+            node.cluster
+                .image()
+                .broker(node.id)
+                .is_some_and(|it| it.is_active() && it.incarnation_id == node.incarnation_id)
+                && node.directories.iter().any(|it| !it.is_offline())
+        }
+        None => node.kraft.reaches_controller(),
     };
     let (code, word) = if serving { (StatusCode::OK, "ok") } else { (StatusCode::SERVICE_UNAVAILABLE, "not serving") };
     (code, format!("{word}\n"))

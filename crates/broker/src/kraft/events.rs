@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use metadata::image::{LeaderRecoveryState, Partition};
 use metadata::{Changes, ClusterImage, Command};
 use types::NodeId;
 
@@ -71,18 +72,25 @@ pub(super) fn log(before: &ClusterImage, after: &ClusterImage, cause: Cause) {
     log_partitions(&changes, before, after, &reason);
 }
 
+/// Can the new leader lack committed records? The change that completes a reassignment can add a replica to the ISR
+/// and elect it in one step, which is clean.
+pub(super) fn is_unclean_election(old: &Partition, new: &Partition) -> bool {
+    let was_complete = old.isr.contains(&new.leader) || old.eligible_leader_replicas.contains(&new.leader);
+    let was_reassigned = old.is_reassigning() || !old.replicas.contains(&new.leader);
+    !was_complete && (!was_reassigned || new.leader_recovery_state == LeaderRecoveryState::Recovering)
+}
+
 fn log_partitions(changes: &Changes, before: &ClusterImage, after: &ClusterImage, reason: &str) {
     let mut changed = 0;
     for change in &changes.topics {
         let Some((old, new)) = before.topic_by_id(change.id).zip(after.topic_by_id(change.id)) else { continue };
         for number in &change.partitions {
             let Some((old, new)) = old.partitions.get(number).zip(new.partitions.get(number)) else { continue };
-            let is_unclean = !old.isr.contains(&new.leader) && !old.eligible_leader_replicas.contains(&new.leader);
             let what = match new.leader {
                 _ if new.leader == old.leader && new.isr == old.isr => continue,
                 _ if new.leader == old.leader => "changed an ISR",
                 types::NO_NODE => "a partition has no leader",
-                _ if is_unclean => "elected a leader from outside the ISR; records may be lost",
+                _ if is_unclean_election(old, new) => "elected a leader from outside the ISR; records may be lost",
                 _ => "elected a leader",
             };
             changed += 1;

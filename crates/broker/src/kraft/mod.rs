@@ -147,6 +147,15 @@ impl Kraft {
         matches!(self.0.active.get(), ActiveController::Here(_))
     }
 
+    /// Is this node the active controller, or did the active controller respond to its last request?
+    pub(crate) fn reaches_controller(&self) -> bool {
+        match self.0.active.get() {
+            ActiveController::Here(_) => true,
+            ActiveController::At { id, .. } => self.0.contacts.lock().get(&id).is_none_or(|it| it.problem.is_none()),
+            ActiveController::Unknown | ActiveController::Stopped => false,
+        }
+    }
+
     /// The result of the last request to each voter or bootstrap server.
     pub(crate) fn contacts(&self) -> Vec<Contact> {
         self.0.contacts.lock().values().cloned().collect()

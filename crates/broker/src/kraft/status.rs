@@ -105,9 +105,8 @@ impl Status {
                 if !new.has_leader() || new.leader == old.leader || old.isr.contains(&new.leader) {
                     continue;
                 }
-                let is_eligible = old.eligible_leader_replicas.contains(&new.leader);
-                let elections = if is_eligible { &self.eligible_elections } else { &self.unclean_elections };
-                elections.add(1);
+                self.eligible_elections.add(old.eligible_leader_replicas.contains(&new.leader).into());
+                self.unclean_elections.add(super::events::is_unclean_election(old, new).into());
             }
         }
     }

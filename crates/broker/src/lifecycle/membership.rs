@@ -18,6 +18,8 @@ use crate::tasks;
 
 /// The pause between requests while the broker waits for its state to change. New metadata ends the pause early.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// The controller logs each rejected duplicate, so those attempts are further apart.
+const DUPLICATE_INTERVAL: Duration = Duration::from_millis(900);
 /// A controlled shutdown gives up if no controller responds to a heartbeat within this time.
 const SHUTDOWN_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Failures that pass by themselves: a full queue, a full disk, a change of the controller.
@@ -103,6 +105,7 @@ pub(super) async fn register_broker(node: &Node, registration: &RegisterBroker) 
                 if tasks::now() >= until {
                     return Err(explain(node, &refusal));
                 }
+                tasks::sleep(DUPLICATE_INTERVAL).await;
             }
             Answer::RegisterBroker(Err(refusal)) if !may_pass(node, &refusal) => return Err(explain(node, &refusal)),
             _ => {}

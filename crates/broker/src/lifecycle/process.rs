@@ -70,6 +70,7 @@ impl Process {
         if let Some(Ok(())) = joined {
             listeners.open(&process.node, Role::Broker);
             background::start_periodic_work(&process.node, &process.background);
+            process.background.spawn(quorum_wait::warn_without_quorum(process.node.clone()));
             return Ok(Some(process));
         }
         if let Err(error) = process.stop(listeners).await {

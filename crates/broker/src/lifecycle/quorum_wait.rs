@@ -1,8 +1,9 @@
-//! While a node starts, this reports whom it waits for, and ends a wait that a wrong setting makes hopeless.
+//! Reports whom a node without a quorum waits for, and ends a start that a wrong setting makes hopeless.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::kraft::{ActiveController, Contact};
+use crate::kraft::Contact;
 use crate::node::Node;
 use crate::tasks;
 
@@ -17,12 +18,7 @@ pub(super) async fn watch(node: &Node) -> String {
     loop {
         tasks::sleep(CHECK_INTERVAL).await;
         let contacts = node.kraft.contacts();
-        let is_found = |id| contacts.iter().all(|it| it.id != id || it.problem.is_none());
-        let has_leader = match node.kraft.active().get() {
-            ActiveController::Here(_) => true,
-            ActiveController::At { id, .. } => is_found(id),
-            ActiveController::Unknown | ActiveController::Stopped => false,
-        };
+        let has_leader = node.kraft.reaches_controller();
         if !has_leader && is_hopeless(node, &contacts) {
             return format!(
                 "cannot join the controller quorum: {}",
@@ -49,6 +45,21 @@ pub(super) async fn watch(node: &Node) -> String {
                  controllers, or correct controller.quorum.voters or controller.quorum.bootstrap.servers",
                 list(contacts.iter())
             );
+        }
+    }
+}
+
+/// Warns while a node that has started cannot reach an active controller.
+pub(super) async fn warn_without_quorum(node: Arc<Node>) {
+    loop {
+        tasks::sleep(REPORT_INTERVAL).await;
+        // An ordinary election is over by the second look.
+        if !node.kraft.reaches_controller() {
+            tasks::sleep(FIRST_REPORT).await;
+            if !node.kraft.reaches_controller() {
+                let voters = list(node.kraft.contacts().iter());
+                tracing::warn!("waiting for the controller quorum, which needs a majority of its voters: {voters}");
+            }
         }
     }
 }

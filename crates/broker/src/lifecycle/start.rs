@@ -137,17 +137,15 @@ impl Server {
         let transport = Arc::new(Tcp::new(settings.clone()));
         let assembled = tasks::block_in_place(|| assemble(options, settings, doors, memory, transport))?;
         gauges::register(&assembled.node);
+        let metrics_address = metrics_port.as_ref().and_then(|port| port.address().ok());
+        // Served from here on, so that /health returns 503 while the node waits for its quorum.
+        for socket in metrics_port.into_iter().flat_map(Port::into_sockets) {
+            let background = &assembled.background;
+            background.spawn_to_end(http::serve(socket, assembled.node.clone(), background.token().clone()));
+        }
         let Some(process) = Process::start(assembled, &addresses, &mut sockets, cancelled).await? else {
             return Ok(None);
         };
-        let metrics_address = metrics_port.as_ref().and_then(|port| port.address().ok());
-        for socket in metrics_port.into_iter().flat_map(Port::into_sockets) {
-            process.background.spawn_to_end(http::serve(
-                socket,
-                process.node.clone(),
-                process.background.token().clone(),
-            ));
-        }
         Ok(Some(Server { node: process.node.clone(), process, sockets, addresses, metrics_address }))
     }
 
@@ -231,5 +229,22 @@ impl Server {
 /// What the configuration asks for must be served; what is not is said before anything is touched.
 pub(super) fn check_served(settings: &Settings) -> Result<(), StartError> {
     Authorization::of(settings).map_err(StartError::Configuration)?;
-    Ok(())
+    check_own_voter_entry(settings)
+}
+
+/// If all nodes list broker ports as voters, none of them serves, so no peer's response can reveal the mistake.
+fn check_own_voter_entry(settings: &Settings) -> Result<(), StartError> {
+    let (voters, listeners) = (settings.quorum_voters(), settings.listeners());
+    let Some(own) = voters.iter().find(|voter| voter.id == settings.node_id() && voters.len() > 1) else {
+        return Ok(());
+    };
+    let mut on_that_port = listeners.all.iter().filter(|listener| listener.port == own.port);
+    match on_that_port.next().filter(|it| !listeners.is_controller(&it.name) && on_that_port.next().is_none()) {
+        None => Ok(()),
+        Some(listener) => Err(StartError::Configuration(format!(
+            "controller.quorum.voters gives this node the port {}, and this is a broker listener ({}): list the port \
+             of each node's controller listener",
+            own.port, listener.name
+        ))),
+    }
 }

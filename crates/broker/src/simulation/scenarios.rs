@@ -258,7 +258,7 @@ fn forwarded_request_does_not_get_the_permissions_of_the_one_before() {
         let mut codes = Vec::new();
         for user in ["alice", "bob"] {
             let mut connection = Connection::open_port(&network, (A, 9094), user, Random::seeded(0)).unwrap();
-            connection.ask(1, &SaslHandshakeRequest { mechanism: "PLAIN".into(), ..Default::default() }).await.unwrap();
+            connection.ask(1, &SaslHandshakeRequest { mechanism: "PLAIN".into() }).await.unwrap();
             let login = SaslAuthenticateRequest { auth_bytes: format!("\0{user}\0pw").into(), ..Default::default() };
             assert_eq!(connection.ask(1, &login).await.unwrap().error_code, 0);
             codes.push(code(connection.ask(2, &ElectLeadersRequest::default()).await.unwrap().error_code));

@@ -23,8 +23,9 @@ macro_rules! from_another_cluster {
     ($it:expr, $($request:expr),*) => {
         distinct([$({
             let mut request = $request;
+            let cluster_id = &mut request.cluster_id;
             // The field is optional in some requests.
-            request.cluster_id = Str::from(ANOTHER_CLUSTER).into();
+            *cluster_id = Str::from(ANOTHER_CLUSTER).into();
             send(&mut $it.connect_controller().await, &request).await
         }),*])
     };

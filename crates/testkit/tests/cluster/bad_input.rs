@@ -117,6 +117,14 @@ async fn a_broker_port_given_as_a_voter_is_reported() {
 }
 
 #[tokio::test]
+async fn own_broker_port_in_the_voter_list_is_reported() {
+    let mut cluster = TestCluster::combined(3).format().await;
+    let voters: Vec<_> = (1..=3).map(|id| format!("{id}@{}", cluster.address(id))).collect();
+    cluster.set(1, "controller.quorum.voters", &voters.join(","));
+    fails_to_start(&mut cluster, 1, &["is a broker listener", "controller.quorum.voters"]).await;
+}
+
+#[tokio::test]
 async fn a_rejected_start_leaves_a_used_directory_as_it_was() {
     let mut cluster = brokers(2).on_disk().start().await;
     create(&cluster, "t", &[2, 1], &[]).await;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
-use testkit::{Client, FIRST_CONTROLLER};
+use testkit::{Client, FIRST_CONTROLLER, eventually};
 use wire::{ApiKey, ApiVersionsRequest, Probe, Sampler};
 
 use crate::logs;
@@ -71,13 +71,22 @@ async fn no_request_and_no_gauge_panics_on_a_controller() {
 }
 
 #[tokio::test]
-async fn controller_with_a_quorum_is_healthy() {
+async fn controller_is_healthy_while_it_has_a_quorum() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    let cluster = separate(1, 1).set("vltava.metrics.listener", "127.0.0.1:0").start().await;
-    let address = cluster.server(FIRST_CONTROLLER).metrics_address().expect("a metrics listener");
-    let mut stream = tokio::net::TcpStream::connect(address).await.expect("a connection");
-    stream.write_all(b"GET /health HTTP/1.0\r\n\r\n").await.expect("a request");
-    let mut response = String::new();
-    stream.read_to_string(&mut response).await.expect("a response");
-    assert!(response.starts_with("HTTP/1.0 200"), "{response}");
+    let mut cluster = separate(3, 0).set("vltava.metrics.listener", "127.0.0.1:0").start().await;
+    let active = active_controller(&cluster).await;
+    let survivor = if active == FIRST_CONTROLLER { active + 1 } else { FIRST_CONTROLLER };
+    let address = cluster.server(survivor).metrics_address().expect("a metrics listener");
+    let health_is = async |status: &str| {
+        let mut stream = tokio::net::TcpStream::connect(address).await.expect("a connection");
+        stream.write_all(b"GET /health HTTP/1.0\r\n\r\n").await.expect("a request");
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.expect("a response");
+        response.starts_with(&format!("HTTP/1.0 {status}"))
+    };
+    eventually("the controller is healthy", async || health_is("200").await).await;
+    for id in cluster.controllers().into_iter().filter(|&id| id != survivor) {
+        cluster.kill(id).await;
+    }
+    eventually("the controller is unhealthy", async || health_is("503").await).await;
 }

@@ -180,6 +180,16 @@ async fn reassignment_and_deletion_remove_the_files_of_old_replicas() {
 }
 
 #[tokio::test]
+async fn reassignment_to_a_new_leader_is_no_unclean_election() {
+    let cluster = brokers(2).start().await;
+    create(&cluster, "t", &[1], &[]).await;
+    write(&cluster, 1, "t", &["a"]).await;
+    reassign(&cluster, "t", &[2]).await;
+    write(&cluster, 2, "t", &["b"]).await;
+    assert_eq!(cluster.metric(2, "kafka_controller_controllerstats_uncleanleaderelections_total"), Some(0.0));
+}
+
+#[tokio::test]
 async fn replicas_are_spread_over_racks() {
     let rack_of = |broker: NodeId| if broker <= 2 { "east" } else { "west" };
     let racks = (1..=4).fold(brokers(4), |cluster, id| cluster.set_for(id, "broker.rack", rack_of(id)));
