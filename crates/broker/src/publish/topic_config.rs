@@ -99,7 +99,7 @@ fn rules(options: &TopicOptions) -> TopicRules {
             ..ProduceRules::default()
         },
         min_in_sync: options.min_insync_replicas.max(1) as usize,
-        // Without any policy everything is kept until somebody asks for its removal.
+        // Without any policy everything is kept until a client deletes it.
         deletes: options.cleanup_policy.delete || !options.cleanup_policy.compact,
     }
 }

@@ -11,7 +11,7 @@ use super::network::{BROKER_PORT, CLIENT_HOST, End, Network};
 use crate::tasks;
 
 /// So long a client waits for an answer before it takes its connection for dead.
-const PATIENCE: Duration = Duration::from_secs(8);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The connection is gone, or nobody answers: what was asked may have happened, or may still happen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +60,7 @@ impl Connection {
             self.cut = Some(self.correlation);
             match below(3) {
                 0 => self.is_deaf = true,
-                // In the buffers of somebody who was slow: it arrives when nobody thinks of it any more.
+                // The request is delayed in a buffer and arrives after the client has given up.
                 1 => {
                     delay_ms = 1_000 + below(25_000);
                     history.lock().sometimes("a request came when its client had given up");
@@ -77,15 +77,15 @@ impl Connection {
     /// The next answer, which must be that to the request with this number.
     pub(super) async fn receive<R: Request>(&mut self, number: i32, version: i16) -> Result<R::Response, Broken> {
         if self.cut.is_some_and(|first| first <= number) {
-            // Most notice at once, some only when their patience ends.
-            let ms = if self.random.next_u64().is_multiple_of(4) { PATIENCE.as_millis() as u64 } else { 5 };
+            // Most clients notice at once, and some only after the timeout.
+            let ms = if self.random.next_u64().is_multiple_of(4) { REQUEST_TIMEOUT.as_millis() as u64 } else { 5 };
             tasks::sleep(Duration::from_millis(ms)).await;
             return Err(Broken);
         }
         let answer = tokio::select! {
             biased;
             answer = self.end.inbound.recv() => answer.ok_or(Broken)?,
-            () = tasks::sleep(PATIENCE) => return Err(Broken),
+            () = tasks::sleep(REQUEST_TIMEOUT) => return Err(Broken),
         };
         let (correlation, response) =
             frame::decode_response(answer, R::API, version).expect("an answer that can be read");

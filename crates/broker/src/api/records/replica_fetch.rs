@@ -151,7 +151,7 @@ fn read_active(node: &Node, session: &mut ReplicaSession, fetch: &FollowerFetch,
                     && matches!(code, UnknownTopicId | UnknownTopicOrPartition | NotLeaderOrFollower);
                 let may_pass = is_unknown || *code == UnknownLeaderEpoch;
                 (pass.lacks_metadata, pass.is_urgent) = (pass.lacks_metadata || may_pass, pass.is_urgent || !may_pass);
-                // The replica may be removed and created again, so the next pass looks it up anew.
+                // The replica may be removed and created again, so the next pass looks it up again.
                 (slot.subscription, slot.checked) = (None, None);
             }
             Found::Diverging(..) => pass.is_urgent = true,
