@@ -158,7 +158,9 @@ impl Directories {
     ) -> Result<(Arc<Log>, usize), StorageError> {
         if self.is_damaged(&name.topic, name.partition) {
             if !place.is_new {
-                return Err(StorageError::Offline { reason: "the log is damaged; it was left as it is".into() });
+                return Err(StorageError::Offline {
+                    reason: "the log is corrupt; its files were left unchanged".into(),
+                });
             }
             self.make_way_for(name)?;
         }
@@ -181,7 +183,7 @@ impl Directories {
         let index = self.damaged.lock().get(name).copied();
         if let Some(directory) = index.and_then(|index| self.at(index)) {
             let kept = directory.set_aside(name)?;
-            tracing::warn!(partition = %name, kept = %kept.display(), "a damaged log of a former topic of this name is kept aside");
+            tracing::warn!(partition = %name, kept = %kept.display(), "set aside a corrupt log of an earlier topic with the same name");
         }
         self.damaged.lock().remove(name);
         Ok(())
@@ -191,7 +193,7 @@ impl Directories {
     /// here, an empty log would take the place of its records.
     fn directory_for(&self, place: Place) -> Result<&Arc<LogDirectory>, Arc<str>> {
         let assigned = self.all.by_id(place.assigned);
-        let choose = || self.all.choose().ok_or_else(|| "every log directory has failed".into());
+        let choose = || self.all.choose().ok_or_else(|| "all log directories have failed".into());
         match assigned.map(|directory| (directory, directory.failure())) {
             // A log without records has no files.
             Some((directory, None)) => Ok(directory),
@@ -202,8 +204,8 @@ impl Directories {
                 Some(reason) => Err(reason),
                 None if place.assigned.is_reserved() || place.can_be_fetched => choose(),
                 None => Err(format!(
-                    "no directory in log.dirs has the id {}; put the one that has it back and start again, or delete the topic if \
-                     it is lost",
+                    "no directory in log.dirs has the id {}; restore that directory and restart, or delete the topic \
+                     if the directory is lost",
                     place.assigned
                 )
                 .into()),
@@ -225,7 +227,7 @@ impl Directories {
         if let Some(directory) = self.all.all().get(index)
             && let Err(error) = directory.forget(names)
         {
-            tracing::error!(directory = %directory.path().display(), %error, "offsets of deleted logs cannot be removed");
+            tracing::error!(directory = %directory.path().display(), %error, "cannot remove the checkpointed offsets of deleted logs");
         }
     }
 
@@ -241,7 +243,8 @@ impl Directories {
                 tracing::error!(
                     partition = %name,
                     other = %other.display(),
-                    "of two copies one is damaged, and nobody can tell which goes further: take the damaged one away, and the other is used"
+                    "one of two copies of the partition is corrupt, so it is unknown which is newer: remove the \
+                     corrupt copy to use the other"
                 );
                 self.loaded.lock().insert(name, (log, index));
                 continue;
@@ -263,15 +266,15 @@ impl Directories {
     fn put_away(&self, log: &Log) {
         let partition = log.partition();
         if log.size() == 0 || self.deleted_topics.lock().contains(&log.topic_id()) {
-            tracing::info!(%partition, "removing what is left of a deleted topic");
+            tracing::info!(%partition, "removing the remaining files of a deleted topic");
             return self.remove(log);
         }
         match log.set_aside() {
             Ok(kept) => tracing::warn!(
                 %partition, topic_id = %log.topic_id(), kept = %kept.display(),
-                "the metadata log does not know the topic of a log: it is not used, and kept aside"
+                "set aside a stray log: its topic is not in the cluster metadata"
             ),
-            Err(error) => tracing::error!(%partition, %error, "a log that no topic claims cannot be kept aside"),
+            Err(error) => tracing::error!(%partition, %error, "cannot set aside a stray log"),
         }
     }
 
@@ -279,7 +282,7 @@ impl Directories {
         match log.delete() {
             Ok(Some(removal)) => self.later(removal),
             Ok(None) => {}
-            Err(error) => tracing::error!(partition = %log.partition(), %error, "a log cannot be deleted"),
+            Err(error) => tracing::error!(partition = %log.partition(), %error, "cannot delete a log"),
         }
     }
 
@@ -288,7 +291,7 @@ impl Directories {
         match log.retain(now_ms) {
             Ok(Some(removal)) => self.later(removal),
             Ok(None) => {}
-            Err(error) => tracing::warn!(partition = %log.partition(), %error, "old segments cannot be deleted"),
+            Err(error) => tracing::warn!(partition = %log.partition(), %error, "cannot delete old segments"),
         }
     }
 
@@ -331,7 +334,7 @@ impl Directories {
                     left.removal.into_iter().for_each(|removal| self.later(removal));
                     moving.push((index, left.moving));
                 }
-                Err(error) => tracing::warn!(%error, "cannot look for deleted partitions"),
+                Err(error) => tracing::warn!(%error, "cannot scan for deleted partitions"),
             }
         }
         moving
@@ -397,7 +400,7 @@ fn remove_due(removals: &Mutex<Removals>) {
 
 fn run(removal: Removal) {
     if let Err(error) = removal.run() {
-        tracing::warn!(%error, "deleted files cannot be removed; the next start tries again");
+        tracing::warn!(%error, "cannot remove deleted files; retrying at the next start");
     }
 }
 

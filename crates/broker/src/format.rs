@@ -87,17 +87,19 @@ impl Format {
         let bootstrap = self.bootstrap()?;
         // Any text will do, as for Apache Kafka; `kafka-storage random-uuid` makes one that no other cluster has.
         if self.cluster_id.trim().is_empty() {
-            return Err(argument("the cluster's id is empty: every node of a cluster is given the same text"));
+            return Err(argument("the cluster id is empty: use the same non-empty id on every node of the cluster"));
         }
         if !settings.quorum_voters().is_empty() && (self.standalone || self.initial_controllers.is_some()) {
             return Err(argument(
-                "controller.quorum.voters fixes the voters: remove it from the configuration to use --standalone or --initial-controllers",
+                "controller.quorum.voters defines a static quorum: remove it from the configuration to use \
+                 --standalone or --initial-controllers",
             ));
         }
         let chosen = self.standalone || self.initial_controllers.is_some() || self.no_initial_controllers;
         if settings.quorum_voters().is_empty() && settings.is_controller() && !chosen {
             return Err(argument(
-                "controller.quorum.voters is not set, so the first voters must be chosen: add --standalone for a lone node, --initial-controllers, or --no-initial-controllers",
+                "controller.quorum.voters is not set, so the initial voters must be specified: add --standalone for \
+                 a single node, --initial-controllers, or --no-initial-controllers",
             ));
         }
         let paths: Vec<PathBuf> = directories(settings);
@@ -151,7 +153,8 @@ impl Format {
         for text in &self.features {
             let (name, level) =
                 text.split_once('=').ok_or_else(|| argument(format!("'{text}' is not FEATURE=LEVEL")))?;
-            let level: i16 = level.trim().parse().map_err(|_| argument(format!("'{level}' is not a level")))?;
+            let level: i16 =
+                level.trim().parse().map_err(|_| argument(format!("'{level}' is not a valid feature level")))?;
             match name.trim() {
                 METADATA_VERSION => {
                     version = MetadataVersion::from_level(level)
@@ -161,14 +164,15 @@ impl Format {
                 KRAFT_VERSION if level == 1 && self.no_initial_controllers => {}
                 KRAFT_VERSION => {
                     return Err(argument(
-                        "kraft.version follows from how the voters are named: 1 with --standalone, --initial-controllers or --no-initial-controllers, 0 with controller.quorum.voters",
+                        "kraft.version cannot be set directly: it is 1 with --standalone, --initial-controllers or \
+                         --no-initial-controllers, and 0 with controller.quorum.voters",
                     ));
                 }
                 name => {
                     let known = FEATURES.iter().find(|feature| feature.name == name);
-                    let feature = known.ok_or_else(|| argument(format!("there is no feature {name}")))?;
+                    let feature = known.ok_or_else(|| argument(format!("unknown feature {name}")))?;
                     if !(0..=feature.maximum).contains(&level) {
-                        return Err(argument(format!("{name} has levels 0 to {}", feature.maximum)));
+                        return Err(argument(format!("{name} supports levels 0 to {}", feature.maximum)));
                     }
                     asked.push((name, level));
                 }
@@ -219,7 +223,7 @@ impl Format {
                 return Ok(voter.key.directory_id);
             }
         }
-        Err(argument(format!("--initial-controllers does not name this node, {}", settings.node_id())))
+        Err(argument(format!("--initial-controllers does not include this node (node.id {})", settings.node_id())))
     }
 }
 

@@ -20,32 +20,34 @@ use types::Str;
 
 /// Reads an argument of `--add-scram`, and looks up what stands elsewhere. The error is a sentence without its beginning.
 pub fn scram_user(argument: &str, lookup: &Lookup<'_>) -> Result<MetadataRecord, String> {
-    let (name, rest) = argument.trim().split_once('=').ok_or("it is not MECHANISM=[name=…,password=…]")?;
+    let (name, rest) = argument.trim().split_once('=').ok_or("expected MECHANISM=[name=…,password=…]")?;
     let Some(Mechanism::Scram(hash)) = Mechanism::parse(name) else {
         return Err(format!("{name} is neither SCRAM-SHA-256 nor SCRAM-SHA-512"));
     };
-    let inner =
-        rest.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).ok_or("the part behind = must stand in [ ]")?;
+    let inner = rest
+        .strip_prefix('[')
+        .and_then(|rest| rest.strip_suffix(']'))
+        .ok_or("the part after = must be enclosed in [ ]")?;
     let mut parts: BTreeMap<&str, String> = BTreeMap::new();
     for part in inner.split(',') {
-        let (key, value) = part.split_once('=').ok_or("its parts are KEY=VALUE, separated by commas")?;
+        let (key, value) = part.split_once('=').ok_or("expected KEY=VALUE pairs, separated by commas")?;
         let unquoted = value.strip_prefix('"').and_then(|value| value.strip_suffix('"')).unwrap_or(value);
         let key = key.trim();
-        let value = resolve_argument(unquoted, lookup).map_err(|reason| format!("its {key} is not there: {reason}"))?;
+        let value = resolve_argument(unquoted, lookup).map_err(|reason| format!("cannot resolve {key}: {reason}"))?;
         parts.insert(key, value);
     }
-    let user = parts.remove("name").filter(|name| !name.is_empty()).ok_or("it needs a name")?;
-    let decode = |key: &str, text: &str| STANDARD.decode(text).map_err(|_| format!("its {key} is no base64"));
+    let user = parts.remove("name").filter(|name| !name.is_empty()).ok_or("name is required")?;
+    let decode = |key: &str, text: &str| STANDARD.decode(text).map_err(|_| format!("{key} is not valid base64"));
     let salt = parts.remove("salt").map(|salt| decode("salt", &salt)).transpose()?;
     let iterations = match parts.remove("iterations") {
-        Some(text) => text.parse().map_err(|_| "its iterations are no number")?,
+        Some(text) => text.parse().map_err(|_| "iterations is not a number")?,
         None => DEFAULT_ITERATIONS,
     };
     if !(MIN_ITERATIONS..=MAX_ITERATIONS).contains(&iterations) {
         return Err(format!("iterations must be {MIN_ITERATIONS} to {MAX_ITERATIONS}"));
     }
     let password = match (parts.remove("password"), parts.remove("password-file")) {
-        (Some(_), Some(_)) => return Err("it needs either password or password-file".to_owned()),
+        (Some(_), Some(_)) => return Err("exactly one of password and password-file is required".to_owned()),
         (None, Some(path)) => Some(first_line(Path::new(&path), lookup)?),
         (password, None) => password,
     };
@@ -57,13 +59,13 @@ pub fn scram_user(argument: &str, lookup: &Lookup<'_>) -> Result<MetadataRecord,
         (None, Some(salted), Some(salt)) => {
             ScramCredential::of_salted_password(hash, &decode("saltedpassword", &salted)?, &salt, iterations)
         }
-        (None, Some(_), None) => return Err("saltedpassword needs the salt too".to_owned()),
+        (None, Some(_), None) => return Err("saltedpassword requires salt".to_owned()),
         (Some(_), Some(_), _) | (None, None, _) => {
-            return Err("it needs either password, password-file or saltedpassword".to_owned());
+            return Err("exactly one of password, password-file and saltedpassword is required".to_owned());
         }
     };
     if let Some(unknown) = parts.keys().next() {
-        return Err(format!("it has a part {unknown} that nobody knows"));
+        return Err(format!("unknown key {unknown}"));
     }
     let key = ScramKey { user: Str::from(user), mechanism: hash.code() };
     Ok(scram_record(&key, &credential))
@@ -72,7 +74,7 @@ pub fn scram_user(argument: &str, lookup: &Lookup<'_>) -> Result<MetadataRecord,
 /// The password in a file, as `--password-file` of other commands reads it.
 fn first_line(path: &Path, lookup: &Lookup<'_>) -> Result<String, String> {
     let text = String::from_utf8(lookup(Elsewhere::File(path))?);
-    let text = text.map_err(|_| format!("the password in {} is no UTF-8", path.display()))?;
+    let text = text.map_err(|_| format!("the password in {} is not valid UTF-8", path.display()))?;
     let line = text.lines().next().filter(|line| !line.is_empty());
     line.map(str::to_owned).ok_or_else(|| format!("there is no password in the first line of {}", path.display()))
 }

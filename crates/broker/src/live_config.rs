@@ -45,8 +45,9 @@ impl LiveConfig {
         for layer in [&mut left.dynamic_default, &mut left.dynamic_broker] {
             let unresolved =
                 layer.extract_if(.., |key, value| key.ends_with("sasl.jaas.config") && config::has_variable(value));
-            unresolved
-                .for_each(|(key, _)| tracing::warn!(key, "a login with a variable, set at run time, is passed over"));
+            unresolved.for_each(|(key, _)| {
+                tracing::warn!(key, "ignoring a dynamic sasl.jaas.config that contains a config provider variable")
+            });
         }
         loop {
             let errors = match settings.overlaid(&left.dynamic_default, &left.dynamic_broker) {
@@ -55,7 +56,7 @@ impl LiveConfig {
             };
             let mut is_less = false;
             for error in errors {
-                tracing::warn!(%error, "a setting made at run time is passed over");
+                tracing::warn!(%error, "ignoring a dynamic config");
                 is_less |= left.dynamic_default.remove(error.key()).is_some();
                 is_less |= left.dynamic_broker.remove(error.key()).is_some();
             }

@@ -152,7 +152,7 @@ impl Node {
         let due = last == NO_TIMESTAMP || now.saturating_sub(last) >= FULL_DISK_WARNING_EVERY_MS;
         let swap = |last| self.full_disk_warned_ms.compare_exchange(last, now, Ordering::Relaxed, Ordering::Relaxed);
         if due && swap(last).is_ok() {
-            tracing::warn!(%error, "records are refused, and clients try again; free some space and they go on");
+            tracing::warn!(%error, "rejecting records with a retriable error; free some disk space to let producers continue");
         }
     }
 }

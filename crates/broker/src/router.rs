@@ -75,7 +75,7 @@ impl Service for Router {
                 static LINE: Seldom = Seldom::new();
                 LINE.say(started, |left_out| {
                     let (connection, peer) = (session.id(), session.host());
-                    tracing::info!(connection, %peer, %error, left_out, "closed a connection: not a request");
+                    tracing::info!(connection, %peer, %error, left_out, "closed a connection: invalid request");
                 });
                 return Box::pin(std::future::ready(Answer::Close));
             }
@@ -110,7 +110,7 @@ impl Service for Router {
                 static LINE: Seldom = Seldom::new();
                 LINE.say(started, |left_out| {
                     let connection = context.session.id();
-                    tracing::info!(connection, %api, version, left_out, "closed a connection: this API or version is not served");
+                    tracing::info!(connection, %api, version, left_out, "closed a connection: unsupported API or version");
                 });
                 Box::pin(std::future::ready(Answer::Close))
             }
@@ -187,13 +187,13 @@ impl Router {
 }
 
 /// A connection has to authenticate again and did not.
-const SESSION_ENDED: &str = "the session has ended";
+const SESSION_ENDED: &str = "the SASL session has expired";
 
 /// Why this API may not be asked for now, if it may not.
 fn not_now(authentication: &Authentication, api: ApiKey, now: Duration) -> Option<&'static str> {
     let authenticates = matches!(api, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate | ApiKey::ApiVersions);
     if !authentication.is_open() {
-        return (!authenticates).then_some("a request before authentication");
+        return (!authenticates).then_some("request received before authentication");
     }
     (api != ApiKey::SaslHandshake && authentication.has_expired(now)).then_some(SESSION_ENDED)
 }

@@ -165,7 +165,7 @@ fn a_directory_of_another_node_is_refused() {
     let formatted = vltava(&["format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", "server.properties"], directory.path());
     assert!(formatted.status.success(), "{}", String::from_utf8_lossy(&formatted.stderr));
     let again = vltava(&["format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", "server.properties"], directory.path());
-    refused(&again, &["formatted already"]);
+    refused(&again, &["already formatted"]);
     let meta = directory.path().join("data/meta.properties");
     let text = std::fs::read_to_string(&meta).expect("written by format");
     std::fs::write(&meta, text.replace("node.id=1", "node.id=7")).expect("a file can be written");

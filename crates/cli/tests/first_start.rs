@@ -122,7 +122,7 @@ fn a_node_without_a_file_says_where_it_is_and_keeps_what_it_was_given() {
     ] {
         assert!(node.page.contains(part), "'{part}' is not in:\n{}", node.page);
     }
-    assert!(!log_of(directory.path()).contains("whoever reaches it"), "nobody else reaches localhost");
+    assert!(!log_of(directory.path()).contains("any client that can connect"), "nobody else reaches localhost");
     ask(port, &["produce", "first"], "hello\n");
     // As by kill -9.
     drop(node);
@@ -161,7 +161,7 @@ fn kafkas_own_file_starts_a_node_which_names_what_it_does_not_serve_yet() {
     assert_eq!(named("num.network.threads is set but has no effect here"), 1, "{warnings:?}");
     assert_eq!(named("group.version"), 0, "{warnings:?}");
     assert_eq!(
-        told.matches("whoever reaches it can read and send without a password").count(),
+        told.matches("any client that can connect can consume and produce without authentication, and").count(),
         2,
         "one a listener: {told}"
     );

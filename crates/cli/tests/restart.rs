@@ -88,7 +88,7 @@ async fn a_request_that_cannot_be_read_is_worth_one_line() {
     process.stop();
     let text = std::fs::read_to_string(&log).expect("the process has written it");
     let told: Vec<&str> = text.lines().filter(|line| line.contains("closed a connection")).collect();
-    assert!(told.len() == 1 && told[0].contains("request cannot be read"), "{told:?}");
+    assert!(told.len() == 1 && told[0].contains("cannot parse the request"), "{told:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -16,10 +16,10 @@ use crate::{ConsumerRecord, GroupRecord, Producer};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
     /// The bytes are not what their key says.
-    #[error("no record of a group: {0}")]
+    #[error("malformed group record: {0}")]
     Malformed(#[from] RecordError),
     /// A name or a text is longer than the record can say.
-    #[error("the record cannot be written: {0}")]
+    #[error("cannot encode the record: {0}")]
     Unwritable(String),
 }
 

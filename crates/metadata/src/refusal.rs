@@ -31,13 +31,13 @@ impl Refusal {
 
     /// The refusal of a partition that is not there.
     pub(crate) fn no_partition(topic: &str, number: i32) -> Refusal {
-        let message = format!("There is no partition {number} of a topic '{}'.", abridged(topic, REPEATED_BYTES));
+        let message = format!("Partition {number} of topic '{}' does not exist.", abridged(topic, REPEATED_BYTES));
         Refusal::new(ErrorCode::UnknownTopicOrPartition, message)
     }
 
     /// The records of the request could not be written, or the ledger is moving away.
     pub(crate) fn not_written(code: ErrorCode) -> Refusal {
-        Refusal::new(code, "The change was decided but could not be written to the metadata log.")
+        Refusal::new(code, "The change was accepted but could not be written to the metadata log.")
     }
 }
 

@@ -117,7 +117,7 @@ pub enum InvalidCheckpoint {
     #[error("the header is not the first record")]
     Header,
     /// A second header, or quorum records behind the data.
-    #[error("a control record stands where data is expected")]
+    #[error("found a control record where a data record is expected")]
     Misplaced,
     /// The last record is not the footer: the file was cut.
     #[error("the footer is missing")]

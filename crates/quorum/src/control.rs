@@ -48,7 +48,7 @@ pub struct LeaderChange {
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidControlRecord {
     /// The key is not two int16 with version 0.
-    #[error("the key is no control record key")]
+    #[error("the key is not a control record key")]
     Key,
     /// The value is not the message its type says.
     #[error("the value cannot be read: {0}")]

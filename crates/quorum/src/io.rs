@@ -197,7 +197,7 @@ pub enum Output {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Alarm {
     /// A peer names a leader that contradicts what is known of the same epoch.
-    #[error("node {from} says that {named} leads epoch {epoch}, but {known:?} does")]
+    #[error("node {from} reports {named} as the leader of epoch {epoch}, but the known leader is {known:?}")]
     InconsistentLeader {
         /// Who says so.
         from: NodeId,
@@ -209,7 +209,7 @@ pub enum Alarm {
         known: Option<NodeId>,
     },
     /// The leader wants committed records to be cut off.
-    #[error("the leader wants the log cut at {end_offset}, below the high watermark {high_watermark}")]
+    #[error("the leader requests truncation to {end_offset}, below the high watermark {high_watermark}")]
     TruncationBelowHighWatermark {
         /// Where the cut would be.
         end_offset: Offset,
@@ -217,19 +217,19 @@ pub enum Alarm {
         high_watermark: Offset,
     },
     /// The leader says that the logs differ, but nothing could be cut off.
-    #[error("the leader says that the logs diverge, but names no place to cut")]
+    #[error("the leader reports that the logs diverge, but gives no offset to truncate to")]
     FruitlessDivergence,
     /// Fetched batches do not continue the log.
-    #[error("fetched records do not continue the log at {end_offset}")]
+    #[error("fetched records do not start at the log end offset {end_offset}")]
     InvalidRecords {
         /// Where the log ends.
         end_offset: Offset,
     },
     /// A snapshot that is offered or sent makes no sense.
-    #[error("snapshot {0} does not fit")]
+    #[error("snapshot {0} is invalid")]
     InvalidSnapshot(SnapshotId),
     /// An answer that does not belong to its question, or with an error that it never has.
-    #[error("node {from} answered with {error}")]
+    #[error("node {from} responded with {error}")]
     UnexpectedAnswer {
         /// Who answered.
         from: NodeId,
@@ -237,9 +237,9 @@ pub enum Alarm {
         error: ErrorCode,
     },
     /// The last epoch there is has been reached.
-    #[error("no epoch follows {0}")]
+    #[error("epoch {0} is the maximum and cannot be incremented")]
     EpochsExhausted(LeaderEpoch),
     /// The majority of the voters did not fetch.
-    #[error("resigning from epoch {0}: most voters did not fetch in time")]
+    #[error("resigning as leader of epoch {0}: a majority of the voters did not fetch in time")]
     QuorumLost(LeaderEpoch),
 }

@@ -37,13 +37,13 @@ pub enum InvalidQuorumState {
     #[error("not a JSON object: {0}")]
     NotAnObject(String),
     /// A field is missing or of the wrong kind.
-    #[error("field '{0}' is missing or not what it should be")]
+    #[error("field '{0}' is missing or invalid")]
     Field(&'static str),
     /// A version of the future.
-    #[error("data_version {0} is not supported: 0 and 1 are")]
+    #[error("data_version {0} is not supported: expected 0 or 1")]
     Version(i64),
     /// Longer than any valid file.
-    #[error("{0} bytes are too many for this file")]
+    #[error("the file is too large ({0} bytes)")]
     TooLong(usize),
 }
 
@@ -77,7 +77,7 @@ impl QuorumState {
         let value: Value =
             serde_json::from_str(text.trim()).map_err(|error| InvalidQuorumState::NotAnObject(error.to_string()))?;
         let Value::Object(fields) = value else {
-            return Err(InvalidQuorumState::NotAnObject("some other JSON value".to_owned()));
+            return Err(InvalidQuorumState::NotAnObject("found another JSON type".to_owned()));
         };
         let data_version = match fields.get("data_version").and_then(Value::as_i64) {
             Some(0) => 0,

@@ -57,16 +57,16 @@ pub struct VoterSet(BTreeMap<NodeId, Voter>);
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidVoters {
     /// An entry of the setting is not `id@host:port`.
-    #[error("'{0}' is not a voter: id@host:port is expected")]
+    #[error("'{0}' is not a valid voter: expected id@host:port")]
     Entry(String),
     /// A node stands there twice.
-    #[error("node {0} is named twice among the voters")]
+    #[error("node {0} appears twice in the voter list")]
     Duplicate(NodeId),
     /// A negative node id.
-    #[error("{0} is no node id: voters have ids from 0")]
+    #[error("{0} is not a valid node id: voter ids cannot be negative")]
     NodeId(NodeId),
     /// More voters than any quorum has.
-    #[error("{0} voters are too many")]
+    #[error("too many voters ({0})")]
     TooMany(usize),
 }
 

@@ -295,7 +295,7 @@ fn two_leaders_of_one_epoch_are_reported_and_the_first_is_kept() {
     let mut script = Script::fresh(&[1, 2, 3]);
     script.begin(2, 1);
     let lines = script.begin(3, 1);
-    assert!(lines[0].starts_with("alarm: node 3 says that 3 leads epoch 1"), "{lines:?}");
+    assert!(lines[0].starts_with("alarm: node 3 reports 3 as the leader of epoch 1"), "{lines:?}");
     assert_eq!(lines[1], "refuse INVALID_REQUEST");
     assert_eq!(script.quorum.leader_id(), Some(2));
 }
@@ -305,7 +305,7 @@ fn nobody_is_told_that_it_leads() {
     let mut script = Script::fresh(&[1, 2, 3]);
     script.next_timer();
     let lines = script.answer_vote(2, false, hint(7, Some(1)));
-    assert!(lines[0].starts_with("alarm: node 2 says that 1 leads epoch 7"), "{lines:?}");
+    assert!(lines[0].starts_with("alarm: node 2 reports 1 as the leader of epoch 7"), "{lines:?}");
     assert_eq!(script.quorum.epoch(), 0);
 }
 

@@ -33,16 +33,16 @@ pub enum StorageError {
         path: PathBuf,
     },
     /// There is no memory for one more producer until idle ones are forgotten.
-    #[error("this node remembers as many producers as fit into {limit} bytes (vltava.producer.memory.bytes)")]
+    #[error("the producer state on this broker has reached its limit of {limit} bytes (vltava.producer.memory.bytes)")]
     TooManyProducers {
         /// The bytes that they may take.
         limit: usize,
     },
     /// The descriptors that are left are kept for what the node cannot do without.
-    #[error("this node has nearly as many files open as it may: raise the limit (ulimit -n)")]
+    #[error("this node is close to its open file limit: raise the limit (ulimit -n)")]
     TooManyFiles,
     /// A batch was refused a moment ago, which may have been an earlier one of this producer, whom the log does not know.
-    #[error("batch {sequence} of producer {producer_id} must be sent again: one before it may just have been refused")]
+    #[error("batch {sequence} of producer {producer_id} must be retried: an earlier batch may just have been rejected")]
     MayOvertake {
         /// The producer.
         producer_id: i64,
@@ -56,19 +56,19 @@ pub enum StorageError {
         reason: Arc<str>,
     },
     /// A log cannot move to where something else has its name.
-    #[error("{} is there already: a log that is not used, which somebody must look at", .path.display())]
+    #[error("{} already exists and holds a log that is not in use; inspect it, then remove it", .path.display())]
     Occupied {
         /// The directory.
         path: PathBuf,
     },
     /// The log was deleted.
-    #[error("the log of {partition} is deleted")]
+    #[error("the log of {partition} has been deleted")]
     Deleted {
         /// The partition.
         partition: String,
     },
     /// The bytes on disk are not what was written.
-    #[error("{} is damaged at byte {position}: {reason}", .path.display())]
+    #[error("{} is corrupt at byte {position}: {reason}", .path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -96,7 +96,7 @@ pub enum StorageError {
         segment_bytes: u32,
     },
     /// A replicated batch that does not continue the log.
-    #[error("offsets {first} to {last} do not continue the log, which ends at {log_end}")]
+    #[error("offsets {first} to {last} do not follow the log end offset {log_end}")]
     UnexpectedOffset {
         /// First offset of the batch.
         first: i64,
@@ -106,7 +106,7 @@ pub enum StorageError {
         log_end: i64,
     },
     /// A batch of the metadata log that carries another epoch than its leader's.
-    #[error("the batch carries leader epoch {batch}, expected {expected}")]
+    #[error("the batch has leader epoch {batch}, expected {expected}")]
     UnexpectedEpoch {
         /// In the batch.
         batch: i32,
@@ -114,7 +114,7 @@ pub enum StorageError {
         expected: i32,
     },
     /// This node's leadership has ended, or begun anew, since the batch was taken in.
-    #[error("the batch was taken in under leader epoch {epoch}, the log has records of {latest}")]
+    #[error("the batch was accepted in leader epoch {epoch}, but the log has records of epoch {latest}")]
     StaleLeaderEpoch {
         /// The epoch of the leader that took it in.
         epoch: i32,
@@ -135,7 +135,7 @@ pub enum StorageError {
         last_sequence: i32,
     },
     /// An older incarnation of the producer.
-    #[error("producer {producer_id} has epoch {epoch}, the log has seen {current}")]
+    #[error("producer {producer_id} has epoch {epoch}, but its current epoch is {current}")]
     InvalidProducerEpoch {
         /// The producer.
         producer_id: i64,
@@ -153,7 +153,9 @@ pub enum StorageError {
         reason: &'static str,
     },
     /// A marker from a deposed coordinator.
-    #[error("producer {producer_id}: a marker of coordinator epoch {epoch} comes after one of {current}")]
+    #[error(
+        "producer {producer_id}: the marker has coordinator epoch {epoch}, but the current coordinator epoch is {current}"
+    )]
     TransactionCoordinatorFenced {
         /// The producer.
         producer_id: i64,
@@ -224,7 +226,7 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum DirectoryError {
     /// Another process has it.
-    #[error("log directory {} is in use by another process: stop it, or give this one a directory of its own", .0.display())]
+    #[error("log directory {} is in use by another process: stop that process, or use a different directory", .0.display())]
     Locked(PathBuf),
     /// Never formatted.
     #[error("log directory {} has no meta.properties: format it first (`vltava format`), or correct log.dirs", .0.display())]
@@ -242,10 +244,10 @@ pub enum DirectoryError {
         expected: String,
     },
     /// Formatted already.
-    #[error("log directory {} is formatted already: leave it as it is, or empty it first", .0.display())]
+    #[error("log directory {} is already formatted: use it as it is, or empty it first", .0.display())]
     AlreadyFormatted(PathBuf),
     /// Two directories with one id.
-    #[error("log directories {} and {} have the same directory.id: one is a copy of the other, remove it from log.dirs", .0.display(), .1.display())]
+    #[error("log directories {} and {} have the same directory.id: one is a copy of the other; remove the copy from log.dirs", .0.display(), .1.display())]
     SameId(PathBuf, PathBuf),
     /// A file that does not parse.
     #[error("{} is unreadable: {reason}; restore it from another copy, or format an empty directory", .path.display())]

@@ -290,7 +290,7 @@ async fn failed_directory_does_not_stop_the_others_and_the_last_one_stops_the_no
     simulated.fail_next_on("/t-1/", Fault::Io);
     assert_eq!(write(1).await, ErrorCode::KafkaStorageError);
     let reason = tokio::time::timeout(Duration::from_secs(30), broker.server().failed()).await;
-    assert_eq!(reason.expect("the node ends"), "every log directory is offline");
+    assert_eq!(reason.expect("the node ends"), "all log directories are offline");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -45,13 +45,13 @@ pub enum TransactionRecord {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
     /// The bytes are not what their key says.
-    #[error("no record of a transaction: {0}")]
+    #[error("malformed transaction record: {0}")]
     Malformed(#[from] RecordError),
     /// The record names a state that there is not.
-    #[error("a transaction has no state {0}")]
+    #[error("unknown transaction state {0}")]
     UnknownState(i8),
     /// A name is longer than the record can say.
-    #[error("the record cannot be written: {0}")]
+    #[error("cannot encode the record: {0}")]
     Unwritable(String),
 }
 

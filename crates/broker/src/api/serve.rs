@@ -155,7 +155,7 @@ fn unreadable(context: &Context, api: &str, error: &DecodeError) -> Answer {
     static LINE: Seldom = Seldom::new();
     LINE.say(context.node.clock.monotonic(), |left_out| {
         let connection = context.session.id();
-        tracing::info!(connection, api, %error, left_out, "closed a connection: request cannot be read");
+        tracing::info!(connection, api, %error, left_out, "closed a connection: cannot parse the request");
     });
     Answer::Close
 }

@@ -46,14 +46,18 @@ impl Bearer {
         let options = module.map_or(&nothing, |module| &module.options);
         if handler == UNSECURED {
             let rules = UnsecuredRules::of(options).map_err(|error| format!("OAUTHBEARER, {listener}: {error}"))?;
-            tracing::warn!(listener, "whoever connects is whom he says: unsigned tokens are accepted ({UNSECURED})");
+            tracing::warn!(
+                listener,
+                "unsigned OAUTHBEARER tokens are accepted: any client can claim any principal ({UNSECURED})"
+            );
             return Ok(Bearer::Unsecured(rules));
         }
         let source = Settled { settings, listener };
         let validator = source.text("sasl.oauthbearer.jwt.validator.class")?;
         if !VALIDATORS.contains(&validator.as_str()) {
             return Err(format!(
-                "sasl.oauthbearer.jwt.validator.class is {validator} for listener {listener}: Java classes cannot be run; leave it out"
+                "sasl.oauthbearer.jwt.validator.class is {validator} for listener {listener}: Vltava cannot load \
+                 Java classes; remove the setting"
             ));
         }
         let rules = SignedRules {
@@ -75,7 +79,7 @@ impl Bearer {
             keys.map_err(|error| format!("{JWKS} is {} for listener {listener}: {error}", shown(&url)))?;
         }
         if location.is_open() {
-            tracing::warn!(listener, from = %location, "whoever is on the way to these keys can replace them; use https");
+            tracing::warn!(listener, from = %location, "the JWKS keys are fetched without TLS, so an attacker on the network path can replace them; use https");
         }
         let times = KeyTimes {
             refresh: Duration::from_millis(source.number("sasl.oauthbearer.jwks.endpoint.refresh.ms")),
@@ -83,7 +87,7 @@ impl Bearer {
             backoff_max: Duration::from_millis(source.number("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms")),
         };
         let from = Source::new(&location, options, disk, EndpointTimes::default())
-            .map_err(|error| format!("OAUTHBEARER, {listener}: the login module's options: {error}"))?;
+            .map_err(|error| format!("OAUTHBEARER on listener {listener}: invalid login module options: {error}"))?;
         Ok(Bearer::Signed(rules, Arc::new(Keys::new(from, times))))
     }
 

@@ -77,7 +77,7 @@ impl Door {
     fn enable_mechanisms(&mut self, settings: &Settings, listener: &str, disk: &Disk) -> Result<(), String> {
         let names = settings.listener_value(listener, None, "sasl.enabled.mechanisms");
         if names.items().is_empty() {
-            return Err(format!("sasl.enabled.mechanisms names no mechanism for listener {listener}"));
+            return Err(format!("sasl.enabled.mechanisms is empty for listener {listener}"));
         }
         for name in names.items() {
             let mechanism = Mechanism::parse(name).ok_or_else(|| unserved(name, listener))?;
@@ -109,9 +109,9 @@ impl Door {
             Ok(users) if users == **self.plain_users.load() => {}
             Ok(users) => {
                 self.plain_users.store(Arc::new(users));
-                tracing::info!(listener, "the users of PLAIN have changed");
+                tracing::info!(listener, "reloaded the PLAIN users");
             }
-            Err(error) => tracing::warn!(listener, %error, "PLAIN goes on with the users it has"),
+            Err(error) => tracing::warn!(listener, %error, "cannot reload the PLAIN users; keeping the current users"),
         }
     }
 
@@ -184,10 +184,12 @@ fn nonce() -> String {
 fn unserved(name: &str, listener: &str) -> String {
     match name {
         "GSSAPI" => format!(
-            "sasl.enabled.mechanisms is GSSAPI for listener {listener} (the default where the key is not set), and Kerberos is not served: set it to SCRAM-SHA-512, SCRAM-SHA-256, OAUTHBEARER or PLAIN"
+            "sasl.enabled.mechanisms is GSSAPI (the default) for listener {listener}, and Kerberos is not supported: \
+             set it to SCRAM-SHA-512, SCRAM-SHA-256, OAUTHBEARER or PLAIN"
         ),
         name => format!(
-            "sasl.enabled.mechanisms names {name} for listener {listener}; PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 and OAUTHBEARER are served"
+            "sasl.enabled.mechanisms contains {name} for listener {listener}; the supported mechanisms are PLAIN, \
+             SCRAM-SHA-256, SCRAM-SHA-512 and OAUTHBEARER"
         ),
     }
 }
@@ -198,9 +200,9 @@ fn login_module(settings: &Settings, listener: &str, mechanism: Mechanism) -> Re
     let Some(text) = settings.explicit(&key) else { return Ok(None) };
     let modules = LoginModule::parse(text).map_err(|error| format!("{key}: {error}"))?;
     let expected = mechanism.login_module();
-    let [module] = modules.as_slice() else { return Err(format!("{key}: one login module is expected")) };
+    let [module] = modules.as_slice() else { return Err(format!("{key}: expected exactly one login module")) };
     if module.class != expected {
-        return Err(format!("{key}: the login module of {mechanism} is {expected}, not {}", module.class));
+        return Err(format!("{key}: the login module for {mechanism} must be {expected}, not {}", module.class));
     }
     Ok(Some(module.clone()))
 }
@@ -230,7 +232,7 @@ fn callback_handler<'a>(settings: &'a Settings, listener: &str, mechanism: Mecha
     if class == usual || (mechanism == Mechanism::OAuthBearer && class == bearer::UNSECURED) {
         Ok(class)
     } else {
-        Err(format!("{key} is {class}: Java classes cannot be run; leave it out, or set it to {usual}"))
+        Err(format!("{key} is {class}: Vltava cannot load Java classes; remove the setting, or set it to {usual}"))
     }
 }
 
@@ -240,7 +242,8 @@ fn check_principal_builder(settings: &Settings, listener: &str) -> Result<(), St
     let own = config::find(config::Scope::Broker, KEY).and_then(config::Key::default_text);
     match settings.listener_value(listener, None, KEY).text() {
         Some(class) if !class.is_empty() && Some(class) != own => Err(format!(
-            "{KEY} is {class} for listener {listener}, and no Java class can be run: remove it, and see whether ssl.principal.mapping.rules give the names that your ACLs have"
+            "{KEY} is {class} for listener {listener}: Vltava cannot load Java classes; remove the setting, and \
+             check whether ssl.principal.mapping.rules can produce the principals that your ACLs use"
         )),
         _ => Ok(()),
     }

@@ -91,7 +91,8 @@ impl Encryption {
         let source = Source { settings: &loaded.settings, listener: &self.listener, with_sasl: self.with_sasl };
         (left < SOON).then(|| {
             format!(
-                "listener {}: the certificate in {} {} on {}; clients refuse it from then on, and a new one is taken up without a restart",
+                "listener {}: the certificate in {} {} on {}; clients reject an expired certificate, so replace it \
+                 (no restart is needed)",
                 self.listener,
                 source.place_of_certificate(),
                 if left < 0 { "expired" } else { "expires" },
@@ -151,12 +152,12 @@ impl Encryption {
                 self.shared.replace(config);
                 let wanted = loaded.wanted.clone();
                 *loaded = Loaded { settings: wanted.clone(), wanted, files, end, is_end_told: false, failure: None };
-                tracing::info!(listener, "TLS settings and certificates were read again");
+                tracing::info!(listener, "reloaded the TLS settings and certificates");
             }
             // Said once, and not each time that the files are looked at.
             Err(error) if loaded.failure.as_ref() == Some(&error) => {}
             Err(error) => {
-                tracing::warn!(listener, %error, "TLS goes on with the certificates it has");
+                tracing::warn!(listener, %error, "cannot reload TLS; keeping the current certificates");
                 loaded.failure = Some(error);
             }
         }
@@ -219,7 +220,8 @@ impl Source<'_> {
 
     fn kind(&self, key: &str) -> Result<StoreKind, String> {
         let name = self.text(key).unwrap_or_default();
-        StoreKind::parse(&name).ok_or_else(|| self.failed(key, format_args!("{name} is none of PEM, PKCS12, JKS")))
+        StoreKind::parse(&name)
+            .ok_or_else(|| self.failed(key, format_args!("{name} is not supported: use PEM, PKCS12 or JKS")))
     }
 
     /// What connections need, and the end of the own certificate.
@@ -235,11 +237,7 @@ impl Source<'_> {
         let config = server_config(ServerTls { identity, roots, client_auth, choice })
             .map_err(|error| self.failed("ssl.keystore.*, ssl.truststore.*", error))?;
         for name in passed_over {
-            tracing::warn!(
-                listener = self.listener,
-                name,
-                "a protocol or cipher suite is passed over: it is not served"
-            );
+            tracing::warn!(listener = self.listener, name, "ignoring an unsupported TLS protocol or cipher suite");
         }
         Ok((config, end))
     }
@@ -271,8 +269,8 @@ impl Source<'_> {
             return identity.map_err(|error| self.failed("ssl.keystore.key", error));
         }
         let Some(bytes) = &files.key_store else {
-            let missing =
-                "set it, or ssl.keystore.key and ssl.keystore.certificate.chain: a listener with TLS needs a key";
+            let missing = "a TLS listener needs a private key: set this config, or ssl.keystore.key and \
+                 ssl.keystore.certificate.chain";
             return Err(self.failed("ssl.keystore.location", missing));
         };
         let (kind, password) = (self.kind("ssl.keystore.type")?, self.text("ssl.keystore.password"));
@@ -286,7 +284,8 @@ impl Source<'_> {
                 .map_err(|error| self.failed("ssl.truststore.certificates", error));
         }
         let Some(bytes) = &files.trust_store else {
-            let missing = "set it, or ssl.truststore.certificates: ssl.client.auth asks clients for certificates";
+            let missing = "ssl.client.auth needs a trust store to verify client certificates: set this config, or \
+                 ssl.truststore.certificates";
             return Err(self.failed("ssl.truststore.location", missing));
         };
         let (kind, password) = (self.kind("ssl.truststore.type")?, self.text("ssl.truststore.password"));

@@ -237,7 +237,7 @@ impl Authentication {
                 None => {
                     let told =
                         format!("Authentication failed due to invalid credentials with SASL mechanism {mechanism}");
-                    self.refuse(&mut phase, told, "the delegation token has just ended".to_owned())
+                    self.refuse(&mut phase, told, "the delegation token has just expired or been removed".to_owned())
                 }
             },
             Err(refused) => {

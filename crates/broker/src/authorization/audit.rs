@@ -73,7 +73,7 @@ impl Drop for Audit {
             }
         }
         if left_out > 0 {
-            tracing::info!(target: AUDIT, left_out, "the request before this line named more than has lines of its own");
+            tracing::info!(target: AUDIT, left_out, "omitted further audit lines for the previous request: it has too many resources");
         }
     }
 }

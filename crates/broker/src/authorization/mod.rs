@@ -51,7 +51,8 @@ impl Authorization {
             }),
             other => {
                 return Err(format!(
-                    "authorizer.class.name is {other}; {STANDARD} is served, and an empty value means that everybody may do everything"
+                    "authorizer.class.name is {other}; only {STANDARD} is supported, and an empty value disables \
+                     authorization"
                 ));
             }
         };
@@ -77,7 +78,7 @@ impl Authorization {
         }
         let acls = Arc::new(AclIndex::new(image.acl_entries()));
         if !changes.acls.is_empty() {
-            tracing::info!(entries = acls.len(), "access control entries changed");
+            tracing::info!(entries = acls.len(), "ACLs changed");
         }
         let (epoch, allow_without_acl) = (standard.epoch + 1, self.allow_without_acl);
         let updated = StandardAuthorizer { acls, epoch, allow_without_acl, ..standard.clone() };

@@ -63,7 +63,7 @@ fn candidates(compaction: &Compaction) -> Vec<(Arc<LogDirectory>, Arc<Log>, Clea
             continue;
         }
         let cleaned_to = directory.cleaned_to().unwrap_or_else(|error| {
-            tracing::warn!(%error, "how far compaction has come is not known; logs are cleaned from their start");
+            tracing::warn!(%error, "cannot read cleaner-offset-checkpoint; compacting from the log start offset");
             BTreeMap::new()
         });
         for log in compacted {
@@ -78,12 +78,12 @@ fn candidates(compaction: &Compaction) -> Vec<(Arc<LogDirectory>, Arc<Log>, Clea
                     if cleanable.is_reset
                         && let Err(error) = directory.set_cleaned_to(&log, cleanable.first_dirty)
                     {
-                        tracing::warn!(%partition, %error, "where compaction begins anew cannot be written");
+                        tracing::warn!(%partition, %error, "cannot reset the first dirty offset in cleaner-offset-checkpoint");
                     }
                     found.push((directory.clone(), log, cleanable));
                 }
                 Err(error) => {
-                    tracing::error!(%partition, %error, "what there is to compact cannot be found out");
+                    tracing::error!(%partition, %error, "cannot determine the range to compact; marking the partition uncleanable");
                     compaction.taken.lock().uncleanable.insert(partition);
                 }
             }

@@ -122,7 +122,7 @@ fn clean(compaction: &Compaction, choice: &Choice, options: &Options, stop: &Can
     match choice.log.clean(&choice.cleanable, &options.cleaner(), compaction.logs.clock.now_ms(), &pace, &replaced) {
         Ok(Some(cleaned)) => {
             if let Err(error) = choice.directory.set_cleaned_to(&choice.log, cleaned.end) {
-                tracing::error!(%partition, %error, "how far compaction has come cannot be written");
+                tracing::error!(%partition, %error, "cannot write cleaner-offset-checkpoint");
             }
             let done = if cleaned.end > choice.cleanable.first_dirty { Done::Further } else { Done::Nothing };
             tell(compaction, choice, &cleaned, compaction.logs.clock.monotonic().saturating_sub(started));
@@ -137,11 +137,11 @@ fn clean(compaction: &Compaction, choice: &Choice, options: &Options, stop: &Can
             | StorageError::Offline { .. }
             | StorageError::Deleted { .. }),
         ) => {
-            tracing::warn!(%partition, %error, "compaction ended early");
+            tracing::warn!(%partition, %error, "compaction was aborted");
             Done::Nothing
         }
         Err(error) => {
-            tracing::error!(%partition, %error, "the log cannot be compacted, and is not tried again before the next start");
+            tracing::error!(%partition, %error, "cannot compact the log; it is uncleanable until the next restart");
             Done::Uncleanable
         }
     }

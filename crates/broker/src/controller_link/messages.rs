@@ -54,7 +54,11 @@ async fn exchange(peer: &mut Connection, command: &Command) -> Result<(i16, Answ
             let code = peer.ask(&assign_replicas_to_dirs(it)).await?.error_code;
             (code, Answer::AssignReplicasToDirs(result(code, Vec::new())))
         }
-        _ => return Err(PeerError::Malformed("only the active controller's own node submits this command".to_owned())),
+        _ => {
+            return Err(PeerError::Malformed(
+                "only the node of the active controller can submit this command".to_owned(),
+            ));
+        }
     })
 }
 

@@ -109,7 +109,8 @@ impl GroupCounts {
     pub(crate) fn warn_of_memory(&self) {
         if self.lacks_memory.swap(false, Ordering::Relaxed) {
             tracing::warn!(
-                "a group has no memory for its partitions, and stays Assigning with those that it has: raise vltava.group.memory.bytes, or vltava.memory.bytes"
+                "not enough memory to assign a group's partitions; the group stays in Assigning with its current \
+                 partitions: raise vltava.group.memory.bytes or vltava.memory.bytes"
             );
         }
     }
@@ -174,7 +175,7 @@ fn decode(batch: &Bytes) -> Result<Vec<GroupRecord>, BatchError> {
         };
         match read {
             Ok(record) => decoded.extend(record),
-            Err(error) => tracing::warn!(offset, %error, "skipped a record of the offsets topic that cannot be read"),
+            Err(error) => tracing::warn!(offset, %error, "skipped an unreadable record in __consumer_offsets"),
         }
     }
     Ok(decoded)

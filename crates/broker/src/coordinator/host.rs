@@ -151,7 +151,7 @@ impl<L: Hosted> Host<L> {
             Err(error) => {
                 let mut state = self.state.lock();
                 if matches!(state.phase, Phase::Loading) && self.epoch().is_some() {
-                    tracing::error!(partition = %self.partition, %error, "{} cannot be loaded, and are refused until they are", L::HOLDS);
+                    tracing::error!(partition = %self.partition, %error, "cannot load {}; their requests are rejected until loading succeeds", L::HOLDS);
                     self.go_on_later(&mut state);
                 }
                 return;
@@ -161,7 +161,7 @@ impl<L: Hosted> Host<L> {
         self.counted.loads.record(took.as_micros() as u64);
         let state = self.state.lock();
         if matches!(state.phase, Phase::Loading) {
-            tracing::debug!(partition = %self.partition, "{} loaded", L::HOLDS);
+            tracing::debug!(partition = %self.partition, "loaded {}", L::HOLDS);
             self.begin(state, ledger);
         }
     }
@@ -320,7 +320,7 @@ impl<L: Hosted> Host<L> {
             return Ok(());
         }
         let (batch, origin) = L::encode(records, terms, self.clock.now_ms()).map_err(|error| {
-            tracing::error!(partition = %self.partition, %error, "records of {} cannot be encoded", L::HOLDS);
+            tracing::error!(partition = %self.partition, %error, "cannot encode the records of {}", L::HOLDS);
             ErrorCode::UnknownServerError
         })?;
         let appended = self.partition.append_own(Some(self.term), &batch, origin, terms.guard);
@@ -328,7 +328,7 @@ impl<L: Hosted> Host<L> {
             static LINE: observe::Seldom = observe::Seldom::new();
             LINE.say(self.clock.monotonic(), |left_out| {
                 let partition = &self.partition;
-                tracing::warn!(%partition, %error, left_out, "records of {} cannot be written", L::HOLDS);
+                tracing::warn!(%partition, %error, left_out, "cannot write the records of {}", L::HOLDS);
             });
             error.code()
         })

@@ -66,7 +66,7 @@ impl Hosted for TransactionCoordinator {
                 Ok(read) => decoded.push(read),
                 Err(error) => {
                     let offset = record.offset;
-                    tracing::warn!(offset, %error, "skipped a record of the transaction topic that cannot be read");
+                    tracing::warn!(offset, %error, "skipped an unreadable record in __transaction_state");
                 }
             }
         }

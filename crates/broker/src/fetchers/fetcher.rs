@@ -40,7 +40,7 @@ enum PartitionError {
     Leader(ErrorCode),
     #[error(transparent)]
     Local(#[from] AppendError),
-    #[error("the response does not continue this replica's log")]
+    #[error("the fetched records do not start at this replica's log end offset")]
     NoProgress,
 }
 

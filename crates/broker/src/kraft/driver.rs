@@ -142,7 +142,7 @@ impl Driver {
     /// Runs one round. Returns the time until the next timer, or `None` when the driver has ended.
     fn step(&mut self) -> Option<Duration> {
         if let Err(error) = self.round() {
-            tracing::error!(%error, "the metadata log failed: this node stops");
+            tracing::error!(%error, "the metadata log failed; shutting down this node");
             (self.parts.failed)(error);
             return None;
         }
@@ -198,7 +198,7 @@ impl Driver {
                 tracing::info!(
                     epoch,
                     leader = leader_id,
-                    "the leader of the metadata quorum refuses connections, so an election starts"
+                    "the leader of the metadata quorum refuses connections; starting an election"
                 );
             }
             Input::Shutdown => {
@@ -252,25 +252,25 @@ impl Driver {
             }
             Output::Commit { high_watermark } => self.commit(high_watermark)?,
             Output::BecameLeader { epoch, epoch_start_offset } => {
-                tracing::info!(epoch, "leads the metadata quorum");
+                tracing::info!(epoch, "became the leader of the metadata quorum");
                 self.leading = Some((epoch, epoch_start_offset));
                 self.catch_up_to.get_or_insert(epoch_start_offset + 1);
             }
             Output::LostLeadership { epoch } => {
-                tracing::info!(epoch, "no longer leads the metadata quorum");
+                tracing::info!(epoch, "no longer the leader of the metadata quorum");
                 self.deactivate();
             }
             Output::LeaderChanged { epoch, leader_id } => {
                 self.notes.leader_changed(leader_id, self.parts.clock.monotonic(), self.parts.kraft.status());
                 if let Some(leader) = leader_id.filter(|&id| id != self.parts.quorum.local_id()) {
-                    tracing::info!(epoch, leader, "follows the leader of the metadata quorum");
+                    tracing::info!(epoch, leader, "following the leader of the metadata quorum");
                 }
             }
             Output::BeginSnapshot(id) => self.log.abandon_snapshot(id),
             Output::AppendSnapshot { id, position, bytes } => {
                 // The check at the end of the download rejects a file with a missing piece.
                 if let Err(error) = self.log.write_snapshot_piece(id, position, &bytes) {
-                    tracing::warn!(%error, snapshot = %id, "cannot write a piece of a metadata snapshot");
+                    tracing::warn!(%error, snapshot = %id, "cannot write a chunk of a metadata snapshot");
                 }
             }
             Output::InstallSnapshot(id) => return self.install_snapshot(id).map(Some),
@@ -278,7 +278,7 @@ impl Driver {
             Output::Alarm(alarm) => {
                 static LINE: Seldom = Seldom::new();
                 LINE.say(self.parts.clock.monotonic(), |left_out| {
-                    tracing::warn!(%alarm, left_out, "an unexpected event in the metadata quorum");
+                    tracing::warn!(%alarm, left_out, "unexpected event in the metadata quorum");
                 });
             }
         }
@@ -460,7 +460,7 @@ impl Driver {
             Err(AppendFailure::Broken(reason)) => return Err(reason),
             Err(AppendFailure::Full) => {
                 tracing::warn!(
-                    "the disk of the metadata log is full: changes of the cluster are refused until there is room"
+                    "the disk of the metadata log is full: metadata changes are rejected until disk space is freed"
                 );
                 let mut image = self.committed.clone();
                 self.uncommitted.iter().try_for_each(|(_, it)| image.apply(it)).map_err(|error| error.to_string())?;
@@ -518,11 +518,11 @@ impl Driver {
             match self.log.store_snapshot(point.id, &checkpoint, level, now.wall_ms, self.parts.keep_bytes) {
                 Ok(stored) => stored,
                 Err(error) => {
-                    tracing::warn!(%error, "the metadata log goes on without a snapshot");
+                    tracing::warn!(%error, "cannot write a metadata snapshot; continuing without it");
                     return Ok(());
                 }
             };
-        tracing::info!(end_offset = point.id.end_offset, bytes = facts.size_bytes, "snapshot of the metadata log");
+        tracing::info!(end_offset = point.id.end_offset, bytes = facts.size_bytes, "wrote a metadata snapshot");
         self.notes.snapshot(facts.size_bytes, now.monotonic);
         self.input(Input::SnapshotStored(facts))?;
         start.map_or(Ok(()), |start_offset| self.input(Input::LogStartAdvanced { start_offset }))

@@ -104,6 +104,6 @@ fn log_partitions(changes: &Changes, before: &ClusterImage, after: &ClusterImage
     }
     if changed > MAX_PARTITION_LINES {
         let partitions = changed - MAX_PARTITION_LINES;
-        tracing::info!(partitions, reason, "changed the leader or ISR of further partitions");
+        tracing::info!(partitions, reason, "changed the leader or ISR of more partitions");
     }
 }

@@ -86,14 +86,14 @@ impl MetadataLog {
         }
         let bytes = self.disk.read(&path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
         let text = String::from_utf8_lossy(&bytes);
-        QuorumState::parse(&text).map(Some).map_err(|error| format!("{} is damaged: {error}", path.display()))
+        QuorumState::parse(&text).map(Some).map_err(|error| format!("{} is corrupt: {error}", path.display()))
     }
 
     /// Writes `quorum-state` durably.
     pub(super) fn persist(&self, state: &QuorumState) -> Result<(), String> {
         let path = self.path.join(QUORUM_STATE_FILE);
         let made = self.disk.create_dir_all_durably(&self.path);
-        made.map_err(|error| format!("cannot make {}: {error}", self.path.display()))?;
+        made.map_err(|error| format!("cannot create {}: {error}", self.path.display()))?;
         self.directory.write_durably(&path, state.to_json().as_bytes()).map_err(|error| error.to_string())
     }
 
@@ -307,8 +307,8 @@ impl MetadataLog {
             return Ok(());
         }
         Err(format!(
-            "{} begins at offset {start}, and its snapshots end at {known}: a file that ends in .checkpoint is missing; restore it from a \
-             copy, or the whole directory",
+            "{} starts at offset {start}, but its snapshots end at {known}: a .checkpoint file is missing; restore \
+             the file or the whole directory from a backup",
             self.path.display()
         ))
     }
@@ -384,8 +384,8 @@ pub(crate) fn inspect(disk: &Disk, directory: &Path) -> Result<(), String> {
 /// The metadata log is damaged: where, and what to do.
 pub(crate) fn damaged(what: impl Display) -> String {
     format!(
-        "the metadata log is damaged: {what}; restore its directory from a copy, or remove the damaged segment if the records in it \
-         are in a snapshot"
+        "the metadata log is corrupt: {what}; restore its directory from a backup, or remove the corrupt segment if \
+         a snapshot covers its records"
     )
 }
 
@@ -456,6 +456,6 @@ mod tests {
         assert_eq!(metadata.replay().map(|replayed| replayed.records.len()), Ok(2));
         disk.remove_file(&log.path().join(id.file_name())).unwrap();
         let refusal = metadata.replay().map(|_| ()).unwrap_err();
-        assert!(refusal.contains("begins at offset 3") && refusal.contains(".checkpoint"), "{refusal}");
+        assert!(refusal.contains("starts at offset 3") && refusal.contains(".checkpoint"), "{refusal}");
     }
 }

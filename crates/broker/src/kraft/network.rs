@@ -44,7 +44,7 @@ impl fmt::Display for Contact {
         }
         match &self.problem {
             Some(problem) => write!(f, "{problem}"),
-            None => f.write_str("it responds"),
+            None => f.write_str("reachable"),
         }
     }
 }
@@ -143,7 +143,7 @@ fn problem_of(result: &Result<Result<Response, ErrorCode>, PeerError>) -> Option
              controller.quorum.voters or controller.quorum.bootstrap.servers"
         }
         ErrorCode::InvalidVoterKey => {
-            "the node at this address has another node id or directory id than the voter list says: use the same \
+            "the node at this address has a different node id or directory id than in the voter list: use the same \
              controller.quorum.voters on all nodes"
         }
         // A controller also rejects other principals until it has loaded the ACLs, so this can pass.

@@ -35,7 +35,8 @@ impl KeyTable {
             |name: &str| changed.listener_value(name, None, KEY) != self.settings.listener_value(name, None, KEY);
         let Some(listener) = with_sasl.find(|listener| differs(&listener.name)) else { return Ok(()) };
         let message = format!(
-            "{KEY} of listener {} takes a change of the file and a restart; where it was set at run time, delete it there",
+            "{KEY} of listener {} cannot be changed dynamically: edit the configuration file and restart; if it was \
+             set dynamically, delete the dynamic config",
             listener.name
         );
         Err(Refusal::new(ErrorCode::InvalidConfig, message))
@@ -68,7 +69,10 @@ fn check_login(name: &str, value: &str) -> Result<(), Refusal> {
     let of_key = before.split('.').rev().nth(1).and_then(|name| Mechanism::parse(&name.to_uppercase()));
     let refused = |reason: String| Refusal::new(ErrorCode::InvalidConfig, format!("{name}: {reason}"));
     if config::has_variable(value) {
-        return Err(refused("variables are looked up in the node's own file only: give the value itself".to_owned()));
+        return Err(refused(
+            "config provider variables are resolved only in the node's configuration file: use the literal value"
+                .to_owned(),
+        ));
     }
     let modules = LoginModule::parse(value).map_err(|error| refused(error.to_string()))?;
     let is_served = |module: &LoginModule| {
@@ -76,7 +80,7 @@ fn check_login(name: &str, value: &str) -> Result<(), Refusal> {
         meant.any(|it| it.login_module() == module.class)
     };
     match modules.iter().find(|module| !is_served(module)) {
-        Some(module) => Err(refused(format!("the login module {} is not served here", module.class))),
+        Some(module) => Err(refused(format!("the login module {} is not supported for this key", module.class))),
         None => Ok(()),
     }
 }
@@ -85,7 +89,7 @@ impl ConfigRules for KeyTable {
     fn check(&self, resource: &ConfigResource, configs: &Configs) -> Result<(), Refusal> {
         let refused = |error: ConfigError| Refusal::new(ErrorCode::InvalidConfig, error.to_string());
         let Some(scope) = scope_of(resource.kind) else {
-            let message = "configurations of this type cannot be set";
+            let message = "configs of this resource type cannot be altered";
             return Err(Refusal::new(ErrorCode::InvalidRequest, message));
         };
         for (name, value) in configs {

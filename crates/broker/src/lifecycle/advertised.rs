@@ -40,12 +40,13 @@ pub(super) async fn verify(settings: &Settings) -> Result<Vec<String>, StartErro
 }
 
 fn judge(listener: &str, host: &str, found: HostName) -> Result<Option<String>, StartError> {
-    let told = format!("clients of {listener} are told to connect to {host}");
+    let told = format!("listener {listener} advertises the host {host}");
     match found {
         HostName::Known => Ok(None),
-        HostName::Unanswered => Ok(Some(format!("{told}, and no name server says whether that name has an address"))),
+        HostName::Unanswered => Ok(Some(format!("{told}, and the DNS lookup of that name got no response"))),
         HostName::Unknown => Err(StartError::Configuration(format!(
-            "{told}, and that name has no address; correct advertised.listeners, or set {VERIFY}=false where only clients know the name"
+            "{told}, and that name does not resolve; correct advertised.listeners, or set {VERIFY}=false if only \
+             clients can resolve it"
         ))),
     }
 }

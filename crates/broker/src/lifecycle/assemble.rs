@@ -311,7 +311,7 @@ fn read_bootstrap(disk: &Disk, settings: &Settings) -> Result<Bootstrap, StartEr
                 bootstrap.metadata_version = metadata::MetadataVersion::from_level(level).ok_or_else(|| {
                     let path = path.display();
                     StartError::Metadata(format!(
-                        "{path} names metadata.version {level}, which this program does not know"
+                        "{path} has metadata.version {level}, which this version of Vltava does not support"
                     ))
                 })?;
             }

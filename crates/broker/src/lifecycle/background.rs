@@ -140,7 +140,11 @@ fn spare_descriptors(node: &Node) {
     let closed = logs.iter().filter(|log| &*log.partition().topic != CLUSTER_METADATA && log.rest().unwrap_or(false));
     if closed.take((limit / 16).min(RESTING_AT_ONCE) as usize).count() == 0 && Descriptors::now() >= Descriptors::Few {
         LINE.say(node.clock.monotonic(), |_| {
-            tracing::warn!(limit, "three quarters of the limit of open files are used, and producers of further partitions must wait: raise it (ulimit -n)");
+            tracing::warn!(
+                limit,
+                "3/4 of the open file limit is in use, so producers to additional partitions must wait: raise the \
+                 limit (ulimit -n)"
+            );
         });
     }
 }
@@ -148,7 +152,7 @@ fn spare_descriptors(node: &Node) {
 fn checkpoint(node: &Node) {
     for (directory, logs) in usable(node) {
         if let Err(error) = directory.checkpoint(&logs) {
-            tracing::error!(directory = %directory.path().display(), %error, "recovery points cannot be written");
+            tracing::error!(directory = %directory.path().display(), %error, "cannot checkpoint the recovery points");
         }
     }
 }
@@ -162,7 +166,7 @@ fn high_watermarks(node: &Node, written: &AtomicU64) {
     }
     for (directory, logs) in usable(node) {
         if let Err(error) = directory.write_high_watermarks(&logs) {
-            tracing::error!(directory = %directory.path().display(), %error, "high watermarks cannot be written");
+            tracing::error!(directory = %directory.path().display(), %error, "cannot checkpoint the high watermarks");
             written.store(0, Ordering::Relaxed);
         }
     }
@@ -176,7 +180,7 @@ fn flush(node: &Node) {
             && let Err(error) = partition.log().sync()
             && !matches!(error, StorageError::Offline { .. })
         {
-            tracing::error!(%partition, %error, "a log cannot be synced");
+            tracing::error!(%partition, %error, "cannot fsync a log");
         }
     }
 }
@@ -188,7 +192,7 @@ fn trim(node: &Node) {
     }
     for log in usable(node).flat_map(|(_, logs)| logs) {
         if let Err(error) = log.trim_if_calm() {
-            tracing::error!(partition = %log.partition(), %error, "the padding of a log cannot be cut off");
+            tracing::error!(partition = %log.partition(), %error, "cannot truncate the zero padding of a log");
         }
     }
 }

@@ -11,21 +11,23 @@ pub(super) fn of(settings: &Settings, listener: &Listener) -> Option<&'static st
     let lets_anybody = !has_authorizer || is_super_user || settings.get_bool("allow.everyone.if.no.acl.found");
     match listener.security_protocol {
         SecurityProtocol::Plaintext if has_authorizer => {
-            Some("everything passes in the clear, and nobody can show who he is: use SASL_SSL")
+            Some("traffic is not encrypted and clients cannot authenticate: use SASL_SSL")
         }
         SecurityProtocol::Plaintext => Some(
-            "whoever reaches it can read and send without a password, and everything passes in the clear: use SASL_SSL",
+            "any client that can connect can consume and produce without authentication, and traffic is not \
+             encrypted: use SASL_SSL",
         ),
         SecurityProtocol::Ssl if lets_anybody && value("ssl.client.auth").text() != Some("required") => Some(
-            "whoever reaches it can read and send without showing who he is: set ssl.client.auth=required, or use SASL_SSL",
+            "any client that can connect can consume and produce without authentication: set \
+             ssl.client.auth=required, or use SASL_SSL",
         ),
         SecurityProtocol::SaslPlaintext if takes("PLAIN") => {
-            Some("passwords and records pass in the clear: use SASL_SSL")
+            Some("passwords and records are sent unencrypted: use SASL_SSL")
         }
-        SecurityProtocol::SaslPlaintext if takes("OAUTHBEARER") => {
-            Some("tokens and records pass in the clear, and whoever has a token can log in with it: use SASL_SSL")
-        }
-        SecurityProtocol::SaslPlaintext => Some("records pass in the clear: use SASL_SSL"),
+        SecurityProtocol::SaslPlaintext if takes("OAUTHBEARER") => Some(
+            "tokens and records are sent unencrypted, and a captured token can be used to authenticate: use SASL_SSL",
+        ),
+        SecurityProtocol::SaslPlaintext => Some("records are sent unencrypted: use SASL_SSL"),
         SecurityProtocol::Ssl | SecurityProtocol::SaslSsl => None,
     }
 }
@@ -51,8 +53,11 @@ mod tests {
     fn every_open_door_is_named_with_a_remedy() {
         let authorizer = ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
         let certificates = ("listener.name.outside.ssl.client.auth", "required");
-        assert!(told("PLAINTEXT", &[]).starts_with("whoever reaches it can read and send without a password"));
-        assert!(told("PLAINTEXT", &[authorizer]).starts_with("everything passes in the clear"));
+        assert!(
+            told("PLAINTEXT", &[])
+                .starts_with("any client that can connect can consume and produce without authentication, and")
+        );
+        assert!(told("PLAINTEXT", &[authorizer]).starts_with("traffic is not encrypted"));
         assert!(told("SSL", &[]).contains("ssl.client.auth=required"));
         assert!(told("SSL", &[authorizer]).is_empty() && told("SSL", &[certificates]).is_empty());
         for open in [("allow.everyone.if.no.acl.found", "true"), ("super.users", "User:a; User:ANONYMOUS")] {

@@ -34,7 +34,7 @@ pub(super) fn establish(
         tracing::info!(cluster_id, "formatted the log directories for a new cluster");
         return Ok(Identity { cluster_id, paths });
     }
-    let nothing = || StartError::Configuration("log.dirs names no directory".to_owned());
+    let nothing = || StartError::Configuration("log.dirs is empty".to_owned());
     Ok(Identity { cluster_id: survey.cluster_id.ok_or_else(nothing)?, paths })
 }
 
@@ -111,8 +111,9 @@ fn check_metadata(disk: &Disk, metadata: &Path, paths: &[PathBuf]) -> Result<(),
     match paths.iter().find(|path| LogDirectory::has_partitions_besides(disk, path, &log)) {
         None => Ok(()),
         Some(path) => Err(StartError::Metadata(format!(
-            "{} holds partitions, but the cluster's metadata, {}, is missing or empty: metadata.log.dir must be the directory that has it; \
-             where that is not set, it is the first of log.dirs. If it is lost, restore it from a backup, or begin anew with empty directories",
+            "{} holds partitions, but the cluster metadata, {}, is missing or empty: set metadata.log.dir to the \
+             directory that contains it (the default is the first of log.dirs). If it is lost, restore it from a \
+             backup, or start again with empty directories",
             path.display(),
             log.display()
         ))),

@@ -37,7 +37,7 @@ pub(crate) fn close_segments(node: &Node) {
                 | StorageError::DiskFull { .. }
                 | StorageError::TooManyFiles,
             ) => {}
-            Err(error) => tracing::error!(%partition, %error, "a segment cannot be closed"),
+            Err(error) => tracing::error!(%partition, %error, "cannot roll a segment"),
         }
     }
 }
@@ -48,7 +48,10 @@ pub(crate) fn warn_of_segments(node: &Node) {
     if node.memory.logs.has_too_many_segments() {
         LINE.say(node.clock.monotonic(), |_| {
             let segments = node.memory.logs.segments();
-            tracing::warn!(segments, "there are as many segments as vltava.max.segments allows: small ones are not closed, so retention and compaction come later");
+            tracing::warn!(
+                segments,
+                "vltava.max.segments is reached: small segments are not rolled, so retention and compaction are delayed"
+            );
         });
     }
 }

@@ -193,7 +193,8 @@ async fn recover(node: &Node, code: ErrorCode) -> Result<(), String> {
             LINE.say(node.clock.monotonic(), |_| {
                 tracing::warn!(
                     broker = node.id,
-                    "this broker has been unregistered and leads nothing; stop it, or restart it to register again"
+                    "this broker has been unregistered and leads no partitions; stop it, or restart it to register \
+                     again"
                 );
             });
             tasks::sleep(tasks::millis(node.settings.get_int("broker.heartbeat.interval.ms"))).await;

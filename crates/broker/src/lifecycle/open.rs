@@ -63,7 +63,7 @@ pub(super) fn open(options: &ServerOptions, settings: &Settings, identity: &Iden
             if failed.partition == metadata_name {
                 return Err(StartError::Metadata(kraft::damaged(failed.error)));
             }
-            tracing::error!(partition = %failed.partition, error = %failed.error, "a damaged log stays out of use");
+            tracing::error!(partition = %failed.partition, error = %failed.error, "a corrupt log stays offline");
             damaged.extend(index.map(|index| (failed.partition, index)));
         }
         for log in loaded.logs {

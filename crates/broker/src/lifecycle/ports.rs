@@ -31,12 +31,18 @@ pub(super) async fn open_listeners(settings: &Settings, memory: &Memory) -> Resu
 /// What to do about a port that cannot be opened.
 pub(super) fn remedy(error: &ListenerError) -> &'static str {
     match error.source.kind() {
-        ErrorKind::AddrInUse => "choose another port in `listeners`, or stop whoever has it",
+        ErrorKind::AddrInUse => "choose another port in `listeners`, or stop the process that uses this one",
         ErrorKind::AddrNotAvailable => {
-            "`listeners` needs an address of this machine, or none for all of them: others belong into `advertised.listeners`"
+            "`listeners` needs an address of this machine, or an empty host for all interfaces: put other addresses \
+             in `advertised.listeners`"
         }
-        ErrorKind::PermissionDenied => "choose a port above 1023 in `listeners`, or allow this program to open it",
-        _ => "`listeners` needs a name that this machine can resolve, an address of it, or nothing for all of them",
+        ErrorKind::PermissionDenied => {
+            "choose a port above 1023 in `listeners`, or allow Vltava to bind privileged ports"
+        }
+        _ => {
+            "`listeners` needs a host name that this machine can resolve, one of its addresses, or an empty host for \
+             all interfaces"
+        }
     }
 }
 
@@ -82,7 +88,8 @@ pub(super) async fn open_metrics(settings: &Settings) -> Result<Option<Port>, St
     Port::open(&host, port, METRICS_BACKLOG).await.map(Some).map_err(|source| {
         let address = settings.get_str("vltava.metrics.listener");
         StartError::Configuration(format!(
-            "vltava.metrics.listener cannot listen on {address}: {source}; choose another port, or leave it empty to serve no metrics"
+            "vltava.metrics.listener cannot listen on {address}: {source}; choose another port, or leave it empty to \
+             disable metrics"
         ))
     })
 }

@@ -141,7 +141,7 @@ impl Process {
 
     async fn stop_background(&self) {
         if tasks::timeout(STEP_TIMEOUT, self.background.stop()).await.is_none() {
-            tracing::warn!("background work did not end in time");
+            tracing::warn!("background tasks did not stop in time");
         }
     }
 }

@@ -21,7 +21,7 @@ pub(super) async fn watch(node: Arc<Node>, group: Group) {
     loop {
         let looking = node.clone();
         if node.broker.is_some() && node.directories.iter().all(|directory| directory.is_offline()) {
-            node.fail("every log directory is offline".to_owned());
+            node.fail("all log directories are offline".to_owned());
             return;
         }
         let least = group.blocking(move || look(&looking, &marks)).await.unwrap_or_default();
@@ -33,7 +33,7 @@ pub(super) async fn watch(node: Arc<Node>, group: Group) {
 fn look(node: &Node, marks: &RoomMarks) -> Room {
     let looked = node.directories.with_metadata().map(|directory| {
         directory.look_at_room(marks).unwrap_or_else(|error| {
-            tracing::debug!(directory = %directory.path().display(), %error, "the file system does not tell its room");
+            tracing::debug!(directory = %directory.path().display(), %error, "cannot read the free disk space");
             Room::Enough
         })
     });

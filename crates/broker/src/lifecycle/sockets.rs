@@ -59,7 +59,7 @@ impl Listeners for Sockets {
             stops.stop.cancel();
             connections.close();
             if tasks::timeout(DRAIN_TIMEOUT, connections.wait()).await.is_none() {
-                tracing::info!(connections = connections.len(), "requests that still wait are cut");
+                tracing::info!(connections = connections.len(), "aborting requests that are still pending");
                 stops.cut.cancel();
                 connections.wait().await;
             }

@@ -42,7 +42,8 @@ pub enum StartError {
     Format(#[from] FormatError),
     /// Logs could not be recovered for want of space.
     #[error(
-        "no space is left on the disk of {}, so logs cannot be recovered: nothing is lost; free some space and start again",
+        "no space is left on the disk of {}, so logs cannot be recovered: no data is lost; free some space and start \
+         again",
         .0.display()
     )]
     NoSpace(PathBuf),

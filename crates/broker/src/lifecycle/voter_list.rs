@@ -27,8 +27,8 @@ pub(super) async fn check(node: &Node) -> Result<(), String> {
         return Ok(());
     };
     let message = format!(
-        "controller.quorum.voters names the voters {own:?}, but the active controller, node {leader}, has {voters:?}: \
-         use the same controller.quorum.voters on all nodes"
+        "controller.quorum.voters lists the voters {own:?}, but the active controller, node {leader}, has \
+         {voters:?}: use the same controller.quorum.voters on all nodes"
     );
     if node.settings.is_controller() {
         return Err(message);

@@ -181,7 +181,7 @@ pub(crate) fn resume(moves: &Arc<Moves>, moving: Vec<TopicPartition>, target: us
         let partition = moves.logs.partitions.topic(&name.topic).and_then(|topic| topic.partition(name.partition));
         let Some(partition) = partition.filter(|partition| partition.directory() != target) else { continue };
         let code = begin(moves, &partition, target);
-        tracing::info!(%partition, %code, "the move to another directory that was under way begins anew");
+        tracing::info!(%partition, %code, "restarting an interrupted move to another log directory");
     }
 }
 
@@ -208,10 +208,10 @@ async fn run(
     });
     match done.await {
         Ok(Ok(())) => moves.changed.notify_one(),
-        Ok(Err(StorageError::Deleted { .. })) => tracing::debug!(%partition, "deleted while it moved"),
+        Ok(Err(StorageError::Deleted { .. })) => tracing::debug!(%partition, "the replica was deleted during its move"),
         Ok(Err(error)) => {
             moves.fail(partition.log().partition());
-            tracing::error!(%partition, %error, "a replica cannot be moved, and stays where it is");
+            tracing::error!(%partition, %error, "cannot move a replica; it stays in its current log directory");
         }
         // The panic was reported when it happened.
         Err(_) => moves.fail(partition.log().partition()),
@@ -240,13 +240,13 @@ fn take_over(
         }
     };
     let settled = || partition.set_directory(target);
-    tracing::info!(%partition, from = %from.path().display(), to = %to.path().display(), "a replica moves");
+    tracing::info!(%partition, from = %from.path().display(), to = %to.path().display(), "moving a replica to another log directory");
     match to.take_over(log, from, Move::new(progress, &pace, &settled))? {
         Ok(removal) => {
             removal.into_iter().for_each(|removal| moves.logs.directories.later(removal));
-            tracing::info!(%partition, to = %to.path().display(), bytes = progress.bytes(), "a replica has moved");
+            tracing::info!(%partition, to = %to.path().display(), bytes = progress.bytes(), "moved a replica to another log directory");
         }
-        Err(ended) => tracing::info!(%partition, ?ended, "a move has ended early"),
+        Err(ended) => tracing::info!(%partition, ?ended, "a replica move was aborted"),
     }
     Ok(())
 }

@@ -66,7 +66,7 @@ async fn report(moves: &Moves, ids: &[Uuid]) -> bool {
         match moves.controller.ask(Command::AssignReplicasToDirs(command)).await {
             Ok(Answer::AssignReplicasToDirs(Ok(_))) => {}
             answer => {
-                tracing::warn!(?answer, "the controller did not take in which directories replicas are");
+                tracing::warn!(?answer, "the controller did not accept the assignment of replicas to log directories");
                 return false;
             }
         }

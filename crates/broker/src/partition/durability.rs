@@ -112,7 +112,7 @@ impl Partition {
     fn sync_now(&self) -> bool {
         if let Err(error) = self.log.sync() {
             // The directory is offline by now: nothing more is acknowledged from it.
-            tracing::error!(partition = %self, %error, "a log cannot be synced");
+            tracing::error!(partition = %self, %error, "cannot fsync a log");
             self.sync_failed.store(true, Ordering::Release);
         }
         let is_wanted = self.syncing.wanted.swap(0, Ordering::SeqCst) > self.log.synced_offset().max(0);

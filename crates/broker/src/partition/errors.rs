@@ -14,10 +14,10 @@ pub(crate) enum AppendError {
     #[error(transparent)]
     Storage(#[from] StorageError),
     /// Another node leads.
-    #[error("this node does not lead the partition")]
+    #[error("this broker is not the leader of the partition")]
     NotLeader,
     /// `min.insync.replicas` is not met.
-    #[error("{in_sync} replicas are in sync, {required} are required")]
+    #[error("the ISR has {in_sync} replica(s), but {required} are required")]
     NotEnoughReplicas {
         /// In sync now.
         in_sync: usize,

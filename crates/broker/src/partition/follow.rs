@@ -68,7 +68,8 @@ impl Partition {
         self.as_follower(epoch, || match self.log_end() {
             end if end > leader_end => self.truncate(directory, leader_end),
             end if end < leader_start => {
-                tracing::info!(partition = %self, end, leader_start, "the leader has deleted the records after this replica's end; restarting at the leader's log start offset");
+                tracing::info!(partition = %self, end, leader_start, "the leader has deleted the records after this replica's log end offset; restarting at the \
+                     leader's log start offset");
                 self.restart_log(directory, leader_start)
             }
             _ => Ok(()),
@@ -83,7 +84,7 @@ impl Partition {
         }
         let to = truncated.log_end;
         if to < high_watermark {
-            tracing::warn!(partition = %self, from, to, high_watermark, "truncated committed records, which an unclean election has lost");
+            tracing::warn!(partition = %self, from, to, high_watermark, "truncated committed records that were lost in an unclean leader election");
         } else {
             tracing::info!(partition = %self, from, to, "truncated records that the leader does not have");
         }

@@ -90,7 +90,7 @@ impl Partition {
     /// A reader met damage: said once, however many meet it.
     pub(super) fn note_damage(&self, error: &StorageError) {
         if matches!(error, StorageError::Damaged { .. }) && !self.damaged.swap(true, Ordering::Relaxed) {
-            tracing::error!(partition = %self, %error, "a log is damaged: who reads there gets CORRUPT_MESSAGE, and nothing is cut off");
+            tracing::error!(partition = %self, %error, "a log is corrupt: fetches of the corrupt range fail with CORRUPT_MESSAGE; the log is not truncated");
         }
     }
 

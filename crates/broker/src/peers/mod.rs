@@ -85,7 +85,7 @@ pub(crate) enum PeerError {
     Misconfigured(String),
     #[error("the node supports no common version of {0}")]
     Unsupported(ApiKey),
-    #[error("a malformed message: {0}")]
+    #[error("malformed message: {0}")]
     Malformed(String),
 }
 

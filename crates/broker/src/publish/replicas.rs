@@ -155,7 +155,7 @@ impl ReplicaPublisher {
                 Some(Arc::new(Partition::new(topic_id, log, directory, config.rules.clone(), self.context.clone())))
             }
             Err(error) => {
-                tracing::error!(partition = %name, %error, "a partition is offline: nobody can read or write it");
+                tracing::error!(partition = %name, %error, "a partition is offline: it cannot be read or written");
                 None
             }
         }

@@ -115,7 +115,7 @@ impl Finish {
             Err(error) => {
                 static LINE: Seldom = Seldom::new();
                 LINE.say(self.node.clock.monotonic(), |left_out| {
-                    tracing::error!(api = %self.api, version, %error, left_out, "a response cannot be encoded");
+                    tracing::error!(api = %self.api, version, %error, left_out, "cannot encode a response");
                 });
                 Answer::Close
             }

@@ -26,7 +26,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("group.initial.rebalance.delay.ms", "0"),
 ];
 /// Log lines that no fault justifies.
-const FORBIDDEN_LINES: [&str; 3] = ["panicked", "truncated committed records", "this node stops"];
+const FORBIDDEN_LINES: [&str; 3] = ["panicked", "truncated committed records", "the metadata log failed"];
 /// After this time, the next node gets the request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 

@@ -69,7 +69,7 @@ pub(crate) fn compile(pattern: &str) -> Result<Regex, String> {
         return Err(format!("it is longer than {MOST_PATTERN_BYTES} bytes"));
     }
     if asks_for_unicode(pattern) {
-        return Err("there is no flag u".to_owned());
+        return Err("the flag u is not supported".to_owned());
     }
     // Checked alone first: what is put around it must not close a group that it has left open.
     build(pattern)?;

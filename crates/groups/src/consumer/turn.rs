@@ -86,7 +86,7 @@ impl<'a> Turn<'a> {
         if growth == 0 || self.soft.usage.member_bytes().saturating_add(growth) <= limit {
             return Ok(growth);
         }
-        let message = "The members of all groups take as much memory as they may (vltava.group.memory.bytes).";
+        let message = "The memory limit for group members is reached (vltava.group.memory.bytes).";
         // Clients give up at the first code, and ask again at the second.
         let code = if says_more { ErrorCode::GroupMaxSizeReached } else { ErrorCode::CoordinatorLoadInProgress };
         Err(Refusal::new(code, message))

@@ -100,7 +100,8 @@ pub(super) fn delete(draft: &mut Draft<'_>, command: &DeleteAcls) -> Vec<Result<
         draft.image().acls().iter().filter_map(|(id, record)| Some((*id, entry(record)?))).collect();
     let most = (MAX_COMPARISONS / entries.len().max(1)).max(1);
     if command.filters.len() > most {
-        let message = format!("With so many acls, send at most {most} filters at once.");
+        let message =
+            format!("Too many filters for the current number of ACLs: send at most {most} filters per request.");
         return vec![Err(Refusal::new(ErrorCode::InvalidRequest, message)); command.filters.len()];
     }
     let mut gone = BTreeSet::new();
@@ -114,7 +115,7 @@ pub(super) fn delete(draft: &mut Draft<'_>, command: &DeleteAcls) -> Vec<Result<
         if gone.len() > MAX_ACLS_PER_REQUEST || repeated > MAX_REPEATED_BYTES {
             let message = match gone.len() > MAX_ACLS_PER_REQUEST {
                 true => format!("Cannot remove more than {MAX_ACLS_PER_REQUEST} acls in a single delete operation."),
-                false => "Too many filters mean the same acls: send fewer at once.".to_owned(),
+                false => "Too many filters match the same ACLs: send fewer filters per request.".to_owned(),
             };
             return vec![Err(Refusal::new(ErrorCode::InvalidRequest, message)); command.filters.len()];
         }

@@ -31,7 +31,7 @@ pub(super) fn allocate(draft: &mut Draft<'_>, command: AllocateProducerIds) -> R
     draft.broker_with_epoch(command.broker_id, command.broker_epoch)?;
     let first = draft.image().next_producer_id();
     let Some(next_producer_id) = first.checked_add(i64::from(PRODUCER_ID_BLOCK_LENGTH)) else {
-        return Err(Refusal::new(ErrorCode::UnknownServerError, "Every producer id has been given away."));
+        return Err(Refusal::new(ErrorCode::UnknownServerError, "All producer ids have been allocated."));
     };
     draft.push(MetadataRecord::ProducerIds(ProducerIdsRecord {
         broker_id: command.broker_id,

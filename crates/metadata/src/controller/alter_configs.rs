@@ -85,7 +85,7 @@ pub(super) fn alter_each<C>(
     let mut results = Vec::with_capacity(entries.len());
     for (resource, entry) in entries {
         let result = if twice.contains(&resource) {
-            Err(Refusal::new(ErrorCode::InvalidRequest, "The request names this resource more than once."))
+            Err(Refusal::new(ErrorCode::InvalidRequest, "The resource appears more than once in the request."))
         } else {
             changes_of(draft, &resource, &entry).and_then(|changes| change(draft, &resource, changes))
         };
@@ -180,12 +180,12 @@ fn check_change(draft: &Draft<'_>, resource: &ConfigResource, name: &Str, value:
     if of_brokers && *name == MIN_IN_SYNC_REPLICAS && draft.keeps_eligible_replicas() {
         if !resource.name.is_empty() {
             return invalid(format!(
-                "{name} cannot be set for single brokers while eligible leader replicas are kept."
+                "{name} cannot be set for individual brokers while eligible leader replicas (ELR) are enabled."
             ));
         }
         if value.is_none() {
             return invalid(format!(
-                "{name} of the cluster cannot be removed while eligible leader replicas are kept."
+                "The cluster-wide {name} cannot be removed while eligible leader replicas (ELR) are enabled."
             ));
         }
     }
@@ -201,20 +201,20 @@ pub(super) fn check_value(name: &str, value: &str) -> Result<(), Refusal> {
         return Ok(());
     }
     let message =
-        format!("The value of '{name}' has {} bytes, at most {MAX_CONFIG_VALUE_LENGTH} are allowed.", value.len());
+        format!("The value of '{name}' has {} bytes; at most {MAX_CONFIG_VALUE_LENGTH} are allowed.", value.len());
     Err(Refusal::new(ErrorCode::InvalidConfig, message))
 }
 
 fn check_existence(draft: &Draft<'_>, resource: &ConfigResource) -> Result<(), Refusal> {
     match resource.kind {
         ResourceType::TOPIC if draft.image().topic_id(&resource.name).is_none() => {
-            let message = format!("There is no topic '{}'.", resource.name);
+            let message = format!("Topic '{}' does not exist.", resource.name);
             Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message))
         }
         ResourceType::BROKER if !resource.name.is_empty() => {
             // No node would look for its settings under `01`.
             let Some(id) = resource.name.parse().ok().filter(|id: &NodeId| id.to_string() == *resource.name) else {
-                let message = format!("'{}' is no broker id.", resource.name);
+                let message = format!("'{}' is not a valid broker id.", resource.name);
                 return Err(Refusal::new(ErrorCode::InvalidRequest, message));
             };
             let image = draft.image();

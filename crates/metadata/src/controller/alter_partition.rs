@@ -150,22 +150,27 @@ fn check_epochs(sender: NodeId, partition: &Partition, wanted: &NewPartitionStat
     let (leader_epoch, partition_epoch) = (partition.leader_epoch, partition.partition_epoch);
     if wanted.leader_epoch > leader_epoch || wanted.partition_epoch > partition_epoch {
         let message = format!(
-            "The sender knows leader epoch {} and partition epoch {}, this controller only {leader_epoch} and {partition_epoch}.",
+            "The request has leader epoch {} and partition epoch {}, but this controller has only reached \
+             {leader_epoch} and {partition_epoch}.",
             wanted.leader_epoch, wanted.partition_epoch
         );
         return Err(Refusal::new(ErrorCode::NotController, message));
     }
     if wanted.leader_epoch < leader_epoch {
-        let message = format!("Leader epoch {} is over: the partition is at {leader_epoch}.", wanted.leader_epoch);
+        let message =
+            format!("Leader epoch {} is stale: the current leader epoch is {leader_epoch}.", wanted.leader_epoch);
         return Err(Refusal::new(ErrorCode::FencedLeaderEpoch, message));
     }
     if sender != partition.leader {
-        let message = format!("Broker {sender} does not lead the partition, broker {} does.", partition.leader);
+        let message =
+            format!("Broker {sender} is not the leader of the partition; the leader is broker {}.", partition.leader);
         return Err(Refusal::new(ErrorCode::InvalidRequest, message));
     }
     if wanted.partition_epoch < partition_epoch {
-        let message =
-            format!("Partition epoch {} is over: the partition is at {partition_epoch}.", wanted.partition_epoch);
+        let message = format!(
+            "Partition epoch {} is stale: the current partition epoch is {partition_epoch}.",
+            wanted.partition_epoch
+        );
         return Err(Refusal::new(ErrorCode::InvalidUpdateVersion, message));
     }
     Ok(())
@@ -176,25 +181,23 @@ fn check_set(partition: &Partition, wanted: &NewPartitionState) -> Result<Leader
     let mut isr: Vec<NodeId> = wanted.isr.iter().map(|member| member.broker_id).collect();
     isr.sort_unstable();
     if isr.windows(2).any(|pair| pair[0] == pair[1]) {
-        return invalid("A broker is twice in the in-sync set.".to_owned());
+        return invalid("The ISR contains a duplicate broker.".to_owned());
     }
     if let Some(stranger) = isr.iter().find(|id| !partition.replicas.contains(id)) {
-        return invalid(format!("Broker {stranger} holds no replica of the partition."));
+        return invalid(format!("Broker {stranger} is not a replica of the partition."));
     }
     if !isr.contains(&partition.leader) {
-        return invalid("The in-sync set does not contain the leader.".to_owned());
+        return invalid("The ISR does not contain the leader.".to_owned());
     }
     let Some(recovery_state) = LeaderRecoveryState::from_code(wanted.leader_recovery_state) else {
-        return invalid(format!("There is no leader recovery state {}.", wanted.leader_recovery_state));
+        return invalid(format!("Unknown leader recovery state {}.", wanted.leader_recovery_state));
     };
     if recovery_state == LeaderRecoveryState::Recovering {
         if isr.len() > 1 {
-            return invalid(
-                "The in-sync set cannot grow while the leader recovers from an unclean election.".to_owned(),
-            );
+            return invalid("The ISR cannot expand while the leader recovers from an unclean election.".to_owned());
         }
         if partition.leader_recovery_state == LeaderRecoveryState::Recovered {
-            return invalid("A leader that has recovered cannot begin to recover.".to_owned());
+            return invalid("The leader recovery state cannot change from RECOVERED to RECOVERING.".to_owned());
         }
     }
     Ok(recovery_state)
@@ -203,7 +206,7 @@ fn check_set(partition: &Partition, wanted: &NewPartitionState) -> Result<Leader
 fn check_members(draft: &Draft<'_>, partition: &Partition, wanted: &NewPartitionState) -> Result<(), Refusal> {
     for member in &wanted.isr {
         let ineligible = |why: &str| {
-            let message = format!("Broker {} cannot be in sync: it {why}.", member.broker_id);
+            let message = format!("Broker {} is not eligible for the ISR: it {why}.", member.broker_id);
             Err(Refusal::new(ErrorCode::IneligibleReplica, message))
         };
         match draft.image().broker(member.broker_id) {

@@ -95,7 +95,10 @@ fn begin(
     check_chosen_replicas(draft.image(), target, None)?;
     let staying = partition.replicas.iter().filter(|id| !partition.removing_replicas.contains(id)).count();
     if !may_change_factor && target.len() != staying {
-        let message = format!("The partition has {staying} replica(s) and would have {}.", target.len());
+        let message = format!(
+            "The replication factor would change from {staying} to {}, which the request does not allow.",
+            target.len()
+        );
         return Err(Refusal::new(ErrorCode::InvalidReplicationFactor, message));
     }
     let plan = reassignment::plan(partition, target);
@@ -116,12 +119,12 @@ fn take_back(draft: &mut Draft<'_>, topic: &Topic, number: i32, partition: &Part
     if replicas.is_empty() {
         return Err(Refusal::new(
             ErrorCode::InvalidReplicaAssignment,
-            "The partition has no replica but the new ones.",
+            "The reassignment cannot be cancelled: the partition has only adding replicas.",
         ));
     }
     if unclean && !draft.allows_unclean_election(&topic.name) {
-        let message =
-            "Only new replicas are in sync: going back would lose records, and unclean elections are not allowed.";
+        let message = "The reassignment cannot be cancelled: only adding replicas are in the ISR, so records would be lost, \
+             and unclean leader election is disabled.";
         return Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
     }
     let mut change = draft.change(topic, number, partition);

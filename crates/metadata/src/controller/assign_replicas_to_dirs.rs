@@ -61,7 +61,8 @@ pub struct AssignedTopic {
 
 pub(super) fn assign(draft: &mut Draft<'_>, command: AssignReplicasToDirs) -> Result<Vec<AssignedDirectory>, Refusal> {
     if !draft.image().metadata_version().has_directories() {
-        let message = format!("Replicas name no directory at metadata.version {}.", draft.image().metadata_version());
+        let message =
+            format!("Directory assignment is not supported at metadata.version {}.", draft.image().metadata_version());
         return Err(Refusal::new(ErrorCode::UnsupportedVersion, message));
     }
     let broker = draft.broker_with_epoch(command.broker_id, command.broker_epoch)?.clone();
@@ -110,7 +111,7 @@ fn assign_one(
         return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
     };
     if !partition.replicas.contains(&broker) {
-        let message = format!("Broker {broker} holds no replica of {}-{number}.", topic.name);
+        let message = format!("Broker {broker} is not a replica of {}-{number}.", topic.name);
         return Err(Refusal::new(ErrorCode::NotLeaderOrFollower, message));
     }
     let mut change = draft.change(&topic, number, partition);

@@ -83,7 +83,7 @@ fn alter_one(draft: &mut Draft<'_>, entity: &QuotaEntity, changes: Vec<(Str, Opt
     let mut seen = BTreeSet::new();
     for (key, value) in &changes {
         if !seen.insert(key) {
-            return invalid(format!("Duplicate quota key {key}: the quotas of {entity} stay as they were"));
+            return invalid(format!("Duplicate quota key {key}: the quotas of {entity} were not changed"));
         }
         if let Some(value) = value {
             check_value(entity, key, *value)?;
@@ -112,7 +112,7 @@ fn check_entity(entity: &QuotaEntity) -> Result<(), Refusal> {
     }
     match entity.0.get(IP) {
         Some(_) if entity.0.len() > 1 => {
-            invalid("Invalid quota entity combination: an ip is not combined with a user or a client-id".to_owned())
+            invalid("Invalid quota entity combination: an ip cannot be combined with a user or a client-id".to_owned())
         }
         Some(Some(address)) if address.parse::<IpAddr>().is_err() => {
             invalid(format!("{address} is not a valid IP address."))

@@ -48,7 +48,7 @@ pub(super) fn create(draft: &mut Draft<'_>, command: CreatePartitions) -> Vec<Cr
     let mut results = Vec::with_capacity(command.topics.len());
     for topic in command.topics {
         let result = if twice.contains(&topic.name) {
-            Err(Refusal::new(ErrorCode::InvalidRequest, "The request names this topic more than once."))
+            Err(Refusal::new(ErrorCode::InvalidRequest, "The topic appears more than once in the request."))
         } else {
             extend(draft, &topic, &mut left, &mut random)
         };
@@ -62,14 +62,17 @@ pub(super) fn create(draft: &mut Draft<'_>, command: CreatePartitions) -> Vec<Cr
 
 fn extend(draft: &mut Draft<'_>, more: &MorePartitions, left: &mut usize, random: &mut Random) -> Result<(), Refusal> {
     let Some(topic) = draft.image().topic(&more.name).cloned() else {
-        return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, "No topic has this name."));
+        return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, "The topic does not exist."));
     };
     let present = topic.partitions.len();
     let wanted = usize::try_from(more.count).unwrap_or(0);
     if wanted <= present {
         return Err(Refusal::new(
             ErrorCode::InvalidPartitions,
-            format!("Topic '{}' has {present} partition(s); {} would not be more.", more.name, more.count),
+            format!(
+                "Topic '{}' already has {present} partition(s); the requested count of {} is not an increase.",
+                more.name, more.count
+            ),
         ));
     }
     let additional = wanted - present;
@@ -93,7 +96,7 @@ fn chosen_partitions(
     let invalid = |message: String| Refusal::new(ErrorCode::InvalidReplicaAssignment, message);
     if assignments.len() != additional {
         return Err(invalid(format!(
-            "{additional} partition(s) are to be added, but replicas are chosen for {}.",
+            "The request adds {additional} partition(s), but has replica assignments for {}.",
             assignments.len()
         )));
     }

@@ -84,7 +84,7 @@ pub(super) fn create(draft: &mut Draft<'_>, command: CreateTopics) -> Vec<Create
     let mut results = Vec::with_capacity(command.topics.len());
     for topic in command.topics {
         let result = if twice.contains(&topic.name) {
-            Err(Refusal::new(ErrorCode::InvalidRequest, "The request names this topic more than once."))
+            Err(Refusal::new(ErrorCode::InvalidRequest, "The topic appears more than once in the request."))
         } else {
             create_topic(draft, &topic, &mut left, &mut random)
         };
@@ -143,7 +143,10 @@ pub(super) fn push_partitions(draft: &mut Draft<'_>, topic_id: Uuid, first: i32,
 
 fn check_name(draft: &Draft<'_>, name: &Str) -> Result<(), Refusal> {
     if *name == CLUSTER_METADATA {
-        return Err(Refusal::new(ErrorCode::InvalidRequest, format!("{CLUSTER_METADATA} is not an ordinary topic.")));
+        return Err(Refusal::new(
+            ErrorCode::InvalidRequest,
+            format!("{CLUSTER_METADATA} is reserved for the metadata log."),
+        ));
     }
     if let Err(why) = validate_topic_name(name) {
         return Err(Refusal::new(ErrorCode::InvalidTopicException, why.to_string()));
@@ -182,7 +185,7 @@ fn chosen_partitions(draft: &Draft<'_>, topic: &NewTopic, left: usize) -> Result
     if topic.num_partitions != -1 || topic.replication_factor != -1 {
         return Err(Refusal::new(
             ErrorCode::InvalidRequest,
-            "Where replicas are chosen by hand, the number of partitions and the replication factor must be -1.",
+            "With a manual replica assignment, the number of partitions and the replication factor must be -1.",
         ));
     }
     let invalid = |message: String| Refusal::new(ErrorCode::InvalidReplicaAssignment, message);
@@ -193,12 +196,12 @@ fn chosen_partitions(draft: &Draft<'_>, topic: &NewTopic, left: usize) -> Result
     let mut partitions = Vec::with_capacity(assignments.len());
     for (number, assignment) in (0..).zip(assignments) {
         if assignment.partition != number {
-            let message = "Partitions must be numbered from 0 without a gap, each of them once.";
-            return Err(invalid(format!("{message} Number {number} is missing or follows one that is there twice.")));
+            let message = "Partitions must be numbered consecutively from 0, without duplicates.";
+            return Err(invalid(format!("{message} Partition {number} is missing or follows a duplicate.")));
         }
         check_chosen_replicas(draft.image(), &assignment.broker_ids, factor)?;
         let partition = new_partition(draft.image(), assignment.broker_ids.clone()).ok_or_else(|| {
-            invalid(format!("No broker that is to hold partition {number} is active: all are fenced or shutting down."))
+            invalid(format!("No broker assigned to partition {number} is active: all are fenced or shutting down."))
         })?;
         partitions.push(partition);
     }

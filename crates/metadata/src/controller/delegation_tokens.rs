@@ -67,12 +67,12 @@ pub(super) fn create(draft: &mut Draft<'_>, now: Now, command: CreateDelegationT
     }
     let names = [&command.owner, &command.requester].into_iter().chain(&command.renewers);
     if names.map(|name| name.len()).sum::<usize>() > MAX_NAMES_BYTES {
-        return Err(Refusal::new(ErrorCode::InvalidRequest, "The names of owner and renewers are too long."));
+        return Err(Refusal::new(ErrorCode::InvalidRequest, "The owner and renewer names are too long."));
     }
     if command.renewers.len() > MAX_RENEWERS {
         return Err(Refusal::new(
             ErrorCode::InvalidRequest,
-            format!("A token has {MAX_RENEWERS} renewers at the most."),
+            format!("A token can have at most {MAX_RENEWERS} renewers."),
         ));
     }
     let options = draft.options();
@@ -101,11 +101,11 @@ fn check_room(draft: &Draft<'_>, new: &DelegationTokenRecord) -> Result<(), Refu
     let own = || all().filter(|token| token.owner == new.owner);
     let share = draft.options().max_entry_bytes / 4;
     let message = if own().count() > MAX_OF_ONE_OWNER || own().map(size::of_token).sum::<usize>() > share / 2 {
-        "The owner has too many delegation tokens already.".to_owned()
+        "The owner already has too many delegation tokens.".to_owned()
     } else if all().count() > MAX_DELEGATION_TOKENS {
-        format!("There are {MAX_DELEGATION_TOKENS} delegation tokens already.")
+        format!("The limit of {MAX_DELEGATION_TOKENS} delegation tokens is reached.")
     } else if all().map(size::of_token).sum::<usize>() > share {
-        format!("Delegation tokens may take {share} bytes, a quarter of vltava.metadata.memory.bytes.")
+        format!("Delegation tokens are limited to {share} bytes, a quarter of vltava.metadata.memory.bytes.")
     } else {
         return Ok(());
     };
@@ -144,14 +144,14 @@ fn remove(draft: &mut Draft<'_>, token_id: Str) {
 fn living(draft: &Draft<'_>, now: Now, command: &ChangeDelegationToken) -> Result<DelegationTokenRecord, Refusal> {
     let refuse = |code, message: &'static str| Err(Refusal::new(code, Str::from_static(message)));
     let Some(token) = draft.image().delegation_tokens().get(&command.token_id) else {
-        return refuse(ErrorCode::DelegationTokenNotFound, "There is no such delegation token.");
+        return refuse(ErrorCode::DelegationTokenNotFound, "The delegation token does not exist.");
     };
     let record = &token.0;
     if record.max_timestamp.min(record.expiration_timestamp) < now.wall_ms {
         return refuse(ErrorCode::DelegationTokenExpired, "The delegation token has expired.");
     }
     if record.owner != command.requester && !record.renewers.contains(&command.requester) {
-        return refuse(ErrorCode::DelegationTokenOwnerMismatch, "The delegation token is somebody else's.");
+        return refuse(ErrorCode::DelegationTokenOwnerMismatch, "The delegation token belongs to another principal.");
     }
     Ok(record.clone())
 }

@@ -45,7 +45,7 @@ pub(super) fn delete(draft: &mut Draft<'_>, command: DeleteTopics) -> Vec<Delete
     for mut topic in resolved {
         if topic.result.is_ok() {
             topic.result = if times.get(&topic.topic_id).is_some_and(|times| *times > 1) {
-                Err(Refusal::new(ErrorCode::InvalidRequest, "The request names this topic more than once."))
+                Err(Refusal::new(ErrorCode::InvalidRequest, "The topic appears more than once in the request."))
             } else {
                 let record = RemoveTopicRecord { topic_id: topic.topic_id, ..Default::default() };
                 draft.push(MetadataRecord::RemoveTopic(record));
@@ -65,14 +65,14 @@ fn resolve(draft: &Draft<'_>, selector: TopicSelector) -> DeleteTopicsResult {
         result: Err(Refusal::new(code, message)),
     };
     if !draft.options().delete_topics {
-        return refused(name, topic_id, ErrorCode::TopicDeletionDisabled, "Deleting topics is switched off.");
+        return refused(name, topic_id, ErrorCode::TopicDeletionDisabled, "Topic deletion is disabled.");
     }
     match name {
         None if topic_id.is_zero() => {
-            refused(None, topic_id, ErrorCode::InvalidRequest, "Neither the topic's name nor its id is given.")
+            refused(None, topic_id, ErrorCode::InvalidRequest, "Neither a topic name nor a topic id was specified.")
         }
         Some(name) if !topic_id.is_zero() => {
-            let message = "Both the topic's name and its id are given.";
+            let message = "Specify either the topic name or the topic id, not both.";
             refused(Some(name), topic_id, ErrorCode::InvalidRequest, message)
         }
         None => match draft.image().topic_by_id(topic_id) {
@@ -81,7 +81,7 @@ fn resolve(draft: &Draft<'_>, selector: TopicSelector) -> DeleteTopicsResult {
         },
         Some(name) => match draft.image().topic_id(&name) {
             Some(topic_id) => DeleteTopicsResult { name: Some(name), topic_id, result: Ok(()) },
-            None => refused(Some(name), topic_id, ErrorCode::UnknownTopicOrPartition, "No topic has this name."),
+            None => refused(Some(name), topic_id, ErrorCode::UnknownTopicOrPartition, "The topic does not exist."),
         },
     }
 }

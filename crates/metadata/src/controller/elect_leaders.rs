@@ -105,7 +105,7 @@ fn elect_one(draft: &mut Draft<'_>, election_type: ElectionType, name: &str, num
         ElectionType::Unclean => partition.has_leader(),
     };
     if not_needed {
-        return Err(Refusal::new(ErrorCode::ElectionNotNeeded, "The partition has the leader that was asked for."));
+        return Err(Refusal::new(ErrorCode::ElectionNotNeeded, "The partition does not need a leader election."));
     }
     let mut change = draft.change(topic, number, partition);
     change.election = match election_type {
@@ -119,7 +119,7 @@ fn elect_one(draft: &mut Draft<'_>, election_type: ElectionType, name: &str, num
     Err(match election_type {
         ElectionType::Preferred => Refusal::new(
             ErrorCode::PreferredLeaderNotAvailable,
-            "The first replica cannot lead now: it is offline or not in sync.",
+            "The preferred replica cannot become leader: it is offline or not in the ISR.",
         ),
         ElectionType::Unclean => {
             Refusal::new(ErrorCode::EligibleLeadersNotAvailable, "No replica of the partition is online.")

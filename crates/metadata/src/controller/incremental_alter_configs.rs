@@ -89,7 +89,7 @@ pub(super) fn alter(draft: &mut Draft<'_>, command: IncrementalAlterConfigs) -> 
     alter_each(draft, entries, command.validate_only, |draft, resource, changes| {
         let mut seen = BTreeSet::new();
         if let Some(again) = changes.iter().find(|change| !seen.insert(&change.name)) {
-            let message = format!("The request names configuration '{}' more than once.", again.name);
+            let message = format!("Configuration '{}' appears more than once in the request.", again.name);
             return Err(Refusal::new(ErrorCode::InvalidRequest, message));
         }
         changes.iter().map(|change| Ok((change.name.clone(), new_value(draft, resource, change)?))).collect()
@@ -110,7 +110,7 @@ fn new_value(draft: &Draft<'_>, resource: &ConfigResource, change: &ConfigChange
     let rules = &draft.options().configs;
     if !rules.is_list(resource.kind, &change.name) {
         let message =
-            format!("Configuration '{}' is not a list: nothing can be added to it or taken out.", change.name);
+            format!("Configuration '{}' is not a list, so it does not support APPEND or SUBTRACT.", change.name);
         return Err(Refusal::new(ErrorCode::InvalidConfig, message));
     }
     let present = draft.image().config(resource, &change.name).cloned();

@@ -84,10 +84,10 @@ impl<'r> Placer<'r> {
     /// The replicas of the next partition, the preferred leader first.
     pub fn place(&mut self, replication_factor: usize) -> Result<Vec<NodeId>, Refusal> {
         if self.unfenced == 0 {
-            return Err(impossible(replication_factor, "no broker that takes new replicas is unfenced"));
+            return Err(impossible(replication_factor, "all brokers are fenced or cordoned"));
         }
         if replication_factor > self.brokers {
-            let reason = format!("only {} broker(s) that take new replicas are registered", self.brokers);
+            let reason = format!("only {} broker(s) are registered and not cordoned", self.brokers);
             return Err(impossible(replication_factor, &reason));
         }
         if self.since_shuffle == self.unfenced {
@@ -143,21 +143,21 @@ pub(super) fn check_chosen_replicas(
 ) -> Result<(), Refusal> {
     let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
     if replicas.is_empty() {
-        return invalid("The assignment names no replica.".to_owned());
+        return invalid("The assignment has no replicas.".to_owned());
     }
     let mut sorted = replicas.to_vec();
     sorted.sort_unstable();
     for pair in sorted.windows(2) {
         if pair[0] == pair[1] {
-            return invalid(format!("The assignment names broker {} more than once.", pair[0]));
+            return invalid(format!("The assignment includes broker {} more than once.", pair[0]));
         }
     }
     for id in &sorted {
         match image.broker(*id) {
-            None => return invalid(format!("The assignment names broker {id}, which is not registered.")),
+            None => return invalid(format!("The assignment includes broker {id}, which is not registered.")),
             Some(broker) if !broker.takes_new_replicas() => {
                 return invalid(format!(
-                    "The assignment names broker {id}, all of whose log directories are cordoned."
+                    "The assignment includes broker {id}, whose log directories are all cordoned."
                 ));
             }
             Some(_) => {}
@@ -165,7 +165,7 @@ pub(super) fn check_chosen_replicas(
     }
     match others {
         Some(others) if others != replicas.len() => invalid(format!(
-            "The assignment has {} replica(s), the topic's other partitions have {others}.",
+            "The assignment has {} replica(s), but the topic's other partitions have {others}.",
             replicas.len()
         )),
         _ => Ok(()),

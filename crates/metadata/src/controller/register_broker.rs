@@ -65,7 +65,8 @@ pub(super) fn register(
             return Err(Refusal::new(
                 ErrorCode::DuplicateBrokerRegistration,
                 format!(
-                    "Broker {} is alive in another process. If that process has just ended, its session will end soon.",
+                    "Another process is registered as broker {}. If that process has just stopped, its session will \
+                     expire soon.",
                     command.broker_id
                 ),
             ));
@@ -114,15 +115,15 @@ fn check_cluster(draft: &Draft<'_>, command: &RegisterBroker) -> Result<(), Refu
     if command.cluster_id != *expected {
         return Err(Refusal::new(
             ErrorCode::InconsistentClusterId,
-            format!("This is cluster {expected}, the broker belongs to cluster {}.", command.cluster_id),
+            format!("The cluster id is {expected}, but the broker has cluster id {}.", command.cluster_id),
         ));
     }
     if command.broker_id < 0 {
-        return Err(invalid(format!("{} is no broker id.", command.broker_id)));
+        return Err(invalid(format!("{} is not a valid broker id.", command.broker_id)));
     }
     let brokers = draft.image().brokers();
     if brokers.len() >= MAX_BROKERS && !brokers.contains_key(&command.broker_id) {
-        return Err(invalid(format!("{MAX_BROKERS} brokers are registered, which is the most that may be.")));
+        return Err(invalid(format!("The limit of {MAX_BROKERS} registered brokers is reached.")));
     }
     Ok(())
 }
@@ -132,14 +133,14 @@ fn check_directories(draft: &Draft<'_>, command: &RegisterBroker) -> Result<(), 
         return Ok(());
     }
     if command.log_dirs.is_empty() {
-        return Err(invalid("The broker names no log directory."));
+        return Err(invalid("The registration lists no log directory."));
     }
     for (place, dir) in command.log_dirs.iter().enumerate() {
         if dir.is_reserved() {
             return Err(invalid(format!("Directory id {dir} is reserved.")));
         }
         if command.log_dirs[..place].contains(dir) {
-            return Err(invalid(format!("Directory id {dir} is named twice.")));
+            return Err(invalid(format!("Directory id {dir} is listed twice.")));
         }
         let mut others = draft.image().brokers().values().filter(|other| other.id != command.broker_id);
         if let Some(owner) = others.find(|other| other.log_dirs.contains(dir)) {
@@ -152,7 +153,7 @@ fn check_directories(draft: &Draft<'_>, command: &RegisterBroker) -> Result<(), 
 /// Every finalized feature must be in the broker's range; one that it does not name counts as 0 to 0.
 fn check_features(draft: &Draft<'_>, command: &RegisterBroker) -> Result<(), Refusal> {
     if !command.features.iter().any(|range| range.name == METADATA_VERSION) {
-        return Err(invalid(format!("The broker does not say which levels of {METADATA_VERSION} it supports.")));
+        return Err(invalid(format!("The registration does not list the supported levels of {METADATA_VERSION}.")));
     }
     let finalized = |name: &Str| match &**name {
         METADATA_VERSION => draft.image().metadata_version().level(),
@@ -174,7 +175,7 @@ fn check_features(draft: &Draft<'_>, command: &RegisterBroker) -> Result<(), Ref
 fn unsupported(name: &Str, level: i16, minimum: i16, maximum: i16) -> Refusal {
     Refusal::new(
         ErrorCode::UnsupportedVersion,
-        format!("The cluster runs {name} at level {level}, the broker supports levels {minimum} to {maximum}."),
+        format!("The cluster uses {name} level {level}, but the broker supports levels {minimum} to {maximum}."),
     )
 }
 

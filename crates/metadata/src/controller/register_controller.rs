@@ -27,14 +27,17 @@ pub(super) fn register(draft: &mut Draft<'_>, command: RegisterController) -> Re
     if !draft.image().metadata_version().has_controller_registration() {
         return Err(Refusal::new(
             ErrorCode::UnsupportedVersion,
-            format!("Controllers do not register at metadata.version {}.", draft.image().metadata_version()),
+            format!(
+                "Controller registration is not supported at metadata.version {}.",
+                draft.image().metadata_version()
+            ),
         ));
     }
     let controllers = draft.image().controllers();
     if controllers.len() >= MAX_CONTROLLERS && !controllers.contains_key(&command.controller_id) {
         return Err(Refusal::new(
             ErrorCode::InvalidRegistration,
-            format!("{MAX_CONTROLLERS} controllers are registered, which is the most that may be."),
+            format!("The limit of {MAX_CONTROLLERS} registered controllers is reached."),
         ));
     }
     let controller = ControllerNode {

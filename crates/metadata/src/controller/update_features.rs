@@ -69,7 +69,7 @@ pub(super) fn update(draft: &mut Draft<'_>, command: UpdateFeatures) -> Result<(
 fn update_all(draft: &mut Draft<'_>, updates: &[FeatureUpdate]) -> Result<(), Refusal> {
     let wanted: BTreeMap<&Str, i16> = updates.iter().map(|update| (&update.feature, update.level)).collect();
     if wanted.len() != updates.len() {
-        return Err(Refusal::new(ErrorCode::InvalidRequest, "The request names a feature more than once."));
+        return Err(Refusal::new(ErrorCode::InvalidRequest, "A feature appears more than once in the request."));
     }
     let metadata_level = wanted.get(&Str::from_static(METADATA_VERSION)).copied();
     for update in updates {
@@ -100,10 +100,10 @@ fn refused(update: &FeatureUpdate, why: &str) -> Refusal {
 
 fn check_direction(draft: &Draft<'_>, update: &FeatureUpdate) -> Result<(), Refusal> {
     if update.feature == KRAFT_VERSION {
-        return Err(refused(update, "the quorum keeps it."));
+        return Err(refused(update, "it is managed by the controller quorum."));
     }
     if update.level < 0 {
-        return Err(refused(update, "levels begin at 0."));
+        return Err(refused(update, "a level cannot be negative."));
     }
     let present = match &*update.feature {
         METADATA_VERSION => draft.image().metadata_version().level(),
@@ -111,10 +111,13 @@ fn check_direction(draft: &Draft<'_>, update: &FeatureUpdate) -> Result<(), Refu
     };
     let upgrade = update.upgrade_type == UpgradeType::Upgrade;
     if update.level < present && upgrade {
-        return Err(refused(update, &format!("it is at {present}, and a downgrade was not asked for.")));
+        return Err(refused(
+            update,
+            &format!("the current level is {present}, and the request does not allow a downgrade."),
+        ));
     }
     if update.level > present && !upgrade {
-        return Err(refused(update, &format!("it is at {present}, and that would not be a downgrade.")));
+        return Err(refused(update, &format!("the current level is {present}, so this is not a downgrade.")));
     }
     Ok(())
 }
@@ -141,22 +144,22 @@ fn check_support(draft: &Draft<'_>, update: &FeatureUpdate) -> Result<(), Refusa
 fn check_metadata_version(draft: &Draft<'_>, update: &FeatureUpdate) -> Result<(), Refusal> {
     let present = draft.image().metadata_version();
     let Some(wanted) = MetadataVersion::from_level(update.level) else {
-        return Err(refused(update, "it is no level of this program."));
+        return Err(refused(update, "this version of Vltava does not support that level."));
     };
     if wanted < present && wanted.format_differs(present) {
-        return Err(refused(update, "records of the present level could not be read at that level."));
+        return Err(refused(update, "records of the current level could not be read at that level."));
     }
     Ok(())
 }
 
 fn check_needs(draft: &Draft<'_>, update: &FeatureUpdate, metadata_level: Option<i16>) -> Result<(), Refusal> {
     let Some(feature) = Feature::named(&update.feature) else {
-        return Err(refused(update, "no feature has this name."));
+        return Err(refused(update, "the feature is unknown."));
     };
     let needed = feature.needed_version(update.level);
     let version = metadata_level.unwrap_or(draft.image().metadata_version().level());
     if version < needed.level() {
-        return Err(refused(update, &format!("it needs {METADATA_VERSION} {needed}.")));
+        return Err(refused(update, &format!("it requires {METADATA_VERSION} {needed}.")));
     }
     Ok(())
 }

@@ -25,13 +25,13 @@ use crate::features::METADATA_VERSION;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidRecord {
     /// The metadata version is not one that this program understands.
-    #[error("metadata.version {0} is not supported: levels {min} to {max} are", min = MetadataVersion::MINIMUM.level(), max = MetadataVersion::LATEST.level())]
+    #[error("metadata.version {0} is not supported: the supported levels are {min} to {max}", min = MetadataVersion::MINIMUM.level(), max = MetadataVersion::LATEST.level())]
     MetadataVersion(i16),
     /// No broker with this id is registered.
     #[error("broker {0} is not registered")]
     UnknownBroker(NodeId),
     /// The broker is registered under another epoch.
-    #[error("broker {broker} is registered with epoch {registered}, the record says {epoch}")]
+    #[error("broker {broker} is registered with epoch {registered}, but the record has epoch {epoch}")]
     BrokerEpoch {
         /// The broker.
         broker: NodeId,
@@ -41,7 +41,7 @@ pub enum InvalidRecord {
         epoch: i64,
     },
     /// A topic with this name or id exists.
-    #[error("topic {0} exists already")]
+    #[error("topic {0} already exists")]
     DuplicateTopic(Str),
     /// No topic has this id.
     #[error("there is no topic with id {0}")]
@@ -50,7 +50,7 @@ pub enum InvalidRecord {
     #[error("topic {0} has no partition {1}")]
     UnknownPartition(Str, i32),
     /// A metadata transaction begins while one is open.
-    #[error("a metadata transaction is open already")]
+    #[error("a metadata transaction is already open")]
     TransactionOpen,
     /// A metadata transaction ends while none is open.
     #[error("no metadata transaction is open")]

@@ -336,10 +336,7 @@ impl LogDirectory {
             .filter_map(|entry| match names::parse_directory(&entry.name) {
                 DirectoryName::Partition(partition) => Some(partition),
                 DirectoryName::Future(_) | DirectoryName::Stray => {
-                    tracing::info!(
-                        directory = entry.name,
-                        "not used: a replica that was moving, or one that is not this node's"
-                    );
+                    tracing::info!(directory = entry.name, "ignoring a future or stray replica directory");
                     None
                 }
                 DirectoryName::Deleted | DirectoryName::Other => None,

@@ -38,7 +38,7 @@ impl LogDirectory {
         if without.failure().is_none()
             && let Err(error) = without.forget(std::slice::from_ref(log.partition()))
         {
-            tracing::warn!(partition = %log.partition(), %error, "offsets of a log that is elsewhere cannot be removed");
+            tracing::warn!(partition = %log.partition(), %error, "cannot remove the checkpointed offsets of a log that is in another directory");
         }
         moved
     }
@@ -98,7 +98,8 @@ pub fn settle_duplicates(loaded: &mut [(Arc<LogDirectory>, LoadedLogs)]) -> Resu
                 %partition,
                 used = %used.display(),
                 kept = %kept.display(),
-                "a partition was found in two directories: the log that goes further is used, the other one is kept aside"
+                "found a partition in two log directories: using the log with the higher end offset and setting the \
+                 other aside"
             );
         }
     }

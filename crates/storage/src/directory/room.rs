@@ -111,19 +111,23 @@ impl LogDirectory {
     fn tell(&self, room: Room, before: Room, available: u64) {
         let directory = self.path.display();
         match room {
-            Room::Enough if before == Room::Little => tracing::info!(%directory, available, "the disk has room again"),
-            Room::Enough => tracing::warn!(%directory, available, "the disk has room again: everything is taken in"),
+            Room::Enough if before == Room::Little => {
+                tracing::info!(%directory, available, "the disk has enough free space again")
+            }
+            Room::Enough => {
+                tracing::warn!(%directory, available, "the disk has enough free space again: accepting all writes")
+            }
             Room::Little if before > Room::Little => {
-                tracing::warn!(%directory, available, "the disk has little room, and everything is taken in again");
+                tracing::warn!(%directory, available, "accepting all writes again, but disk space is still low");
             }
             Room::Little => tracing::warn!(%directory, available, "the disk is filling up"),
             Room::Scarce => tracing::error!(
                 %directory, available,
-                "the disk is nearly full: producers are refused, and try again, until there is room"
+                "the disk is nearly full: produce requests fail with a retriable error until disk space is freed"
             ),
             Room::Exhausted => tracing::error!(
                 %directory, available,
-                "the disk is full: the directory is read-only until there is room; deletions go on"
+                "the disk is full: the log directory is read-only until disk space is freed; deletions continue"
             ),
         }
     }

@@ -44,7 +44,7 @@ fn each_obstacle_is_named_with_its_remedy() {
     assert!(words(open(&disk, "other", 1)).contains("belongs to cluster c, not to other"));
     assert!(words(open(&disk, "c", 2)).contains("belongs to node 1, not to 2"));
     let again = LogDirectory::format(&disk, path, "c", 1).unwrap_err();
-    assert!(again.to_string().contains("formatted already"));
+    assert!(again.to_string().contains("already formatted"));
     disk.write_durably(&path.join("meta.properties"), b"version=9").unwrap();
     assert!(words(open(&disk, "c", 1)).contains("version"));
     disk.remove_file(&path.join("meta.properties")).unwrap();

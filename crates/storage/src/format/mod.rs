@@ -18,14 +18,14 @@ pub(crate) fn checkpoint_lines<'a>(content: &'a [u8], version: &str) -> Result<V
     let text = std::str::from_utf8(content).map_err(|_| "it is not text".to_owned())?;
     let mut lines = text.lines();
     match lines.next() {
-        Some(first) if first.trim() != version => return Err(format!("version {first:?} where {version} is expected")),
+        Some(first) if first.trim() != version => return Err(format!("found version {first:?}, expected {version}")),
         _ => {}
     }
     let Some(count) = lines.next() else { return Ok(Vec::new()) };
     let count: usize = count.trim().parse().map_err(|_| "the second line is not the number of entries".to_owned())?;
     let lines: Vec<&str> = lines.collect();
     if lines.len() != count {
-        return Err(format!("{count} entries are announced, {} are there", lines.len()));
+        return Err(format!("expected {count} entries, found {}", lines.len()));
     }
     Ok(lines)
 }

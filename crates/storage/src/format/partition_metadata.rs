@@ -16,7 +16,7 @@ pub(crate) fn decode(content: &[u8]) -> Result<Uuid, String> {
     };
     let version = field("version")?;
     if version != "0" {
-        return Err(format!("it has version {version}"));
+        return Err(format!("unsupported version {version}"));
     }
     field("topic_id")?.parse::<Uuid>().map_err(|error| error.to_string())
 }

@@ -57,15 +57,15 @@ pub(crate) fn decode_what_is_there(content: &[u8]) -> (Vec<SnapshotEntry>, Optio
     let [a, b, crc @ ..] = *prefix;
     let version = i16::from_be_bytes([a, b]);
     if version != VERSION {
-        return nothing(format!("it has version {version}"));
+        return nothing(format!("unsupported version {version}"));
     }
     let Some((count, entries)) = rest.split_first_chunk::<4>() else { return nothing("it is too short".to_owned()) };
     let count = i32::from_be_bytes(*count);
     let fits = usize::try_from(count).ok().and_then(|count| count.checked_mul(ENTRY_LENGTH)) == Some(entries.len());
     let wrong = if u32::from_be_bytes(crc) != crc_fast::crc32_iscsi(rest) {
-        Some("its CRC is wrong".to_owned())
+        Some("CRC mismatch".to_owned())
     } else if !fits {
-        Some(format!("{count} entries do not fit {} bytes", entries.len()))
+        Some(format!("{count} entries do not match a size of {} bytes", entries.len()))
     } else {
         None
     };

@@ -27,7 +27,7 @@ pub(crate) fn decode(content: &[u8]) -> Result<MetaProperties, String> {
     let field = |name: &str| pairs.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str());
     match field("version").map(str::trim) {
         Some(VERSION) => {}
-        version => return Err(format!("version {:?} where {VERSION} is expected", version.unwrap_or(""))),
+        version => return Err(format!("found version {:?}, expected {VERSION}", version.unwrap_or(""))),
     }
     let cluster_id = field("cluster.id").filter(|id| !id.is_empty()).ok_or("it has no cluster.id")?;
     let node_id = field("node.id").ok_or("it has no node.id")?.trim();
@@ -38,7 +38,7 @@ pub(crate) fn decode(content: &[u8]) -> Result<MetaProperties, String> {
     }
     Ok(MetaProperties {
         cluster_id: cluster_id.to_owned(),
-        node_id: node_id.parse().map_err(|_| format!("node.id {node_id:?} is no number"))?,
+        node_id: node_id.parse().map_err(|_| format!("node.id {node_id:?} is not a number"))?,
         directory_id,
     })
 }

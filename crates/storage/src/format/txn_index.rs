@@ -43,7 +43,7 @@ pub(crate) fn decode_until_broken(content: &[u8], base_offset: i64) -> (Vec<Abor
     for bytes in content.chunks_exact(ENTRY_LENGTH) {
         let version = i16::from_be_bytes([bytes[0], bytes[1]]);
         if version != VERSION {
-            return (entries, Some(format!("an entry has version {version}")));
+            return (entries, Some(format!("an entry has the unsupported version {version}")));
         }
         let field = |at: usize| {
             let mut field = [0; 8];
@@ -59,7 +59,10 @@ pub(crate) fn decode_until_broken(content: &[u8], base_offset: i64) -> (Vec<Abor
         let rises = entries.last().is_none_or(|before| entry.last_offset > before.last_offset);
         // The marker comes after a record at least; zeros, which a loss of power leaves, are no transaction.
         if !rises || entry.last_offset < base_offset || entry.first_offset >= entry.last_offset {
-            let reason = format!("the transaction {} to {} cannot be here", entry.first_offset, entry.last_offset);
+            let reason = format!(
+                "the transaction at offsets {} to {} is out of order or out of range",
+                entry.first_offset, entry.last_offset
+            );
             return (entries, Some(reason));
         }
         entries.push(entry);

@@ -101,11 +101,11 @@ impl BatchFile {
         let whole = self.read(position, &mut bytes)? == bytes.len();
         self.position = position + size;
         if !whole {
-            return Ok(Some(damage("the file got shorter while it was read".to_owned())));
+            return Ok(Some(damage("the file was truncated while it was being read".to_owned())));
         }
         match BatchView::parse_stored(&bytes) {
             Ok(_) => Ok(Some(Found::Batch { position, bytes: bytes.into() })),
-            Err(error) => Ok(Some(damage(format!("{size} bytes are no batch: {error}")))),
+            Err(error) => Ok(Some(damage(format!("{size} bytes are not a valid batch: {error}")))),
         }
     }
 
@@ -134,13 +134,13 @@ impl BatchFile {
         self.position = next.unwrap_or(self.length);
         let lost = self.position - position;
         let behind = match next {
-            Some(next) => format!("the next batch is {lost} bytes on, at {next}"),
-            None => format!("no batch is found in the {left} bytes that are left"),
+            Some(next) => format!("the next batch starts {lost} bytes later, at position {next}"),
+            None => format!("no batch was found in the remaining {left} bytes"),
         };
         let zeros = self.are_zeros(position, lost)?;
         let reason = match zeros {
-            true => format!("{lost} bytes are zero: blocks that were put aside or never reached the disk; {behind}"),
-            false => format!("a batch of {size} bytes does not fit here; {behind}"),
+            true => format!("{lost} bytes are zero: blocks that were preallocated or never reached the disk; {behind}"),
+            false => format!("invalid batch size of {size} bytes; {behind}"),
         };
         Ok(Found::Damage(Damage { position, reason }))
     }
@@ -249,7 +249,7 @@ mod tests {
         let all = read_all(&content);
         let size = first.len() as u64;
         assert_eq!(positions(&all), [(0, true), (size, false), (2 * size, true)]);
-        assert!(matches!(&all[1], Found::Damage(damage) if damage.reason.contains("the next batch is")));
+        assert!(matches!(&all[1], Found::Damage(damage) if damage.reason.contains("the next batch starts")));
     }
 
     #[test]

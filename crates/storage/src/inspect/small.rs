@@ -114,7 +114,7 @@ pub fn read_small(disk: &Disk, path: &Path, kind: FileKind) -> io::Result<(Small
                 Ok(_) => Vec::new(),
                 Err(error) => {
                     let position = error.valid_up_to() as u64;
-                    vec![Damage { position, reason: "this is no text".to_owned() }]
+                    vec![Damage { position, reason: "the file is not text".to_owned() }]
                 }
             };
             (SmallFile::Text(lines(&content)), damage)
@@ -139,7 +139,7 @@ fn index<E: IndexEntry>(content: &[u8]) -> (Vec<E>, Vec<Damage>) {
             break;
         }
         if bytes.len() < E::LENGTH {
-            damage.push(Damage { position, reason: format!("{} bytes are no entry", bytes.len()) });
+            damage.push(Damage { position, reason: format!("{} bytes do not form a complete entry", bytes.len()) });
             break;
         }
         let entry = E::decode(bytes);
@@ -148,7 +148,7 @@ fn index<E: IndexEntry>(content: &[u8]) -> (Vec<E>, Vec<Damage>) {
         if rises {
             highest = Some(entry);
         } else if did_rise {
-            damage.push(Damage { position, reason: "the entry is not above the one before it".to_owned() });
+            damage.push(Damage { position, reason: "the entry is not greater than the previous entry".to_owned() });
         }
     }
     (entries, damage)
@@ -220,7 +220,7 @@ mod tests {
         content[2] ^= 1;
         let (file, damage) = read("00000000000000000007.snapshot", &content);
         assert_eq!(file, SmallFile::ProducerSnapshot(vec![entry.into()]));
-        assert_eq!(damage, [Damage { position: 0, reason: "its CRC is wrong".to_owned() }]);
+        assert_eq!(damage, [Damage { position: 0, reason: "CRC mismatch".to_owned() }]);
     }
 
     #[test]

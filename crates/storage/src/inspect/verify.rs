@@ -109,7 +109,10 @@ fn verify_index(
                     _ if is_unused => {}
                     Some(place) if place.position == u64::from(position) => {}
                     Some(place) => wrong(at, format!("offset {offset} is at {}, not at {position}", place.position)),
-                    None => wrong(at, format!("no batch ends with offset {offset}, which is said to be at {position}")),
+                    None => wrong(
+                        at,
+                        format!("no batch ends with offset {offset}, which the index maps to position {position}"),
+                    ),
                 }
             }
         }
@@ -126,7 +129,10 @@ fn verify_index(
                             format!("offset {offset} has the timestamp {}, not {timestamp}", place.max_timestamp),
                         );
                     }
-                    None => wrong(at, format!("no batch ends with offset {offset}, which is said to have {timestamp}")),
+                    None => wrong(
+                        at,
+                        format!("no batch ends with offset {offset}, which the index maps to timestamp {timestamp}"),
+                    ),
                 }
             }
         }

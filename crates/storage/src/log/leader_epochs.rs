@@ -31,7 +31,8 @@ pub(super) fn read_epochs(home: &Home, segments: &[Arc<Segment>]) -> Result<(Epo
     let content = home.read_if_there(names::EPOCHS)?;
     let in_file = content.as_ref().and_then(|content| {
         let path = home.file(names::EPOCHS);
-        let warn = |reason: &String| tracing::warn!(path = %path.display(), reason, "leader epochs are unreadable");
+        let warn =
+            |reason: &String| tracing::warn!(path = %path.display(), reason, "cannot read leader-epoch-checkpoint");
         Epochs::decode(content).inspect_err(warn).ok()
     });
     let has_count = content.is_some_and(|content| content.trim_ascii().contains(&b'\n'));

@@ -139,7 +139,7 @@ impl Log {
             return Ok(result);
         }
         if next_offset <= from {
-            let reason = format!("what follows offset {from} leads back to {next_offset}");
+            let reason = format!("the batch after offset {from} goes back to offset {next_offset}");
             return Err(segment.damaged(found.start, reason));
         }
         let is_active = found.index + 1 == state.segments.len();

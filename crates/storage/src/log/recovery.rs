@@ -112,7 +112,7 @@ fn read_topic_id(home: &Home) -> Result<Uuid, StorageError> {
         None => Uuid::ZERO,
         // It was never synced, and so nothing else in the directory was.
         Some(content) if content.iter().all(|&byte| byte == 0) => {
-            tracing::warn!(partition = %home.partition, "the topic's id did not survive the loss of power");
+            tracing::warn!(partition = %home.partition, "the topic id in partition.metadata was lost in a power failure");
             Uuid::ZERO
         }
         Some(content) => partition_metadata::decode(&content).map_err(|reason| StorageError::Damaged {
@@ -235,7 +235,7 @@ impl Recovery<'_> {
             let segment = self.segments[index].clone();
             if index > first && segment.base_offset < self.end {
                 // A truncation that did not reach the disk, unlike what was appended after it.
-                let reason = format!("the segment begins before offset {}, where the one before it ends", self.end);
+                let reason = format!("the segment starts before offset {}, where the previous segment ends", self.end);
                 return self.cut(index - 1, self.segments[index - 1].size(), reason).map(|()| snapshots);
             }
             if index > first && self.has_lost_before(&segment) {
@@ -351,7 +351,7 @@ impl Recovery<'_> {
             return Err(segment.damaged(position, reason));
         }
         let partition = &self.home.partition;
-        tracing::warn!(%partition, segment = segment.base_offset, position, reason, log_end = self.end, "the log's end was torn");
+        tracing::warn!(%partition, segment = segment.base_offset, position, reason, log_end = self.end, "truncating an incomplete or corrupt batch at the end of the log");
         // The latest first: whenever this is interrupted, what is left is a log.
         for later in self.segments.drain(index + 1..).rev() {
             for kind in [names::LOG, names::OFFSET_INDEX, names::TIME_INDEX, names::TXN_INDEX] {
@@ -453,7 +453,7 @@ impl Recovery<'_> {
     /// Every record of the log is deleted: it begins anew where it may begin.
     fn restart(self, topic_id: Uuid, log_start: Offset) -> Result<Summary, StorageError> {
         let (partition, log_end) = (&self.home.partition, self.end);
-        tracing::warn!(%partition, log_start, log_end, "the log ends before its start, and begins anew");
+        tracing::warn!(%partition, log_start, log_end, "the log end offset is below the log start offset; restarting the log at its start offset");
         for segment in self.segments.iter().rev() {
             for kind in [names::LOG, names::OFFSET_INDEX, names::TIME_INDEX, names::TXN_INDEX] {
                 self.home.remove(&segment.name(kind))?;
@@ -485,7 +485,7 @@ fn check(batch: &BatchView<'_>, base_offset: Offset, expected: Offset, epoch: Le
         return Err(format!("offset {} comes after {expected}", batch.base_offset()));
     }
     if batch.last_offset() - base_offset > i64::from(i32::MAX) {
-        return Err(format!("offset {} is too far from the segment's first", batch.last_offset()));
+        return Err(format!("offset {} is too far from the segment's base offset", batch.last_offset()));
     }
     // Record formats 0 and 1 have no epoch, and neither have the batches that compaction makes of them.
     if batch.leader_epoch() < epoch && batch.leader_epoch() != NO_EPOCH {

@@ -147,7 +147,7 @@ impl Log {
             let truncations = self.truncations.load(Ordering::Acquire);
             match (Copy { log: self, relocation, truncations, copied: BTreeMap::new() }).run() {
                 Err(Halt::Again) => {
-                    tracing::info!(partition = %self.home.partition, "truncated while it moves: copied anew")
+                    tracing::info!(partition = %self.home.partition, "the log was truncated during its move; copying it again")
                 }
                 ended => return ended,
             }

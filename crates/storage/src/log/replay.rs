@@ -40,7 +40,7 @@ pub(super) fn newest_snapshot(
                 return Ok(Some(producers));
             }
             Err(reason) => {
-                tracing::warn!(path = %home.file(&name).display(), reason, "producer snapshot is unreadable, removed");
+                tracing::warn!(path = %home.file(&name).display(), reason, "removed an unreadable producer snapshot");
                 home.remove(&name)?;
                 snapshots.remove(&offset);
             }

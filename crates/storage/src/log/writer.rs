@@ -190,7 +190,7 @@ impl Log {
         let file = segment.file()?;
         let length = file.len().map_err(|error| segment.failed("read", error))?;
         if length < size {
-            return Err(segment.damaged(length, format!("{size} bytes should be there")));
+            return Err(segment.damaged(length, format!("expected at least {size} bytes")));
         }
         // What lies behind the last batch was never part of the log: padding, or an append that was not finished.
         if length > size {
@@ -261,7 +261,7 @@ impl Log {
         self.count_memory(open);
         old.close_index()?;
         self.spare_descriptor()?;
-        tracing::debug!(partition = %self.home.partition, base_offset, "new segment");
+        tracing::debug!(partition = %self.home.partition, base_offset, "rolled a new segment");
         Ok(())
     }
 

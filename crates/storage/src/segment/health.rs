@@ -170,10 +170,11 @@ impl Health {
             match disk.remove_file(&path) {
                 Ok(()) => tracing::warn!(
                     path = %path.display(),
-                    "the disk is full: the reserve is given up, so that checkpoints, deletions and the metadata log go on"
+                    "the disk is full: releasing the reserve file so that checkpoints, deletions and the metadata \
+                     log can continue"
                 ),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => tracing::warn!(path = %path.display(), %error, "the reserve cannot be given up"),
+                Err(error) => tracing::warn!(path = %path.display(), %error, "cannot release the reserve file"),
             }
             self.given_up.fetch_add(1, Ordering::AcqRel);
         }

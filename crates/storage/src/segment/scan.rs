@@ -58,7 +58,7 @@ impl Window {
 fn check_header(bytes: &[u8], position: u64, end: u64) -> Result<Header, String> {
     let header = Header::parse_stored(bytes).map_err(|error| error.to_string())?;
     if position + header.size() as u64 > end {
-        return Err(format!("the batch of {} bytes reaches beyond the end", header.size()));
+        return Err(format!("the batch of {} bytes extends past the end of the segment", header.size()));
     }
     if header.base_offset() < 0 || header.last_offset_delta() < 0 {
         return Err("the batch's offsets are negative".to_owned());

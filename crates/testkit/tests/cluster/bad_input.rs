@@ -102,7 +102,7 @@ async fn a_mismatched_voter_list_stops_a_controller_and_warns_a_broker() {
         cluster.set(id, "controller.quorum.voters", &voters);
     }
     cluster.start(&[first, second, 1]).await;
-    let parts = ["names the voters {101, 103}", "has {101, 102, 103}", "use the same controller.quorum.voters"];
+    let parts = ["lists the voters {101, 103}", "has {101, 102, 103}", "use the same controller.quorum.voters"];
     assert!(logs::has_line(&[&cluster.thread_name(1), parts[0], parts[1], parts[2]]));
     fails_to_start(&mut cluster, third, &parts).await;
 }

@@ -19,11 +19,18 @@ pub(crate) async fn handle(context: Context, request: DescribeClusterRequest) ->
     let served = if context.session.is_for_controllers() { CONTROLLERS } else { BROKERS };
     if request.endpoint_type != served {
         let (code, message) = match request.endpoint_type {
-            CONTROLLERS => {
-                (ErrorCode::MismatchedEndpointType, "this is a broker's listener: ask a controller for controllers")
-            }
-            BROKERS => (ErrorCode::MismatchedEndpointType, "this is a controller's listener: ask a broker for brokers"),
-            _ => (ErrorCode::UnsupportedEndpointType, "the endpoint type is neither 1 (brokers) nor 2 (controllers)"),
+            CONTROLLERS => (
+                ErrorCode::MismatchedEndpointType,
+                "this is a broker listener: send requests for controller endpoints to a controller",
+            ),
+            BROKERS => (
+                ErrorCode::MismatchedEndpointType,
+                "this is a controller listener: send requests for broker endpoints to a broker",
+            ),
+            _ => (
+                ErrorCode::UnsupportedEndpointType,
+                "unsupported endpoint type: expected 1 (brokers) or 2 (controllers)",
+            ),
         };
         // Version 0 always means brokers, and predates both error codes.
         let code = if context.version() == 0 { ErrorCode::InvalidRequest } else { code };

@@ -29,7 +29,7 @@ pub(crate) async fn handle(context: Context, request: UpdateFeaturesRequest) -> 
         })
     });
     let Some(updates) = updates.collect::<Option<Vec<_>>>() else {
-        return told(&context, &request, ErrorCode::InvalidRequest, Some("the upgrade type is not known".into()));
+        return told(&context, &request, ErrorCode::InvalidRequest, Some("unknown upgrade type".into()));
     };
     let command = Command::UpdateFeatures(UpdateFeatures { updates, validate_only: request.validate_only });
     match context.ask_controller(command).await {

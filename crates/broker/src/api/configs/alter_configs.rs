@@ -64,7 +64,7 @@ pub(crate) async fn handle(mut context: Context, request: AlterConfigsRequest) -
         let refused = match results.next().map(|result| result.result) {
             Some(Ok(())) => None,
             Some(Err(refusal)) => Some(as_told(&context, ResourceType(response.resource_type), refusal)),
-            None => Some((failure, "the controller did not answer".into())),
+            None => Some((failure, "the controller did not respond".into())),
         };
         told(ResourceType(response.resource_type), &response.resource_name, refused)
     });

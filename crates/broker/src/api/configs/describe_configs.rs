@@ -29,7 +29,7 @@ pub(crate) async fn handle(context: Context, request: DescribeConfigsRequest) ->
     let resources = once(&request.resources, |it| (it.resource_type, it.resource_name.as_str()));
     let results = resources.into_iter().map(|asked| {
         let described = match room {
-            0 => Err((ErrorCode::PolicyViolation, "these are too many resources for one request".into())),
+            0 => Err((ErrorCode::PolicyViolation, "too many resources in one request".into())),
             _ => describe(&context, asked, &request, &mut unset_groups),
         };
         let (code, message, configs) = match described {
@@ -86,7 +86,7 @@ fn describe(
     let resolved: Vec<Resolved> = match kind {
         ResourceType::TOPIC => {
             if types::validate_topic_name(&asked.resource_name).is_err() {
-                return Err((ErrorCode::InvalidTopicException, "this is not a name that a topic can have".into()));
+                return Err((ErrorCode::InvalidTopicException, "invalid topic name".into()));
             }
             image.topic(&asked.resource_name).ok_or((ErrorCode::UnknownTopicOrPartition, Str::EMPTY))?;
             let set = set_for(&image, &resource);
@@ -99,7 +99,7 @@ fn describe(
         ResourceType::BROKER => {
             // Not `+1` nor `01`: there would be many names for one long answer.
             if asked.resource_name.as_str() != node.id.to_string() {
-                let message = format!("this is broker {}; ask broker {} itself", node.id, asked.resource_name);
+                let message = format!("this is broker {}; send the request to broker {}", node.id, asked.resource_name);
                 return Err((ErrorCode::InvalidRequest, message.into()));
             }
             let of_listeners = layers.of_listeners().into_iter().filter(|name| wanted(name));
@@ -111,12 +111,12 @@ fn describe(
             let set = set_for(&image, &resource);
             *unset_groups += usize::from(set.is_empty());
             if *unset_groups > UNSET_GROUPS {
-                return Err((ErrorCode::PolicyViolation, "these are too many groups for one request".into()));
+                return Err((ErrorCode::PolicyViolation, "too many groups in one request".into()));
             }
             names(Scope::Group).filter_map(|name| config::resolve_group(name, &set, &layers)).collect()
         }
         ResourceType::CLIENT_METRICS => Vec::new(),
-        _ => return Err((ErrorCode::InvalidRequest, "configurations of this type are not served".into())),
+        _ => return Err((ErrorCode::InvalidRequest, "this config resource type is not supported".into())),
     };
     Ok(resolved.into_iter().map(|resolved| told(context, resolved, request)).collect())
 }

@@ -34,7 +34,7 @@ pub(crate) async fn handle(
         let copy = forwards.then(|| resource.clone());
         let twice = count[&(kind, name.clone())] > 1;
         let result = if twice {
-            Err((ErrorCode::InvalidRequest, "the resource is named more than once in the request".into()))
+            Err((ErrorCode::InvalidRequest, "the resource appears more than once in the request".into()))
         } else if kind == ResourceType::BROKER_LOGGER.0 {
             loggers::alter(&context, &resource, request.validate_only).map(|()| None)
         } else {
@@ -78,7 +78,7 @@ pub(crate) async fn handle(
         let refused = match results.next().map(|result| result.result) {
             Some(Ok(())) => None,
             Some(Err(refusal)) => Some(as_told(&context, ResourceType(response.resource_type), refusal)),
-            None => Some((failure, "the controller did not answer".into())),
+            None => Some((failure, "the controller did not respond".into())),
         };
         told(response.resource_type, &response.resource_name, refused)
     });
@@ -91,8 +91,10 @@ async fn changes(context: &Context, asked: Asked) -> Result<ResourceChanges, Ref
     check_alterable(kind)?;
     check_node(context, kind, &asked.resource_name)?;
     let changes = asked.configs.into_iter().map(|config| {
-        let operation = ConfigOperation::from_code(config.config_operation)
-            .ok_or((ErrorCode::InvalidRequest, Str::from("the operation is none of SET, DELETE, APPEND, SUBTRACT")))?;
+        let operation = ConfigOperation::from_code(config.config_operation).ok_or((
+            ErrorCode::InvalidRequest,
+            Str::from("unknown config operation: expected SET, DELETE, APPEND or SUBTRACT"),
+        ))?;
         Ok(ConfigChange { name: config.name, operation, value: config.value })
     });
     let changes: Result<Vec<_>, Refused> = changes.collect();

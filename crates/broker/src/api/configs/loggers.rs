@@ -47,22 +47,33 @@ pub(super) fn alter(context: &Context, asked: &Altered, validate_only: bool) -> 
         let level = match ConfigOperation::from_code(config.config_operation) {
             Some(ConfigOperation::Set) => match config.value.as_deref().unwrap_or_default().parse() {
                 Ok(level) => Some(level),
-                Err(error) => return invalid(format!("the logger {name}: {error}")),
+                Err(error) => return invalid(format!("logger {name}: {error}")),
             },
             Some(ConfigOperation::Delete) if name == ROOT => {
-                return Err((ErrorCode::InvalidRequest, "the root logger must have a level: set it".into()));
+                return Err((
+                    ErrorCode::InvalidRequest,
+                    "the level of the root logger cannot be deleted: use SET instead".into(),
+                ));
             }
             Some(ConfigOperation::Delete) => None,
-            _ => return Err((ErrorCode::InvalidRequest, "a log level can be set and deleted, nothing else".into())),
+            _ => {
+                return Err((
+                    ErrorCode::InvalidRequest,
+                    "log levels support only the SET and DELETE operations".into(),
+                ));
+            }
         };
         if !context.node.loggers.exists(name) {
             let known: Vec<_> = context.node.loggers.levels().into_keys().collect();
-            return invalid(format!("there is no logger {name}; there are {}", known.join(", ")));
+            return invalid(format!("logger {name} does not exist; the loggers are {}", known.join(", ")));
         }
         changes.insert(name, level);
     }
     if !context.node.loggers.has_room_for(changes.iter().filter(|(_, level)| level.is_some()).map(|(name, _)| *name)) {
-        return Err((ErrorCode::PolicyViolation, "too many loggers have a level of their own: delete some".into()));
+        return Err((
+            ErrorCode::PolicyViolation,
+            "too many loggers have an explicit level: delete some of the levels".into(),
+        ));
     }
     if !validate_only {
         for (name, level) in changes {
@@ -78,7 +89,9 @@ fn check_is_this_node(context: &Context, name: &str) -> Result<(), Refused> {
     if name == context.node.id.to_string() {
         return Ok(());
     }
-    let message =
-        format!("this is broker {}; its log levels are its own, so ask broker {name:?} itself", context.node.id);
+    let message = format!(
+        "this is broker {}; log levels are per broker, so send the request to broker {name:?}",
+        context.node.id
+    );
     Err((ErrorCode::InvalidRequest, Str::from(message)))
 }

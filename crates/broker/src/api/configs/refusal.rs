@@ -23,7 +23,7 @@ pub(super) fn authorize(
         ResourceType::BROKER | ResourceType::BROKER_LOGGER | ResourceType::CLIENT_METRICS => {
             (Resource::CLUSTER, ErrorCode::ClusterAuthorizationFailed)
         }
-        _ => return Err((ErrorCode::InvalidRequest, "there is no such type of configuration".into())),
+        _ => return Err((ErrorCode::InvalidRequest, "unknown config resource type".into())),
     };
     if context.allows(operation, resource) { Ok(()) } else { Err((code, Str::EMPTY)) }
 }
@@ -34,7 +34,7 @@ pub(super) fn check_node(context: &Context, kind: ResourceType, name: &str) -> R
     if kind != ResourceType::BROKER || is_here {
         return Ok(());
     }
-    let message = format!("this is broker {}; ask broker {name} itself", context.node.id);
+    let message = format!("this is broker {}; send the request to broker {name}", context.node.id);
     Err((ErrorCode::InvalidRequest, message.into()))
 }
 
@@ -51,12 +51,11 @@ pub(super) fn as_told(context: &Context, kind: ResourceType, refusal: Refusal) -
 pub(super) fn check_alterable(kind: ResourceType) -> Result<(), Refused> {
     match kind {
         ResourceType::TOPIC | ResourceType::BROKER | ResourceType::GROUP => Ok(()),
-        ResourceType::BROKER_LOGGER => {
-            Err((ErrorCode::InvalidRequest, "log levels are changed one by one: with IncrementalAlterConfigs".into()))
-        }
-        ResourceType::CLIENT_METRICS => {
-            Err((ErrorCode::InvalidRequest, "metrics of clients are not collected by this node".into()))
-        }
-        _ => Err((ErrorCode::InvalidRequest, "there is no such type of configuration".into())),
+        ResourceType::BROKER_LOGGER => Err((
+            ErrorCode::InvalidRequest,
+            "AlterConfigs cannot change log levels: use IncrementalAlterConfigs".into(),
+        )),
+        ResourceType::CLIENT_METRICS => Err((ErrorCode::InvalidRequest, "client metrics are not supported".into())),
+        _ => Err((ErrorCode::InvalidRequest, "unknown config resource type".into())),
     }
 }

@@ -68,6 +68,6 @@ async fn of(context: &Context, doors: Vec<Arc<Door>>, own: BTreeMap<String, Stri
     });
     match tried.await {
         Ok(tried) => tried.map_err(|reason| (ErrorCode::InvalidRequest, reason.into())),
-        Err(_) => Err((ErrorCode::UnknownServerError, "the settings could not be tried".into())),
+        Err(_) => Err((ErrorCode::UnknownServerError, "the configuration could not be validated".into())),
     }
 }

@@ -55,13 +55,13 @@ type Place = (i32, Str, i32);
 async fn look_up(context: &Context, key_type: i8, key: &str) -> Result<Place, (ErrorCode, &'static str)> {
     let topic = match key_type {
         GROUP if context.allows(Operation::Describe, Resource::group(key)) => CONSUMER_OFFSETS,
-        GROUP => return Err((ErrorCode::GroupAuthorizationFailed, "not allowed to describe the group")),
+        GROUP => return Err((ErrorCode::GroupAuthorizationFailed, "not authorized to describe the group")),
         TRANSACTION if !context.allows(Operation::Describe, Resource::transactional_id(key)) => {
-            let message = "not allowed to describe the transactional id";
+            let message = "not authorized to describe the transactional id";
             return Err((ErrorCode::TransactionalIdAuthorizationFailed, message));
         }
         TRANSACTION => TRANSACTION_STATE,
-        _ => return Err((ErrorCode::InvalidRequest, "this node does not serve coordinators of this type")),
+        _ => return Err((ErrorCode::InvalidRequest, "this coordinator type is not supported")),
     };
     let node = &context.node;
     if node.cluster.image().topic(topic).is_none() {
@@ -70,9 +70,9 @@ async fn look_up(context: &Context, key_type: i8, key: &str) -> Result<Place, (E
             static LINE: observe::Seldom = observe::Seldom::new();
             LINE.say(
                 node.clock.monotonic(),
-                |left_out| tracing::warn!(topic, %code, left_out, "the topic of coordinators cannot be created"),
+                |left_out| tracing::warn!(topic, %code, left_out, "cannot create the coordinator's internal topic"),
             );
-            return Err((ErrorCode::CoordinatorNotAvailable, "the topic of the coordinators cannot be created"));
+            return Err((ErrorCode::CoordinatorNotAvailable, "cannot create the coordinator's internal topic"));
         }
     }
     let image = node.cluster.image();

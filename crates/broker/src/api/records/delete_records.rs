@@ -90,7 +90,7 @@ fn settle(node: &Node, changed: &[Arc<Partition>]) -> Vec<TopicPartition> {
             continue;
         }
         if let Err(error) = directory.write_log_starts(&logs) {
-            tracing::error!(directory = %directory.path().display(), %error, "log starts cannot be written");
+            tracing::error!(directory = %directory.path().display(), %error, "cannot checkpoint the log start offsets");
             failed.extend(concerned.iter().map(|partition| partition.log().partition().clone()));
         }
     }

@@ -54,7 +54,11 @@ pub(crate) async fn handle(context: Context, mut request: FetchRequest) -> Outco
         static LINE: Seldom = Seldom::new();
         LINE.say(node.clock.monotonic(), |left_out| {
             let connection = context.session.id();
-            tracing::info!(connection, left_out, "closed a connection: a fetch of more partitions than there are");
+            tracing::info!(
+                connection,
+                left_out,
+                "closed a connection: the fetch request lists more partitions than exist"
+            );
         });
         return Outcome::Close;
     }

@@ -314,7 +314,7 @@ fn failure(context: &Context, number: i32, partition: &Partition, error: &Append
     if let AppendError::Batch(BatchError::UnpacksTooLarge { limit }) = *error {
         static LINE: Seldom = Seldom::new();
         LINE.say(context.node.clock.monotonic(), |left_out| {
-            tracing::info!(%partition, limit, left_out, "refused a batch that unpacks to too much; the limit is at most a 64th of vltava.memory.bytes");
+            tracing::info!(%partition, limit, left_out, "rejected a batch that is too large when decompressed; the limit is at most 1/64 of vltava.memory.bytes");
         });
     }
     PartitionResponse {

@@ -33,7 +33,7 @@ pub(crate) async fn handle(context: Context, request: AlterClientQuotasRequest) 
             });
             AlterClientQuotasResponse { entries: entries.collect(), ..AlterClientQuotasResponse::default() }
         }
-        Ok(_) => refuse_all(ErrorCode::UnknownServerError, "The controller gave another answer."),
+        Ok(_) => refuse_all(ErrorCode::UnknownServerError, "The controller returned an unexpected response."),
         Err(code) => refuse_all(code, code.name()),
     }
 }

@@ -38,9 +38,7 @@ pub(crate) async fn handle(context: Context, request: CreateAclsRequest) -> Crea
     }
     let mut results = results.into_iter();
     let results = read.into_iter().map(|read| match read {
-        Err(part) => {
-            told(ErrorCode::InvalidRequest, Some(format!("the entry's {part} is none that entries can have").into()))
-        }
+        Err(part) => told(ErrorCode::InvalidRequest, Some(format!("the ACL has an invalid {part}").into())),
         Ok(_) => match results.next() {
             Some(Ok(())) => told(ErrorCode::None, None),
             Some(Err(refusal)) => told(refusal.code, Some(refusal.message)),

@@ -66,7 +66,7 @@ fn filter(components: Vec<Component>) -> Result<BTreeMap<Str, Match>, Refused> {
             (0, Some(name)) => Match::Exactly(name),
             (1, None) => Match::Default,
             (2, None) => Match::Any,
-            (other, _) => return invalid(format!("The match of {kind} does not go with match type {other}.")),
+            (other, _) => return invalid(format!("The match value of {kind} is not valid for match type {other}.")),
         };
         if filter.insert(kind.clone(), wanted).is_some() {
             return invalid(format!("Entity type {kind} cannot appear more than once in the filter."));

@@ -34,7 +34,7 @@ pub(crate) async fn auto_create(context: &Context, name: &str) -> ErrorCode {
         if let Some(reason) = reason.filter(|_| code == ErrorCode::PolicyViolation || types::is_internal(name)) {
             static LINE: Seldom = Seldom::new();
             LINE.say(node.clock.monotonic(), |left_out| {
-                tracing::info!(topic = name, %reason, left_out, "a topic is not created on demand");
+                tracing::info!(topic = name, %reason, left_out, "cannot auto-create a topic");
             });
         }
         code

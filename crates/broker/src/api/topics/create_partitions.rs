@@ -36,14 +36,15 @@ pub(crate) async fn handle(context: Context, request: CreatePartitionsRequest) -
         .zip(&counts)
         .map(|(topic, &additional)| {
             if count[&topic.name] > 1 {
-                Some((ErrorCode::InvalidRequest, "the topic is named more than once in the request"))
+                Some((ErrorCode::InvalidRequest, "the topic appears more than once in the request"))
             } else if types::is_internal(&topic.name) {
                 Some((
                     ErrorCode::InvalidTopicException,
-                    "the partitions of an internal topic say where things are: their number is fixed",
+                    "the partition count of an internal topic cannot change, because it determines which partition \
+                     holds each key",
                 ))
             } else if !context.allows(Operation::Alter, Resource::topic(&topic.name)) {
-                Some((ErrorCode::TopicAuthorizationFailed, "not allowed to alter the topic"))
+                Some((ErrorCode::TopicAuthorizationFailed, "not authorized to alter the topic"))
             } else {
                 mutations.take(additional).err()
             }
@@ -81,7 +82,7 @@ pub(crate) async fn handle(context: Context, request: CreatePartitionsRequest) -
             match result {
                 Some(Ok(())) => told(name, ErrorCode::None, None),
                 Some(Err(refusal)) => told(name, refusal.code, Some(refusal.message)),
-                None => told(name, failure, Some("the controller did not answer".into())),
+                None => told(name, failure, Some("the controller did not respond".into())),
             }
         }
     });

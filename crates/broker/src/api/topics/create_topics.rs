@@ -27,11 +27,11 @@ pub(crate) async fn handle(context: Context, request: CreateTopicsRequest) -> Ou
     let cluster_allows = context.would_allow(Operation::Create, Resource::CLUSTER);
     let refusal = |topic: &Asked| {
         if count[&topic.name] > 1 {
-            Some((ErrorCode::InvalidRequest, "the topic is named more than once in the request"))
+            Some((ErrorCode::InvalidRequest, "the topic appears more than once in the request"))
         } else if !cluster_allows && !context.allows(Operation::Create, Resource::topic(&topic.name)) {
-            Some((ErrorCode::TopicAuthorizationFailed, "not allowed to create the topic"))
+            Some((ErrorCode::TopicAuthorizationFailed, "not authorized to create the topic"))
         } else if topic.name == types::CLUSTER_METADATA {
-            Some((ErrorCode::TopicAuthorizationFailed, "the name belongs to the metadata log"))
+            Some((ErrorCode::TopicAuthorizationFailed, "the name is reserved for the metadata log"))
         } else {
             None
         }
@@ -65,7 +65,7 @@ pub(crate) async fn handle(context: Context, request: CreateTopicsRequest) -> Ou
             }
             match result {
                 Some(result) => told(&context, result),
-                None => refused(name, failure, "the controller did not answer".into()),
+                None => refused(name, failure, "the controller did not respond".into()),
             }
         }
     });

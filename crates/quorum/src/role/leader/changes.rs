@@ -52,18 +52,18 @@ impl ChangeKind {
 /// Why a change cannot be begun or completed.
 type Refusal = (ErrorCode, &'static str);
 
-const PENDING: Refusal = (ErrorCode::RequestTimedOut, "another voter change is under way");
+const PENDING: Refusal = (ErrorCode::RequestTimedOut, "another voter change is in progress");
 const TOO_YOUNG: Refusal = (ErrorCode::RequestTimedOut, "the leader has not yet committed a record of its epoch");
 const STATIC: Refusal = (ErrorCode::UnsupportedVersion, "voters cannot change with kraft.version 0");
-const UNCOMMITTED: Refusal = (ErrorCode::RequestTimedOut, "the voter change before this one is not yet committed");
-const NO_VOTER: Refusal = (ErrorCode::InvalidRequest, "a node id and a directory id are needed");
-const NO_LISTENER: Refusal = (ErrorCode::InvalidRequest, "the controllers' listener is missing among the endpoints");
-const DUPLICATE: Refusal = (ErrorCode::DuplicateVoter, "the node is a voter already");
-const UNKNOWN: Refusal = (ErrorCode::VoterNotFound, "the replica is no voter, or the last one");
-const UNREACHABLE: Refusal = (ErrorCode::RequestTimedOut, "the replica could not be asked for its versions");
-const BAD_VERSIONS: Refusal = (ErrorCode::InvalidRequest, "the replica does not speak the kraft.version in use");
+const UNCOMMITTED: Refusal = (ErrorCode::RequestTimedOut, "the previous voter change is not yet committed");
+const NO_VOTER: Refusal = (ErrorCode::InvalidRequest, "a node id and a directory id are required");
+const NO_LISTENER: Refusal = (ErrorCode::InvalidRequest, "the endpoints do not include the controller listener");
+const DUPLICATE: Refusal = (ErrorCode::DuplicateVoter, "the node is already a voter");
+const UNKNOWN: Refusal = (ErrorCode::VoterNotFound, "the replica is not a voter, or is the last voter");
+const UNREACHABLE: Refusal = (ErrorCode::RequestTimedOut, "the ApiVersions request to the replica failed");
+const BAD_VERSIONS: Refusal = (ErrorCode::InvalidRequest, "the replica does not support the current kraft.version");
 const LAGGING: Refusal = (ErrorCode::RequestTimedOut, "the replica has not caught up with the leader");
-const OTHER_CLUSTER: Refusal = (ErrorCode::InconsistentClusterId, "the request is meant for another cluster");
+const OTHER_CLUSTER: Refusal = (ErrorCode::InconsistentClusterId, "the request has a different cluster id");
 
 impl Quorum {
     pub(crate) fn on_add_voter(&mut self, now: Now, ticket: Ticket, request: AddVoterRequest, out: &mut Vec<Output>) {
@@ -157,7 +157,7 @@ impl Quorum {
             return Err(OTHER_CLUSTER);
         }
         match self.leader_refusal(self.election.epoch) {
-            Some(error) => Err((error, "this node does not lead the metadata quorum")),
+            Some(error) => Err((error, "this node is not the leader of the metadata quorum")),
             None => Ok(()),
         }
     }
@@ -192,7 +192,7 @@ impl Quorum {
 
     /// The new voters are in force; the change that is under way is done when they are committed.
     fn write_voters(&mut self, voters: VoterSet, out: &mut Vec<Output>) {
-        assert!(self.membership.voters().overlaps(&voters), "voters change one at a time");
+        assert!(self.membership.voters().overlaps(&voters), "only one voter can be changed at a time");
         let offset = self.log.end_offset();
         if let Role::Leader(leader) = &mut self.role
             && let Some(change) = &mut leader.change

@@ -149,7 +149,7 @@ impl Run<'_> {
                 break;
             }
             if !self.fill_from(segment, start, &mut map, &mut transactions)? {
-                tracing::debug!(partition = %self.log.partition(), up_to = map.latest(), "the table of keys is full");
+                tracing::debug!(partition = %self.log.partition(), up_to = map.latest(), "the offset map is full");
                 return Ok(map);
             }
             // Where the segment ends in a gap, there is nothing more to know.
