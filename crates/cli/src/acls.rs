@@ -15,7 +15,7 @@ use crate::output::{Report, Table};
 /// The name of the one cluster.
 pub(crate) const CLUSTER: &str = "kafka-cluster";
 
-/// Access control lists: who may do what.
+/// Manage access control lists (ACLs).
 #[derive(Debug, Args)]
 pub(crate) struct Acls {
     #[command(flatten)]
@@ -31,21 +31,21 @@ enum Verb {
     Remove(Remove),
 }
 
-/// List entries: all of them, or those that concern a resource or somebody.
+/// List all ACLs, or those that match a resource or a principal.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava acls list
-  vltava acls list --topic orders              also entries for `*` and for beginnings of the name
+  vltava acls list --topic orders              includes wildcard and prefixed ACLs that match
   vltava acls list --principal User:alice --json")]
 struct List {
     #[command(flatten)]
     resources: Resources,
-    /// Only of this principal, as User:alice.
+    /// Only ACLs of this principal, such as User:alice.
     #[arg(long, value_name = "KIND:NAME", value_parser = principal)]
     principal: Option<String>,
 }
 
-/// Add entries: each principal, operation, host and resource with each.
+/// Add an ACL for each combination of principal, operation, host and resource.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava acls add --principal User:alice --operation read,describe --topic orders
@@ -58,26 +58,26 @@ struct Add {
     entry: Entry,
 }
 
-/// Remove entries.
+/// Remove ACLs.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  vltava acls remove --principal User:alice --topic orders           all that is said of her and this topic
+  vltava acls remove --principal User:alice --topic orders           all ACLs of this principal on this topic
   vltava acls remove --principal User:alice --operation write --topic orders")]
 struct Remove {
     #[command(flatten)]
     resources: Resources,
-    /// The names are beginnings of names.
+    /// Treat the resource names as prefixes.
     #[arg(long)]
     prefixed: bool,
-    /// Of whom, as User:alice; may be given again.
+    /// The principal, such as User:alice; may be repeated.
     #[arg(long, value_name = "KIND:NAME", value_parser = principal)]
     principal: Vec<String>,
-    /// Only for this operation; may be given again.
+    /// Only for this operation; may be repeated.
     #[arg(long, value_name = "NAME", value_parser = operation, value_delimiter = ',')]
     operation: Vec<Granted>,
 }
 
-/// What entries are about. Each may be given again; `*` is every name.
+/// The resources of the ACLs. Each flag may be repeated; `*` matches all names.
 #[derive(Debug, Args)]
 struct Resources {
     /// A topic.
@@ -86,7 +86,7 @@ struct Resources {
     /// A group.
     #[arg(long, value_name = "ID")]
     group: Vec<String>,
-    /// The cluster itself.
+    /// The cluster resource.
     #[arg(long)]
     cluster: bool,
     /// A transactional id.
@@ -95,27 +95,27 @@ struct Resources {
     /// A delegation token, by its id.
     #[arg(long, value_name = "ID")]
     delegation_token: Vec<String>,
-    /// A user for whom others may make tokens, as User:alice.
+    /// A user for whom other principals may create delegation tokens, such as User:alice.
     #[arg(long, value_name = "KIND:NAME")]
     user: Vec<String>,
 }
 
-/// Who may, or may not, do what, and from where.
+/// The principals, operations, hosts and permission type of the ACLs.
 #[derive(Debug, Args)]
 struct Entry {
-    /// Who, as User:alice; may be given again. User:* is everybody.
+    /// The principal, such as User:alice; may be repeated. User:* matches all users.
     #[arg(long, required = true, value_name = "KIND:NAME", value_parser = principal)]
     principal: Vec<String>,
-    /// What, such as read, write, describe, alter-configs or all; may be given again.
+    /// The operation, such as read, write, describe, alter-configs or all; may be repeated.
     #[arg(long, required = true, value_name = "NAME", value_parser = operation, value_delimiter = ',')]
     operation: Vec<Granted>,
-    /// From this address only, or from this range of them, such as 10.0.0.0/8; may be given again.
+    /// Only from this IP address or CIDR range, such as 10.0.0.0/8; may be repeated.
     #[arg(long, value_name = "ADDRESS", default_value = "*")]
     host: Vec<String>,
-    /// The names are beginnings of names.
+    /// Treat the resource names as prefixes.
     #[arg(long)]
     prefixed: bool,
-    /// They may not, whatever other entries say.
+    /// Deny the operations. A deny ACL overrides any allow ACL.
     #[arg(long)]
     deny: bool,
 }
@@ -132,8 +132,8 @@ pub(crate) fn operation(text: &str) -> Result<Granted, String> {
         let mut names = vec!["all".to_owned()];
         names.extend(AclOperation::ALL.iter().map(|it| it.name().to_lowercase().replace('_', "-")));
         let nearest = config::nearest_of(names.iter().map(String::as_str), &text.to_lowercase());
-        let nearest = nearest.map(|nearest| format!(": was '{nearest}' meant?")).unwrap_or_default();
-        format!("one of {} is expected{nearest}", names.join(", "))
+        let nearest = nearest.map(|nearest| format!(": did you mean '{nearest}'?")).unwrap_or_default();
+        format!("expected one of {}{nearest}", names.join(", "))
     })
 }
 
@@ -148,7 +148,7 @@ pub(crate) fn operation_name(granted: Granted) -> &'static str {
 fn principal(text: &str) -> Result<String, String> {
     match text.split_once(':') {
         Some((kind, name)) if !kind.is_empty() && !name.is_empty() => Ok(text.to_owned()),
-        _ => Err("kind and name are expected, such as User:alice".to_owned()),
+        _ => Err("expected a principal type and name, such as User:alice".to_owned()),
     }
 }
 
@@ -169,7 +169,9 @@ impl Resources {
     /// The same where there must be some.
     fn some(&self) -> Result<Vec<(AclResourceType, &str)>, Failure> {
         match self.all() {
-            all if all.is_empty() => Err(Failure::usage("about what? --topic, --group, --cluster, …")),
+            all if all.is_empty() => {
+                Err(Failure::usage("no resource was given; use --topic, --group, --cluster or another resource flag"))
+            }
             all => Ok(all),
         }
     }
@@ -205,7 +207,7 @@ impl List {
         found.sort();
         found.dedup();
         let mut report = Report::new();
-        tell(&mut report, &found, "no entries");
+        tell(&mut report, &found, "no ACLs");
         Ok(report)
     }
 }
@@ -269,7 +271,7 @@ impl Remove {
         }
         removed.sort();
         removed.dedup();
-        tell(&mut report, &removed, "no such entries");
+        tell(&mut report, &removed, "no matching ACLs");
         Ok(report)
     }
 }
@@ -318,6 +320,6 @@ mod tests {
             assert_eq!(operation(text), Ok(Granted::One(AclOperation::DescribeConfigs)));
         }
         assert_eq!(operation("All"), Ok(Granted::All));
-        assert!(operation("reed").unwrap_err().ends_with("was 'read' meant?"));
+        assert!(operation("reed").unwrap_err().ends_with("did you mean 'read'?"));
     }
 }

@@ -10,7 +10,7 @@ use crate::connect::Connect;
 use crate::exit::Failure;
 use crate::output::{Report, Table, dash};
 
-/// What each node speaks: APIs and their versions.
+/// Show the APIs and versions that each node supports.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava api-versions
@@ -18,7 +18,7 @@ use crate::output::{Report, Table, dash};
 pub(crate) struct ApiVersions {
     #[command(flatten)]
     connect: Connect,
-    /// Only this node; may be given again.
+    /// Only this node; may be repeated.
     #[arg(long, value_name = "ID")]
     node: Vec<i32>,
 }
@@ -47,7 +47,7 @@ impl ApiVersions {
                 }
             }
             for id in wanted.iter().filter(|id| !known.contains(id)) {
-                report.refuse("node", id, "there is no such node: `vltava cluster describe` shows them");
+                report.refuse("node", id, "the node does not exist: `vltava cluster describe` lists the nodes");
             }
             report.set("nodes", Value::Array(nodes));
             Ok(report)

@@ -14,7 +14,7 @@ use crate::output::{Report, time};
 
 const MS_PER_DAY: i64 = 86_400_000;
 
-/// Certificates.
+/// Create TLS certificates.
 #[derive(Debug, Args)]
 pub(crate) struct Certs {
     #[command(subcommand)]
@@ -26,29 +26,28 @@ enum Verb {
     Dev(Dev),
 }
 
-/// Make certificates for development: an authority, a server, clients.
+/// Create development certificates for a CA, a server and clients.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "The authority's own key is thrown away: nobody can sign more in its name. Files that are there stay as they are.
+#[command(after_help = "The CA's private key is discarded, so it cannot sign more certificates.
+Existing files are not overwritten.
 
 Examples:
   vltava certs dev
-  vltava certs dev --directory certs --host kafka.test --client alice --client bob"
-)]
+  vltava certs dev --directory certs --host kafka.test --client alice --client bob")]
 struct Dev {
-    /// Where the files go.
+    /// Output directory.
     #[arg(long, value_name = "DIRECTORY", default_value = "certs")]
     directory: PathBuf,
-    /// A name or an address of the server beside localhost; may be given again.
+    /// A host name or IP address of the server, in addition to localhost; may be repeated.
     #[arg(long, value_name = "HOST")]
     host: Vec<String>,
-    /// A client; may be given again.
+    /// Create a certificate for this client; may be repeated.
     #[arg(long, value_name = "NAME", default_value = "client")]
     client: Vec<String>,
-    /// For how long they are valid.
+    /// Validity of the certificates, in days.
     #[arg(long, value_name = "NUMBER", default_value_t = 365, value_parser = clap::value_parser!(u16).range(1..))]
     days: u16,
-    /// Answer with one JSON document.
+    /// Print the result as one JSON document.
     #[arg(long)]
     json: bool,
 }
@@ -63,7 +62,9 @@ impl Certs {
 impl Dev {
     fn make(&self) -> Result<Report, Failure> {
         if let Some(name) = self.client.iter().find(|name| name.is_empty() || name.contains(['/', '\0'])) {
-            return Err(Failure::usage(format!("a client cannot be called `{name}`: a file has its name")));
+            return Err(Failure::usage(format!(
+                "a client cannot be named `{name}`: the name must be a valid file name"
+            )));
         }
         let mut params = self.params("Vltava development authority", Vec::new())?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -79,7 +80,7 @@ impl Dev {
         let directory = std::path::absolute(&self.directory)?;
         if let Some((name, _)) = files.iter().find(|(name, _)| directory.join(name).exists()) {
             let path = directory.join(name);
-            return Err(Failure::new(format!("{} is there already; choose another --directory", path.display())));
+            return Err(Failure::new(format!("{} already exists; choose another --directory", path.display())));
         }
         let mut report = Report::new();
         for (name, content) in &files {
@@ -89,10 +90,10 @@ impl Dev {
             report.line(format!("wrote {}", path.display()));
         }
         let paths: Vec<String> = files.iter().map(|(name, _)| directory.join(name).display().to_string()).collect();
-        report.line("\nThe server, for listeners with SSL or SASL_SSL:");
+        report.line("\nServer properties, for SSL or SASL_SSL listeners:");
         report.line(format!("  ssl.keystore.type=PEM\n  ssl.keystore.location={}", paths[1]));
         report.line(format!("  ssl.truststore.type=PEM\n  ssl.truststore.location={}", paths[0]));
-        report.line("\nClients; the key store only where the server asks for certificates:");
+        report.line("\nClient properties; the key store is needed only if the server requests client certificates:");
         report.line(format!("  ssl.truststore.type=PEM\n  ssl.truststore.location={}", paths[0]));
         report.line(format!("  ssl.keystore.type=PEM\n  ssl.keystore.location={}", paths[2]));
         report.set("authority", paths[0].as_str());

@@ -10,7 +10,7 @@ use crate::connect::Connect;
 use crate::exit::Failure;
 use crate::output::{Report, Table, dash};
 
-/// The cluster and its nodes.
+/// Describe the cluster and unregister brokers.
 #[derive(Debug, Args)]
 pub(crate) struct Cluster {
     #[command(flatten)]
@@ -29,14 +29,14 @@ enum Verb {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava cluster describe
-  vltava cluster describe --bootstrap-controller localhost:9093       the controllers")]
+  vltava cluster describe --bootstrap-controller localhost:9093       lists the controllers")]
 struct Describe {
-    /// Also brokers that are registered and not alive.
+    /// Include fenced brokers (registered, but not active).
     #[arg(long)]
     fenced: bool,
 }
 
-/// Forget a broker that will not come back.
+/// Unregister a broker that has been removed permanently.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava cluster unregister 3")]
@@ -89,7 +89,7 @@ impl Unregister {
         let mut report = Report::new();
         let outcome: Result<(), AdminError> = admin.unregister_broker(self.id).await;
         match outcome {
-            Ok(()) => report.line(format!("broker {}: forgotten", self.id)),
+            Ok(()) => report.line(format!("broker {}: unregistered", self.id)),
             Err(error) => report.fail("broker", self.id, &error),
         }
         report.set("broker", self.id);

@@ -8,14 +8,14 @@ use clap_complete::Shell;
 use crate::exit::Failure;
 use crate::output::terminal;
 
-/// Print completions for a shell.
+/// Print a shell completion script.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   source <(vltava completion bash)
   vltava completion zsh > ~/.zfunc/_vltava
   vltava completion fish > ~/.config/fish/completions/vltava.fish")]
 pub(crate) struct Completion {
-    /// The shell.
+    /// The shell to generate completions for.
     shell: Shell,
 }
 

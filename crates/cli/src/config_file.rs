@@ -22,7 +22,7 @@ pub(crate) fn load(file: Option<&Path>, set: &[String]) -> Result<(Settings, Vec
     };
     for each in set {
         let (key, value) =
-            each.split_once('=').ok_or_else(|| Failure::new(format!("--set {each}: KEY=VALUE is expected")))?;
+            each.split_once('=').ok_or_else(|| Failure::new(format!("--set {each}: expected KEY=VALUE")))?;
         pairs.retain(|(name, _)| name != key.trim());
         pairs.push((key.trim().to_owned(), value.trim().to_owned()));
     }
@@ -57,7 +57,7 @@ pub(crate) fn ask(what: Elsewhere<'_>) -> Result<Vec<u8>, String> {
     match what {
         Elsewhere::Variable(name) => {
             let value = std::env::var_os(name).map(OsString::into_encoded_bytes);
-            value.ok_or_else(|| format!("the environment has no variable {name}"))
+            value.ok_or_else(|| format!("the environment variable {name} is not set"))
         }
         Elsewhere::File(path) => Disk::os().read(path).map_err(|error| unreadable(path, &error)),
         Elsewhere::Target(path) => {

@@ -21,23 +21,23 @@ const DEFAULT_SERVER: &str = "localhost:9092";
 /// A person waits; Kafka's default of a minute is for programs.
 const DEFAULT_TIMEOUT_MS: u64 = 15_000;
 
-/// The cluster and the form of the answer.
+/// Connection and output options.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Cluster and output")]
 pub(crate) struct Connect {
-    /// Brokers to begin with, separated by commas [default: localhost:9092].
+    /// Bootstrap brokers, separated by commas [default: localhost:9092].
     #[arg(long, global = true, value_name = "HOST:PORT")]
     pub(crate) bootstrap_server: Option<String>,
-    /// Controllers to talk to instead of brokers, separated by commas.
+    /// Bootstrap controllers to connect to instead of brokers, separated by commas.
     #[arg(long, global = true, value_name = "HOST:PORT", conflicts_with = "bootstrap_server")]
     pub(crate) bootstrap_controller: Option<String>,
-    /// A file with settings of Kafka's clients.
+    /// A file with Kafka client properties.
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) command_config: Option<PathBuf>,
-    /// How long the cluster may take, in milliseconds [default: 15000].
+    /// Timeout for requests to the cluster, in milliseconds [default: 15000].
     #[arg(long, global = true, value_name = "MS")]
     pub(crate) timeout_ms: Option<u64>,
-    /// Answer with one JSON document.
+    /// Print the result as one JSON document.
     #[arg(long, global = true)]
     pub(crate) json: bool,
 }

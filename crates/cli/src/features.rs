@@ -14,7 +14,7 @@ use crate::exit::Failure;
 use crate::output::{Report, Table, dash, terminal};
 use crate::parse;
 
-/// The features that the cluster has agreed on.
+/// Manage the cluster's feature levels.
 #[derive(Debug, Args)]
 pub(crate) struct Features {
     #[command(flatten)]
@@ -31,17 +31,17 @@ enum Verb {
     Disable(Disable),
 }
 
-/// Show the level of each feature, and what the server supports.
+/// Show the finalized and supported levels of each feature.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava features describe")]
 struct Describe {
-    /// Ask this node.
+    /// Query this node.
     #[arg(long, value_name = "ID")]
     node: Option<i32>,
 }
 
-/// Raise features to a level.
+/// Upgrade features to a level.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava features upgrade metadata.version=4.3
@@ -51,7 +51,7 @@ struct Upgrade {
     change: Change,
 }
 
-/// Lower features to a level.
+/// Downgrade features to a level.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava features downgrade metadata.version=4.2
@@ -59,12 +59,12 @@ struct Upgrade {
 struct Downgrade {
     #[command(flatten)]
     change: Change,
-    /// Even where metadata is lost by it.
+    /// Allow the change even if it loses metadata.
     #[arg(long = "unsafe")]
     is_unsafe: bool,
 }
 
-/// Turn features off.
+/// Disable features.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava features disable share.version")]
@@ -72,10 +72,10 @@ struct Disable {
     /// Names of features.
     #[arg(required = true, value_name = "FEATURE")]
     features: Vec<String>,
-    /// Even where metadata is lost by it.
+    /// Allow the change even if it loses metadata.
     #[arg(long = "unsafe")]
     is_unsafe: bool,
-    /// Only ask the cluster whether it would do it.
+    /// Validate the request without applying it.
     #[arg(long)]
     validate_only: bool,
 }
@@ -85,7 +85,7 @@ struct Change {
     /// Features and their levels; the level of metadata.version may be a name such as 4.3-IV0.
     #[arg(required = true, value_name = "FEATURE=LEVEL", value_parser = feature_level)]
     levels: Vec<(String, i16)>,
-    /// Only ask the cluster whether it would do it.
+    /// Validate the request without applying it.
     #[arg(long)]
     validate_only: bool,
 }
@@ -119,7 +119,7 @@ fn feature_level(text: &str) -> Result<(String, i16), String> {
     let by_name = || (name == METADATA_VERSION).then(|| metadata_level(&level)).flatten();
     match level.parse().ok().filter(|level| *level >= 0).or_else(by_name) {
         Some(level) => Ok((name, level)),
-        None => Err(format!("'{level}' is no level of {name}: a number is expected")),
+        None => Err(format!("'{level}' is not a valid level of {name}: expected a number")),
     }
 }
 
@@ -172,7 +172,7 @@ fn warn_of_unknown(name: &str) {
     if !known().any(|it| it == name)
         && let Some(nearest) = config::nearest_of(known(), name)
     {
-        terminal::warn(&format!("there is no feature {name}: was {nearest} meant?"));
+        terminal::warn(&format!("unknown feature {name}: did you mean {nearest}?"));
     }
 }
 
@@ -190,7 +190,7 @@ async fn update(
     for (name, outcome) in admin.update_features(updates.clone(), execution).await {
         let level = updates.get(&name).map_or(0, |update| update.level);
         let said = match (validate_only, level) {
-            (true, 0) => "could be turned off".to_owned(),
+            (true, 0) => "could be disabled".to_owned(),
             (true, level) => format!("could be set to {}", level_text(&name, level)),
             (false, 0) => "off".to_owned(),
             (false, level) => level_text(&name, level),

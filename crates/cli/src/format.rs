@@ -12,7 +12,7 @@ use crate::config_file;
 use crate::exit::Failure;
 use crate::output::Report;
 
-/// Prepare empty log directories for a cluster.
+/// Format empty log directories for a cluster.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava format -t MkU3OEVBNTcwNTJENDM2Qg -c server.properties --standalone
@@ -22,39 +22,39 @@ use crate::output::Report;
 pub(crate) struct Format {
     #[command(flatten)]
     how: How,
-    /// Answer with one JSON document.
+    /// Print the result as one JSON document.
     #[arg(long)]
     json: bool,
 }
 
-/// Prepare empty log directories for a cluster.
+/// Format empty log directories for a cluster.
 #[derive(Debug, Args)]
 pub(crate) struct How {
-    /// The cluster's id: a text that no other cluster has and every node of this one is given.
+    /// The cluster id. It must be unique to this cluster and the same on all of its nodes.
     #[arg(short = 't', long = "cluster-id", value_name = "CLUSTER_ID")]
     cluster_id: String,
     /// Apache Kafka's server.properties.
     #[arg(short = 'c', long = "config", value_name = "FILE")]
     config: PathBuf,
-    /// Leave directories alone that are formatted already.
+    /// Skip directories that are already formatted.
     #[arg(short = 'g', long)]
     ignore_formatted: bool,
-    /// This node is the first and only voter; more can join later.
+    /// Make this node the only initial voter; more controllers can join later.
     #[arg(short = 's', long, conflicts_with_all = ["initial_controllers", "no_initial_controllers"])]
     standalone: bool,
-    /// The first voters: `id@host:port:directory-id`, separated by commas.
+    /// The initial voters: `id@host:port:directory-id`, separated by commas.
     #[arg(short = 'I', long, value_name = "VOTERS", conflicts_with = "no_initial_controllers")]
     initial_controllers: Option<String>,
-    /// The voters are not known here: this node will find them.
+    /// Format without initial voters: this node discovers the quorum when it starts.
     #[arg(short = 'N', long)]
     no_initial_controllers: bool,
-    /// The metadata version to begin with, such as 4.3 or 4.3-IV0.
+    /// The initial metadata version, such as 4.3 or 4.3-IV0.
     #[arg(short = 'r', long, value_name = "VERSION")]
     release_version: Option<String>,
-    /// The level of a feature to begin with.
+    /// The initial level of a feature.
     #[arg(short = 'f', long = "feature", value_name = "FEATURE=LEVEL")]
     features: Vec<String>,
-    /// A SCRAM credential to begin with: `SCRAM-SHA-512=[name=admin,password-file=FILE]`, or `password=${env:NAME}`.
+    /// An initial SCRAM credential: `SCRAM-SHA-512=[name=admin,password-file=FILE]`, or `password=${env:NAME}`.
     #[arg(short = 'S', long, value_name = "CREDENTIAL")]
     add_scram: Vec<String>,
 }
@@ -66,7 +66,7 @@ impl Format {
         let version = formatted.bootstrap.metadata_version.name();
         let mut report = Report::new();
         if formatted.directories.is_empty() {
-            report.line("all log directories are formatted already");
+            report.line("all log directories are already formatted");
         }
         let mut directories = Vec::new();
         for (path, purpose) in &formatted.directories {

@@ -10,7 +10,7 @@ use crate::connect::Connect;
 use crate::exit::Failure;
 use crate::output::{Report, Table, dash};
 
-/// The directories in which brokers keep their logs.
+/// Inspect the brokers' log directories.
 #[derive(Debug, Args)]
 pub(crate) struct LogDirs {
     #[command(flatten)]
@@ -24,16 +24,16 @@ enum Verb {
     Describe(Describe),
 }
 
-/// Show directories, their space and what is in them.
+/// Show log directories, their disk space and their replicas.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava logdirs describe
   vltava logdirs describe --broker 1 --topic orders       sizes of the replicas")]
 struct Describe {
-    /// Only this broker; may be given again.
+    /// Only this broker; may be repeated.
     #[arg(long, value_name = "ID")]
     broker: Vec<i32>,
-    /// Show the replicas of this topic; may be given again.
+    /// Show the replicas of this topic; may be repeated.
     #[arg(long, value_name = "TOPIC")]
     topic: Vec<String>,
 }
@@ -107,7 +107,7 @@ impl Describe {
                 key.partition.to_string(),
                 replica.size.to_string(),
                 replica.offset_lag.to_string(),
-                if replica.is_future { format!("{path} (moving there)") } else { path.to_owned() },
+                if replica.is_future { format!("{path} (future replica)") } else { path.to_owned() },
             ]);
         }
     }

@@ -63,9 +63,10 @@ impl LoginFile {
         let Ok(options) = ask(Elsewhere::Variable(VARIABLE)) else { return Ok(None) };
         let options = String::from_utf8_lossy(&options);
         let Some(path) = path_in(&options) else { return Ok(None) };
-        let failed = |reason: String| Failure::new(format!("{VARIABLE} names {path} for logins: {reason}"));
+        let failed =
+            |reason: String| Failure::new(format!("cannot use the JAAS file {path}, set in {VARIABLE}: {reason}"));
         let text = ask(Elsewhere::File(Path::new(path))).map_err(failed)?;
-        let text = String::from_utf8(text).map_err(|_| failed("it is no text".to_owned()))?;
+        let text = String::from_utf8(text).map_err(|_| failed("the file is not UTF-8 text".to_owned()))?;
         sections(&text).map(|sections| Some(LoginFile(sections))).map_err(|error| failed(error.to_string()))
     }
 

@@ -132,8 +132,8 @@ fn main() -> ExitCode {
 fn command_line() -> clap::Command {
     let tools: Vec<&str> = kafka::names().collect();
     Arguments::command().after_help(format!(
-        "Apache Kafka's own tools, with their flags and output: vltava {}, and a link of one of these names.\n\n\
-         Exit codes: 0 done, 1 failed, 2 called wrongly.",
+        "Apache Kafka's tools, with the same flags and output: vltava {}. A link to vltava with one of these names \
+         also runs the tool.\n\nExit codes: 0 success, 1 failure, 2 usage error.",
         tools.join(", ")
     ))
 }

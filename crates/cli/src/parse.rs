@@ -13,7 +13,7 @@ use crate::output::time;
 pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.trim().is_empty() => Ok((key.trim().to_owned(), value.trim().to_owned())),
-        _ => Err("KEY=VALUE is expected".to_owned()),
+        _ => Err("expected KEY=VALUE".to_owned()),
     }
 }
 
@@ -21,7 +21,7 @@ pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
 pub(crate) fn untrimmed_pair(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.trim().is_empty() => Ok((key.trim().to_owned(), value.to_owned())),
-        _ => Err("KEY=VALUE is expected".to_owned()),
+        _ => Err("expected KEY=VALUE".to_owned()),
     }
 }
 
@@ -30,7 +30,7 @@ pub(crate) fn partition(text: &str) -> Result<TopicPartition, String> {
     let parsed = text.rsplit_once(':').and_then(|(topic, partition)| Some((topic, partition.parse().ok()?)));
     match parsed {
         Some((topic, partition)) if !topic.is_empty() && partition >= 0 => Ok(TopicPartition::new(topic, partition)),
-        _ => Err("TOPIC:PARTITION is expected, such as orders:0".to_owned()),
+        _ => Err("expected TOPIC:PARTITION, such as orders:0".to_owned()),
     }
 }
 
@@ -41,7 +41,9 @@ pub(crate) fn topic_and_partitions(text: &str) -> Result<(String, Option<Vec<i32
     };
     let partitions: Result<Vec<i32>, String> = partitions
         .split(',')
-        .map(|it| it.trim().parse().ok().filter(|it| *it >= 0).ok_or_else(|| format!("'{it}' is no partition")))
+        .map(|it| {
+            it.trim().parse().ok().filter(|it| *it >= 0).ok_or_else(|| format!("'{it}' is not a partition number"))
+        })
         .collect();
     Ok((topic.to_owned(), Some(partitions?)))
 }
@@ -52,7 +54,7 @@ pub(crate) fn partition_and<T>(
     expected: &str,
     value: impl Fn(&str) -> Option<T>,
 ) -> Result<(TopicPartition, T), String> {
-    let (left, right) = text.split_once('=').ok_or_else(|| format!("TOPIC:PARTITION={expected} is expected"))?;
+    let (left, right) = text.split_once('=').ok_or_else(|| format!("expected TOPIC:PARTITION={expected}"))?;
     let right = value(right.trim()).ok_or_else(|| format!("'{right}' is not {expected}"))?;
     Ok((partition(left.trim())?, right))
 }
@@ -64,7 +66,7 @@ pub(crate) fn partition_and_offset(text: &str) -> Result<(TopicPartition, i64), 
 
 /// `TOPIC:PARTITION=NODE,NODE`.
 pub(crate) fn partition_and_nodes(text: &str) -> Result<(TopicPartition, Vec<i32>), String> {
-    partition_and(text, "a list of nodes such as 1,2,3", nodes)
+    partition_and(text, "a list of broker ids such as 1,2,3", nodes)
 }
 
 /// `1,2,3`.
@@ -74,14 +76,15 @@ pub(crate) fn nodes(text: &str) -> Option<Vec<i32>> {
 
 /// Replicas of each partition: `1:2,2:3`, as Kafka's tools write it.
 pub(crate) fn assignment(text: &str) -> Result<BTreeMap<i32, Vec<i32>>, String> {
-    let expected = || format!("'{text}': the nodes of each partition are expected, such as 1:2,2:3 for two partitions");
+    let expected =
+        || format!("'{text}': expected the broker ids of each partition, such as 1:2,2:3 for two partitions");
     let mut all = BTreeMap::new();
     for (partition, replicas) in (0..).zip(text.split(',')) {
         let replicas: Option<Vec<i32>> = replicas.split(':').map(|node| node.trim().parse().ok()).collect();
         let replicas = replicas.filter(|nodes| nodes.iter().all(|node| *node >= 0)).ok_or_else(expected)?;
         let distinct: std::collections::BTreeSet<_> = replicas.iter().collect();
         if distinct.len() != replicas.len() {
-            return Err(format!("'{text}': partition {partition} has a node twice"));
+            return Err(format!("'{text}': partition {partition} lists a broker twice"));
         }
         all.insert(partition, replicas);
     }
@@ -98,7 +101,7 @@ pub(crate) fn offset_spec(text: &str) -> Result<OffsetSpec, String> {
         "latest-tiered" => OffsetSpec::LatestTiered,
         "earliest-pending-upload" => OffsetSpec::EarliestPendingUpload,
         _ => OffsetSpec::Timestamp(timestamp(text).map_err(|_| {
-            "expected are earliest, latest, max-timestamp, earliest-local, latest-tiered, earliest-pending-upload, \
+            "expected earliest, latest, max-timestamp, earliest-local, latest-tiered, earliest-pending-upload, \
              milliseconds since 1970 or a time such as 2026-01-31T12:00:00"
                 .to_owned()
         })?),
@@ -110,12 +113,12 @@ pub(crate) fn timestamp(text: &str) -> Result<i64, String> {
     let number = text.parse().ok().filter(|ms: &i64| *ms >= 0);
     number
         .or_else(|| time::parse(text))
-        .ok_or_else(|| "expected are milliseconds since 1970 or a time such as 2026-01-31T12:00:00+01:00".to_owned())
+        .ok_or_else(|| "expected milliseconds since 1970 or a time such as 2026-01-31T12:00:00+01:00".to_owned())
 }
 
 /// A span of time in ISO 8601, in milliseconds.
 pub(crate) fn duration(text: &str) -> Result<i64, String> {
-    time::parse_duration(text).ok_or_else(|| "expected is a duration such as PT1H30M or P7D".to_owned())
+    time::parse_duration(text).ok_or_else(|| "expected a duration such as PT1H30M or P7D".to_owned())
 }
 
 #[cfg(test)]

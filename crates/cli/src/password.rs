@@ -8,14 +8,14 @@ use vltava_client::config::Secret;
 use crate::connect::read;
 use crate::exit::Failure;
 
-/// Where a password is.
+/// The source of a password.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct Password {
-    /// The first line of a file; - reads standard input.
+    /// Read the password from the first line of this file; - reads standard input.
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// An environment variable.
+    /// Read the password from this environment variable.
     #[arg(long, value_name = "VARIABLE")]
     password_env: Option<String>,
 }
@@ -26,9 +26,10 @@ impl Password {
         let text = match (&self.password_file, &self.password_env) {
             (Some(file), _) if file.as_os_str() == "-" => std::io::read_to_string(std::io::stdin())?,
             (Some(file), _) => String::from_utf8(read(file)?)
-                .map_err(|_| Failure::new(format!("the password in {} is no UTF-8", file.display())))?,
-            (None, Some(variable)) => std::env::var(variable)
-                .map_err(|_| Failure::new(format!("the environment has no {variable}, or it is no UTF-8")))?,
+                .map_err(|_| Failure::new(format!("the password in {} is not valid UTF-8", file.display())))?,
+            (None, Some(variable)) => std::env::var(variable).map_err(|_| {
+                Failure::new(format!("the environment variable {variable} is not set or is not valid UTF-8"))
+            })?,
             (None, None) => String::new(),
         };
         match text.lines().next() {

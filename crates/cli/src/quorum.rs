@@ -10,7 +10,7 @@ use crate::connect::Connect;
 use crate::exit::Failure;
 use crate::output::{Report, Table, dash, time};
 
-/// The controllers that keep the cluster's metadata.
+/// Inspect the KRaft controller quorum.
 #[derive(Debug, Args)]
 pub(crate) struct Quorum {
     #[command(flatten)]
@@ -24,7 +24,7 @@ enum Verb {
     Describe(Describe),
 }
 
-/// Show leader, voters and observers, and how far each is.
+/// Show the leader, voters and observers, and their replication progress.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava quorum describe

@@ -12,7 +12,7 @@ use crate::exit::Failure;
 use crate::output::{Report, Table, terminal};
 use crate::parse;
 
-/// How much users, clients and addresses may take of the cluster.
+/// Manage quotas for users, client ids and IP addresses.
 #[derive(Debug, Args)]
 pub(crate) struct Quotas {
     #[command(flatten)]
@@ -27,7 +27,7 @@ enum Verb {
     Alter(Alter),
 }
 
-/// Show quotas: all of them, or those of one user, client or address.
+/// Show all quotas, or those of one user, client id or IP address.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava quotas describe
@@ -38,58 +38,58 @@ struct Describe {
     whom: Whom,
 }
 
-/// Change quotas; what is not named stays.
+/// Alter quotas. Other quotas keep their values.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Keys: producer_byte_rate and consumer_byte_rate (bytes a second), request_percentage (of a processor's time),
-controller_mutation_rate (partitions created and deleted a second); connection_creation_rate (a second) of addresses.
+#[command(after_help = "Keys: producer_byte_rate and consumer_byte_rate (bytes per second),
+request_percentage (percent of one CPU core),
+controller_mutation_rate (partitions created and deleted per second),
+connection_creation_rate (connections per second, for IP addresses).
 
 Examples:
   vltava quotas alter --user alice --set producer_byte_rate=1048576
   vltava quotas alter --user-default --client-id batch --set request_percentage=50 --delete producer_byte_rate
-  vltava quotas alter --ip 10.0.0.7 --set connection_creation_rate=5"
-)]
+  vltava quotas alter --ip 10.0.0.7 --set connection_creation_rate=5")]
 struct Alter {
     #[command(flatten)]
     whom: Whom,
     #[command(flatten)]
     changes: Changes,
-    /// Only ask the cluster whether it would do it.
+    /// Validate the request without applying it.
     #[arg(long)]
     validate_only: bool,
 }
 
-/// Whom a quota limits. A user and a client id together mean this client of this user.
+/// The quota entity. A user and a client id together select that client id of that user.
 #[derive(Debug, Args)]
 struct Whom {
     /// A user.
     #[arg(long, value_name = "NAME", conflicts_with = "user_default")]
     user: Option<String>,
-    /// Every user without a quota of his own.
+    /// The default for users without their own quota.
     #[arg(long)]
     user_default: bool,
-    /// What a client calls itself.
+    /// A client id.
     #[arg(long, value_name = "ID", conflicts_with = "client_id_default")]
     client_id: Option<String>,
-    /// Every client without a quota of its own.
+    /// The default for client ids without their own quota.
     #[arg(long)]
     client_id_default: bool,
-    /// An address.
+    /// An IP address.
     #[arg(long, value_name = "ADDRESS", conflicts_with_all = ["ip_default", "user", "user_default", "client_id", "client_id_default"])]
     ip: Option<String>,
-    /// Every address without a quota of its own.
+    /// The default for IP addresses without their own quota.
     #[arg(long, conflicts_with_all = ["user", "user_default", "client_id", "client_id_default"])]
     ip_default: bool,
 }
 
-/// What is changed.
+/// The changes to apply.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 struct Changes {
-    /// Set a limit; may be given again.
+    /// Set a quota; may be repeated.
     #[arg(long, value_name = "KEY=NUMBER", value_parser = limit)]
     set: Vec<(String, f64)>,
-    /// Remove a limit; may be given again.
+    /// Remove a quota; may be repeated.
     #[arg(long, value_name = "KEY")]
     delete: Vec<String>,
 }
@@ -108,13 +108,13 @@ fn warn_of_unknown(key: &str) {
     if !KEYS.contains(&key)
         && let Some(nearest) = config::nearest_of(KEYS.into_iter(), key)
     {
-        terminal::warn(&format!("there is no quota {key}: was {nearest} meant?"));
+        terminal::warn(&format!("unknown quota {key}: did you mean {nearest}?"));
     }
 }
 
 fn limit(text: &str) -> Result<(String, f64), String> {
     let (key, value) = parse::pair(text)?;
-    let number = value.parse().map_err(|_| format!("'{value}' is no number"))?;
+    let number = value.parse().map_err(|_| format!("'{value}' is not a number"))?;
     Ok((key, number))
 }
 
@@ -161,13 +161,15 @@ impl Alter {
     async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         let entity = self.whom.entity();
         if entity.0.is_empty() {
-            return Err(Failure::usage("whose quotas? --user, --client-id, --ip, or one of their defaults".to_owned()));
+            return Err(Failure::usage(
+                "no quota entity was given; use --user, --client-id, --ip or one of their -default flags".to_owned(),
+            ));
         }
         let mut changes: BTreeMap<String, Option<f64>> =
             self.changes.delete.into_iter().map(|key| (key, None)).collect();
         for (key, value) in self.changes.set {
             if changes.insert(key.clone(), Some(value)).is_some() {
-                return Err(Failure::usage(format!("{key} is changed twice: each key can be changed once")));
+                return Err(Failure::usage(format!("{key} is changed twice: give each key only once")));
             }
         }
         changes.keys().for_each(|key| warn_of_unknown(key));

@@ -14,7 +14,7 @@ use crate::connect::{Connect, read};
 use crate::exit::Failure;
 use crate::output::{Report, Table, time};
 
-/// Delegation tokens: others act with them for a user, without his password.
+/// Manage delegation tokens, which let a client act as a user without the user's password.
 #[derive(Debug, Args)]
 pub(crate) struct Tokens {
     #[command(flatten)]
@@ -31,62 +31,62 @@ enum Verb {
     Expire(Expire),
 }
 
-/// Make a token, and show how to log in with it.
+/// Create a token, and show how to authenticate with it.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava tokens create --command-config alice.properties
   vltava tokens create --renewer User:scheduler --max-lifetime-ms 3600000 --command-config alice.properties --json")]
 struct Create {
-    /// For whom, as User:alice [default: whoever asks].
+    /// The token's owner, such as User:alice [default: the authenticated principal].
     #[arg(long, value_name = "KIND:NAME")]
     owner: Option<String>,
-    /// Who else may renew and end it; may be given again.
+    /// Another principal that may renew and expire the token; may be repeated.
     #[arg(long, value_name = "KIND:NAME")]
     renewer: Vec<String>,
-    /// How long it can be renewed [default: as long as the cluster allows].
+    /// Maximum lifetime of the token, including renewals [default: the cluster's maximum].
     #[arg(long, value_name = "MS")]
     max_lifetime_ms: Option<u64>,
 }
 
-/// List tokens. Their secrets are in the JSON document only.
+/// List tokens. Their secrets are shown only with --json.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava tokens list --command-config alice.properties
   vltava tokens list --owner User:bob --command-config alice.properties --json")]
 struct List {
-    /// Only those that this one owns or may renew; may be given again.
+    /// Only tokens that this principal owns or may renew; may be repeated.
     #[arg(long, value_name = "KIND:NAME")]
     owner: Vec<String>,
 }
 
-/// Make a token valid for longer.
+/// Renew a token.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava tokens renew --secret-file token.secret --command-config alice.properties")]
 struct Renew {
     #[command(flatten)]
     secret: Secret,
-    /// From now on [default: as long as the cluster allows].
+    /// Renewal period, counted from now [default: the longest that the cluster allows].
     #[arg(long, value_name = "MS")]
     period_ms: Option<u64>,
 }
 
-/// End a token.
+/// Expire a token.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava tokens expire --secret-file token.secret --command-config alice.properties")]
 struct Expire {
     #[command(flatten)]
     secret: Secret,
-    /// After this time [default: at once].
+    /// Expire the token after this period [default: immediately].
     #[arg(long, value_name = "MS")]
     after_ms: Option<u64>,
 }
 
-/// Which token.
+/// The token to renew or expire.
 #[derive(Debug, Args)]
 struct Secret {
-    /// A file with its secret in Base64; - reads standard input.
+    /// A file with the token's secret (HMAC) in Base64; - reads standard input.
     #[arg(long, value_name = "FILE")]
     secret_file: PathBuf,
 }
@@ -99,7 +99,7 @@ impl Secret {
             read(&self.secret_file)?
         };
         STANDARD.decode(text.trim_ascii()).map_err(|_| {
-            Failure::new(format!("{} has no secret of a token: Base64 is expected", self.secret_file.display()))
+            Failure::new(format!("{} does not contain a token secret: expected Base64", self.secret_file.display()))
         })
     }
 }

@@ -15,7 +15,7 @@ use crate::output::{Report, Table, dash, time};
 use crate::parse;
 use crate::topics;
 
-/// Transactions and their producers.
+/// Inspect and abort transactions.
 #[derive(Debug, Args)]
 pub(crate) struct Transactions {
     #[command(flatten)]
@@ -38,13 +38,13 @@ enum Verb {
   vltava transactions list
   vltava transactions list --state Ongoing --longer-than-ms 60000")]
 struct List {
-    /// Only in this state; may be given again.
+    /// Only transactions in this state; may be repeated.
     #[arg(long, value_name = "STATE", ignore_case = true)]
     state: Vec<State>,
-    /// Only of this producer; may be given again.
+    /// Only transactions of this producer id; may be repeated.
     #[arg(long, value_name = "ID")]
     producer_id: Vec<i64>,
-    /// Only those that have been open for longer.
+    /// Only transactions that have been open for longer than this.
     #[arg(long, value_name = "MS")]
     longer_than_ms: Option<i64>,
     /// Only ids that match this regular expression.
@@ -52,7 +52,7 @@ struct List {
     id_pattern: Option<String>,
 }
 
-/// The states that transactions have, under Kafka's names.
+/// Transaction states, with Kafka's names.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 #[value(rename_all = "PascalCase")]
 enum State {
@@ -76,47 +76,45 @@ struct Describe {
     ids: Vec<String>,
 }
 
-/// Abort a transaction in one partition, past its coordinator.
+/// Abort a transaction in one partition, bypassing its coordinator.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "For transactions that `vltava transactions find-hanging` has found; one that is alive would lose records.
+#[command(after_help = "Use this only for transactions that `vltava transactions find-hanging` reports.
+Aborting a live transaction loses records.
 
 Examples:
   vltava transactions abort orders:0 --start-offset 4711
-  vltava transactions abort orders:0 --producer-id 12 --producer-epoch 3 --coordinator-epoch 5"
-)]
+  vltava transactions abort orders:0 --producer-id 12 --producer-epoch 3 --coordinator-epoch 5")]
 struct Abort {
     /// The partition.
     #[arg(value_name = "TOPIC:PARTITION", value_parser = parse::partition)]
     partition: TopicPartition,
-    /// Where the transaction begins in the partition; its producer is found by it.
+    /// The transaction's first offset in the partition; it is used to look up the producer.
     #[arg(long, value_name = "OFFSET", required_unless_present = "producer_id")]
     start_offset: Option<i64>,
-    /// The producer.
+    /// The producer id.
     #[arg(long, value_name = "ID", conflicts_with = "start_offset", requires = "producer_epoch")]
     producer_id: Option<i64>,
     /// The producer's epoch.
     #[arg(long, value_name = "EPOCH", requires = "producer_id")]
     producer_epoch: Option<i16>,
-    /// The epoch of the transaction's coordinator.
+    /// The transaction coordinator's epoch.
     #[arg(long, value_name = "EPOCH", requires = "producer_id")]
     coordinator_epoch: Option<i32>,
 }
 
-/// Find transactions that nobody will end.
+/// Find hanging transactions.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "A transaction hangs when it has been open for longer than any may be and no coordinator knows it.
+#[command(after_help = "A transaction is hanging if it has been open for longer than the maximum timeout
+and no coordinator tracks it.
 
 Examples:
   vltava transactions find-hanging
-  vltava transactions find-hanging orders --longer-than-ms 900000"
-)]
+  vltava transactions find-hanging orders --longer-than-ms 900000")]
 struct FindHanging {
-    /// Topics, or partitions of them; without any all of the cluster.
+    /// Topics, each with an optional list of partitions [default: all topics].
     #[arg(value_name = "TOPIC[:PARTITION,…]", value_parser = parse::topic_and_partitions)]
     topics: Vec<(String, Option<Vec<i32>>)>,
-    /// Open for longer than this.
+    /// Only transactions that have been open for longer than this.
     #[arg(long, value_name = "MS", default_value_t = 1_200_000)]
     longer_than_ms: i64,
 }
@@ -224,12 +222,12 @@ impl Abort {
         };
         let Some(abort) = abort else {
             let offset = dash(self.start_offset);
-            let hint = "`vltava transactions find-hanging` shows where transactions begin";
-            return Err(Failure::new(format!("no open transaction begins at offset {offset} of {place}: {hint}")));
+            let hint = "`vltava transactions find-hanging` shows the start offsets";
+            return Err(Failure::new(format!("no open transaction starts at offset {offset} of {place}: {hint}")));
         };
         let mut report = Report::new();
         match admin.abort_transaction(&abort).await {
-            Ok(()) => report.line(format!("{place}: the transaction of producer {} is aborted", abort.producer_id)),
+            Ok(()) => report.line(format!("{place}: aborted the transaction of producer {}", abort.producer_id)),
             Err(error) => report.fail("partition", place, &error),
         }
         report.set("partition", json!({ "topic": *place.topic, "partition": place.partition }));
@@ -265,7 +263,7 @@ impl FindHanging {
                 time::format(producer.last_timestamp_ms),
             ]);
         }
-        report.table(&table, "no transaction hangs");
+        report.table(&table, "no hanging transactions");
         let rows = hanging.iter().map(|OpenTransaction { partition, producer }| {
             json!({
                 "topic": *partition.topic, "partition": partition.partition,

@@ -11,7 +11,7 @@ use crate::exit::Failure;
 use crate::output::{Report, Table};
 use crate::password::Password;
 
-/// Users with a password that the cluster knows (SCRAM).
+/// Manage SCRAM users and their credentials.
 #[derive(Debug, Args)]
 pub(crate) struct Users {
     #[command(flatten)]
@@ -33,15 +33,15 @@ enum Verb {
   vltava users list
   vltava users list alice --json")]
 struct List {
-    /// Only these.
+    /// Only these users.
     #[arg(value_name = "USER")]
     users: Vec<String>,
 }
 
-/// Make a user, or give him a new password.
+/// Create a user, or change a user's password.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The password never stands on the command line, and the cluster never gets it: what is sent is derived from it.
+    after_help = "The password is never passed on the command line. The cluster receives only a salted hash of it.
 
 Examples:
   vltava users set alice --password-file alice.password
@@ -53,15 +53,15 @@ struct Set {
     user: String,
     #[command(flatten)]
     password: Password,
-    /// SCRAM-SHA-256 or SCRAM-SHA-512; may be given again.
+    /// SCRAM-SHA-256 or SCRAM-SHA-512; may be repeated.
     #[arg(long, value_name = "MECHANISM", value_parser = mechanism, default_value = "SCRAM-SHA-512")]
     mechanism: Vec<ScramMechanism>,
-    /// Rounds, 4096 to 16384: more make guessing slower, and logging in too.
+    /// SCRAM iterations, 4096 to 16384. More iterations slow down both password guessing and authentication.
     #[arg(long, value_name = "NUMBER")]
     iterations: Option<u32>,
 }
 
-/// Take a user's passwords away.
+/// Delete a user's credentials.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava users delete alice
@@ -70,13 +70,13 @@ struct Delete {
     /// The user.
     #[arg(value_name = "USER")]
     user: String,
-    /// Only of this mechanism; may be given again [default: all that he has].
+    /// Only the credential for this mechanism; may be repeated [default: all of the user's credentials].
     #[arg(long, value_name = "MECHANISM", value_parser = mechanism)]
     mechanism: Vec<ScramMechanism>,
 }
 
 fn mechanism(text: &str) -> Result<ScramMechanism, String> {
-    ScramMechanism::named(&text.to_uppercase()).ok_or_else(|| "SCRAM-SHA-256 or SCRAM-SHA-512 is expected".to_owned())
+    ScramMechanism::named(&text.to_uppercase()).ok_or_else(|| "expected SCRAM-SHA-256 or SCRAM-SHA-512".to_owned())
 }
 
 impl Users {
@@ -122,7 +122,7 @@ impl Set {
             let change = ScramChange::Set { mechanism, password: password.clone(), iterations: self.iterations };
             (self.user.clone(), change)
         });
-        alter(admin, changes.collect(), "can log in").await
+        alter(admin, changes.collect(), "credentials set").await
     }
 }
 

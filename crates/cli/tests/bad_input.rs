@@ -121,7 +121,7 @@ fn a_check_says_what_would_happen_and_changes_nothing() {
     let lone = vltava(&[&["serve", "--check"], &set[..]].concat(), directory.path());
     let words = String::from_utf8_lossy(&lone.stdout).into_owned();
     assert!(lone.status.success(), "{}", String::from_utf8_lossy(&lone.stderr));
-    for part in ["127.0.0.1:", "vltava-data (would be made)", "would be formatted", "replicated-or-synced"] {
+    for part in ["127.0.0.1:", "vltava-data (would be created)", "would be formatted", "replicated-or-synced"] {
         assert!(words.contains(part), "'{part}' is not in: {words}");
     }
     assert!(!directory.path().join("vltava-data").exists());

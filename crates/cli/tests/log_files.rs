@@ -94,7 +94,7 @@ fn a_dump_tells_what_is_damaged_and_shows_the_rest() {
     let marks: Vec<&str> = printed.lines().filter(|line| line.starts_with("  !! ")).collect();
     assert_eq!(marks.len(), 2, "{printed}");
     assert!(marks[0].starts_with(&format!("  !! at {position}: ")), "{printed}");
-    assert!(String::from_utf8_lossy(&text.stderr).contains("2 places are damaged"));
+    assert!(String::from_utf8_lossy(&text.stderr).contains("corrupt data at 2 positions"));
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn a_verification_names_file_and_position_of_all_that_is_damaged() {
     whole.write_index(&[(1, 1), (2, 2)]);
     let output = whole.run("verify", &[]);
     let text = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success() && text.contains("2 files, no damage"), "{text}");
+    assert!(output.status.success() && text.contains("2 files, no corruption"), "{text}");
     whole.write_index(&[(2, 2), (1, 1)]);
     assert_eq!(whole.document("verify", &[])["errors"].as_array().map(Vec::len), Some(1), "it is told once");
 }
@@ -119,7 +119,8 @@ fn a_verification_names_file_and_position_of_all_that_is_damaged() {
 fn a_path_without_files_of_kafkas_is_named() {
     let directory = tempfile::tempdir().expect("a directory");
     std::fs::write(directory.path().join("notes.txt"), "nothing").expect("a file can be written");
-    for (path, says) in [("notes.txt", "none of Kafka's files"), (".", "no files of Kafka's"), ("absent", "not exist")]
+    for (path, says) in
+        [("notes.txt", "does not have a Kafka file name"), (".", "no Kafka files"), ("absent", "not exist")]
     {
         let mut command = Command::new(env!("CARGO_BIN_EXE_vltava"));
         let output = command.args(["log", "dump", path]).current_dir(directory.path()).output().expect("it runs");

@@ -10,12 +10,12 @@ use crate::connect::Connect;
 use crate::exit::Failure;
 use crate::output::Report;
 
-/// How soon many clients are served that come at once.
+/// Measure how quickly many clients that connect at once are served.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava bench connections --count 5000")]
 pub(crate) struct Connections {
-    /// How many clients.
+    /// Number of clients.
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..=50_000))]
     count: u64,
 }
@@ -26,7 +26,7 @@ impl Connections {
         let mut report = Report::new();
         report.set("connections", self.count);
         // The first question opens the connection, the second finds it open.
-        for (what, key) in [("connected and answered", "connect"), ("answered again", "ask")] {
+        for (what, key) in [("connected and got a response", "connect"), ("got a second response", "ask")] {
             let began = Instant::now();
             let times = ask_each(&clients).await?;
             let seconds = began.elapsed().as_secs_f64();

@@ -17,7 +17,7 @@ use crate::output::{Report, terminal};
 /// Without a record for so long, a topic has no more.
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// How fast records are read, from the beginning of the topic.
+/// Measure consumer throughput from the beginning of a topic.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava bench consume                                  writes a million records first
@@ -28,7 +28,7 @@ pub(crate) struct Consume {
     subject: Subject,
     #[command(flatten)]
     load: Load,
-    /// Consumers beside each other; each reads everything.
+    /// Number of concurrent consumers; each reads all records.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=1_000))]
     readers: u64,
 }
@@ -62,7 +62,7 @@ impl Consume {
                 rates(&mut report, sum.records, sum.bytes, began.elapsed().as_secs_f64());
                 let wanted = self.load.records * self.readers;
                 if sum.records < wanted {
-                    terminal::warn(&format!("{wanted} records were wanted, the topic has no more"));
+                    terminal::warn(&format!("the topic has fewer than the {wanted} records requested"));
                 }
                 Ok(report)
             })

@@ -20,7 +20,7 @@ use crate::output::{Report, terminal};
 const PATIENCE: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(100);
 
-/// How soon a group settles when its members come, when one more comes, and when one goes.
+/// Measure rebalance time when a group forms, when a member joins and when a member leaves.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava bench groups --members 50 --partitions 200
@@ -28,7 +28,7 @@ const POLL: Duration = Duration::from_millis(100);
 pub(crate) struct Groups {
     #[command(flatten)]
     subject: Subject,
-    /// How many members.
+    /// Number of group members.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=1_000))]
     members: u64,
 }
@@ -67,11 +67,11 @@ impl Groups {
                 settled(began, &format!("{} members join", self.members), "join_seconds").await?;
                 began = Instant::now();
                 members.push(self.join(connect, topic, self.members, &shares)?);
-                settled(began, "one more joins", "one_more_seconds").await?;
+                settled(began, "one more member joins", "one_more_seconds").await?;
                 began = Instant::now();
                 let first = members.swap_remove(0);
                 leave(first).await?;
-                settled(began, "one leaves", "one_less_seconds").await?;
+                settled(began, "one member leaves", "one_less_seconds").await?;
                 for member in members {
                     leave(member).await?;
                 }
@@ -129,7 +129,7 @@ async fn settle(shares: &Shares, partitions: usize) -> Result<(), Failure> {
             settled?;
             Ok(())
         }
-        Err(_) => Err(Failure::new(format!("the group has not settled within {} s", PATIENCE.as_secs()))),
+        Err(_) => Err(Failure::new(format!("the group did not become stable within {} s", PATIENCE.as_secs()))),
     }
 }
 

@@ -20,7 +20,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// A record carries the moment at which it should have been sent.
 const MOMENT_BYTES: usize = 8;
 
-/// From the moment a record should be sent until a consumer has it.
+/// Measure end-to-end latency, from a record's scheduled send time until a consumer receives it.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava bench latency
@@ -28,13 +28,13 @@ const MOMENT_BYTES: usize = 8;
 pub(crate) struct Latency {
     #[command(flatten)]
     subject: Subject,
-    /// Records a second.
+    /// Records per second.
     #[arg(long, default_value = "1000", value_parser = positive)]
     rate: f64,
-    /// For how long.
+    /// Duration in seconds.
     #[arg(long, default_value = "10", value_parser = positive)]
     seconds: f64,
-    /// Bytes of a record, at least 8.
+    /// Record size in bytes, at least 8.
     #[arg(long, value_name = "BYTES", default_value_t = 1024)]
     size: usize,
 }
@@ -64,7 +64,7 @@ impl Latency {
                 consumer.close().await?;
                 let times = times?;
                 let mut report = Report::new();
-                report.line(format!("{} records, {} a second: {}", total - warm_up, self.rate, times.text()));
+                report.line(format!("{} records, {} per second: {}", total - warm_up, self.rate, times.text()));
                 report.set("records", total - warm_up);
                 report.set("latency_ms", times.document());
                 Ok(report)
@@ -116,7 +116,9 @@ async fn receive(consumer: &mut Consumer, warm_up: u64, total: u64, began: Insta
         let now = began.elapsed();
         if records.is_empty() {
             let seconds = PATIENCE.as_secs();
-            return Err(Failure::new(format!("{received} of {total} records have come, and none for {seconds} s")));
+            return Err(Failure::new(format!(
+                "received {received} of {total} records, and none in the last {seconds} s"
+            )));
         }
         if now >= told + EVERY {
             told = now;

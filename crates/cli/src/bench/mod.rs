@@ -36,7 +36,7 @@ use crate::output::{Report, terminal};
 use crate::parse;
 use crate::stdio::stop::Stop;
 
-/// Measure what a cluster does, from here.
+/// Benchmark a cluster from this machine.
 #[derive(Debug, Args)]
 pub(crate) struct Bench {
     #[command(flatten)]
@@ -73,16 +73,16 @@ impl Bench {
     }
 }
 
-/// Where records go, and how the clients are set.
+/// The benchmark's topic and client properties.
 #[derive(Clone, Debug, Args)]
 struct Subject {
-    /// A topic that is there; without it one is made and removed again.
+    /// Use this existing topic. By default a temporary topic is created and then deleted.
     #[arg(long)]
     topic: Option<String>,
-    /// Partitions of the topic that is made.
+    /// Number of partitions of the temporary topic.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(i32).range(1..))]
     partitions: i32,
-    /// A setting of the clients, such as acks=all or compression.type=lz4; may be given again.
+    /// A client property, such as acks=all or compression.type=lz4; may be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::pair)]
     client: Vec<(String, String)>,
 }
@@ -121,12 +121,12 @@ async fn with_own_topic<T>(
     let mut stop = Stop::new()?;
     create(&admin, topic).await?;
     let outcome = tokio::select! {
-        () = stop.asked() => Err(Failure::new("interrupted; the topic that was made for this is removed")),
+        () = stop.asked() => Err(Failure::new("interrupted; the temporary topic is deleted")),
         outcome = work(&name) => outcome,
     };
     for removed in admin.delete_topics([name]).await.into_values() {
         if let Err(error) = removed {
-            terminal::warn(&format!("the topic that was made for this is still there: {error}"));
+            terminal::warn(&format!("cannot delete the temporary topic: {error}"));
         }
     }
     outcome

@@ -15,12 +15,12 @@ use crate::output::Report;
 /// Between two looks at partitions that cannot be read yet.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// How soon a new topic of many partitions can be used.
+/// Measure how quickly a new topic with many partitions becomes usable.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  vltava bench partitions --count 9990        more than Apache Kafka makes at once")]
+  vltava bench partitions --count 9990        more than Apache Kafka creates at once")]
 pub(crate) struct Partitions {
-    /// How many partitions.
+    /// Number of partitions.
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(i32).range(1..))]
     count: i32,
 }

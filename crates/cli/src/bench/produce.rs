@@ -20,7 +20,7 @@ const AHEAD: usize = 100_000;
 /// How often the terminal hears how far it has come.
 pub(super) const EVERY: Duration = Duration::from_millis(500);
 
-/// How fast records are written, and how long each waits for its acknowledgement.
+/// Measure producer throughput and acknowledgement latency.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava bench produce
@@ -31,28 +31,28 @@ pub(crate) struct Produce {
     subject: Subject,
     #[command(flatten)]
     load: Load,
-    /// All producers together send no more than so many records a second.
+    /// Maximum records per second, for all producers together.
     #[arg(long, value_name = "RECORDS", value_parser = positive)]
     rate: Option<f64>,
-    /// Producers beside each other.
+    /// Number of concurrent producers.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=1_000))]
     producers: u64,
 }
 
-/// What is written.
+/// The records to produce.
 #[derive(Clone, Copy, Debug, Args)]
 pub(super) struct Load {
-    /// How many records.
+    /// Number of records.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) records: u64,
-    /// Bytes of each.
+    /// Record size in bytes.
     #[arg(long, value_name = "BYTES", default_value_t = 100)]
     pub(super) size: usize,
 }
 
 pub(super) fn positive(text: &str) -> Result<f64, String> {
     let number = text.parse::<f64>().ok().filter(|number| number.is_finite() && *number > 0.0);
-    number.ok_or_else(|| "a number above 0 is needed".to_owned())
+    number.ok_or_else(|| "expected a number greater than 0".to_owned())
 }
 
 impl Produce {

@@ -30,7 +30,7 @@ impl Times {
 
     pub(super) fn text(&self) -> String {
         let parts = PARTS.map(|(name, part)| format!("{name} {:.3} ms", self.ms(part)));
-        format!("{}, longest {:.3} ms", parts.join(", "), self.ms(1.0))
+        format!("{}, max {:.3} ms", parts.join(", "), self.ms(1.0))
     }
 
     pub(super) fn document(&self) -> Value {

@@ -10,7 +10,7 @@ use crate::exit::Failure;
 use crate::output::{Report, terminal};
 use crate::parse;
 
-/// Change settings; what is not named stays.
+/// Alter the configuration. Other keys keep their values.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava configs alter --topic orders --set retention.ms=86400000 --delete segment.bytes
@@ -22,25 +22,25 @@ pub(crate) struct Alter {
     owner: Owner,
     #[command(flatten)]
     changes: Changes,
-    /// Only ask the cluster whether it would do it.
+    /// Validate the request without applying it.
     #[arg(long)]
     validate_only: bool,
 }
 
-/// What is changed.
+/// The changes to apply.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 struct Changes {
-    /// Set a key; each of these may be given again.
+    /// Set a key. This flag and the following ones may be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::pair)]
     set: Vec<(String, String)>,
-    /// Bring a key back to its default.
+    /// Reset a key to its default.
     #[arg(long, value_name = "KEY")]
     delete: Vec<String>,
-    /// Add to a list.
+    /// Append values to a list.
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::pair)]
     append: Vec<(String, String)>,
-    /// Take out of a list.
+    /// Remove values from a list.
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::pair)]
     subtract: Vec<(String, String)>,
 }
@@ -61,7 +61,7 @@ impl Alter {
         let mut names: Vec<&str> = changes.iter().map(|change| change.name.as_str()).collect();
         names.sort_unstable();
         if let Some(twice) = names.windows(2).find(|pair| pair[0] == pair[1]) {
-            return Err(Failure::usage(format!("{} is changed twice: each key can be changed once", twice[0])));
+            return Err(Failure::usage(format!("{} is changed twice: give each key only once", twice[0])));
         }
         let resources = self.owner.resources();
         warn_of_unknown(&resources, &names);
@@ -99,7 +99,7 @@ pub(super) fn warn_of_unknown(resources: &[ConfigResource], keys: &[&str]) {
         for key in keys.iter().filter(|key| config::find(scope, key).is_none()) {
             if let Some(nearest) = config::nearest(scope, key) {
                 let title = title(resource);
-                terminal::warn(&format!("{title} has no setting {key}: was {nearest} meant?"));
+                terminal::warn(&format!("{title} has no configuration key {key}: did you mean {nearest}?"));
             }
         }
     }

@@ -9,22 +9,22 @@ use super::{Owner, kind_name, title};
 use crate::exit::Failure;
 use crate::output::{Report, Table};
 
-/// Show settings and where they come from.
+/// Show configuration values and their sources.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  vltava configs describe --topic orders              what was set
-  vltava configs describe --topic orders --all        defaults too
+  vltava configs describe --topic orders              overrides only
+  vltava configs describe --topic orders --all        includes defaults
   vltava configs describe --broker 1 --all --json")]
 pub(crate) struct Describe {
     #[command(flatten)]
     owner: Owner,
-    /// Also what is not set, but in force.
+    /// Include default and inherited values.
     #[arg(long)]
     all: bool,
-    /// Only this key; may be given again.
+    /// Only this key; may be repeated.
     #[arg(long, value_name = "KEY")]
     key: Vec<String>,
-    /// Say what each key means.
+    /// Show the documentation of each key.
     #[arg(long)]
     documentation: bool,
 }
@@ -73,8 +73,8 @@ impl Describe {
             table.row([entry.name.as_str(), value, origin(entry.source)]);
         }
         let empty = match self.key.is_empty() {
-            true => "nothing is set; --all shows what is in force",
-            false => "it has no such key; --all shows those that it has",
+            true => "no overrides are set; --all shows all effective values",
+            false => "unknown configuration key; --all lists the keys",
         };
         report.table(&table, empty);
         if self.documentation {

@@ -11,7 +11,7 @@ use vltava_client::{ConfigResource, ConfigResourceKind};
 use crate::connect::Connect;
 use crate::exit::Failure;
 
-/// Settings at run time: of topics, brokers, groups, client metrics.
+/// Manage the dynamic configuration of topics, brokers, groups and client metrics.
 #[derive(Debug, Args)]
 pub(crate) struct Configs {
     #[command(flatten)]
@@ -36,17 +36,17 @@ impl Configs {
     }
 }
 
-/// Whose settings. Kafka's own short flags.
+/// The configuration resources, selected with Kafka's short flags.
 #[derive(Clone, Debug, Default, Args)]
 #[group(required = true, multiple = true)]
 pub(crate) struct Owner {
-    /// A topic; each of these may be given again.
+    /// A topic. This flag and the following ones may be repeated.
     #[arg(long, value_name = "NAME")]
     topic: Vec<String>,
     /// A broker, by its id.
     #[arg(long, value_name = "ID")]
     broker: Vec<i32>,
-    /// All brokers.
+    /// The cluster-wide defaults for all brokers.
     #[arg(long)]
     broker_defaults: bool,
     /// The loggers of a broker, by its id.
@@ -55,7 +55,7 @@ pub(crate) struct Owner {
     /// A group.
     #[arg(long, value_name = "ID")]
     group: Vec<String>,
-    /// A subscription to client metrics.
+    /// A client metrics subscription.
     #[arg(long, value_name = "NAME")]
     client_metrics: Vec<String>,
 }

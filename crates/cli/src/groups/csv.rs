@@ -11,7 +11,7 @@ pub(crate) fn offsets(bytes: &[u8]) -> Result<Vec<Row>, String> {
     let text = std::str::from_utf8(bytes).map_err(|error| format!("the file is not UTF-8: {error}"))?;
     let lines = text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
     let rows = lines.map(|(number, line)| {
-        let wrong = || format!("line {}: '{line}': TOPIC,PARTITION,OFFSET is expected", number + 1);
+        let wrong = || format!("line {}: '{line}': expected TOPIC,PARTITION,OFFSET", number + 1);
         let fields = fields(line);
         let (group, rest) = match fields.as_slice() {
             [group, rest @ ..] if rest.len() == 3 => (Some(group.clone()), rest),

@@ -13,10 +13,10 @@ use crate::output::Report;
 #[command(after_help = "Examples:
   vltava groups delete billing")]
 pub(crate) struct Delete {
-    /// Ids of the groups.
+    /// Group ids.
     #[arg(required_unless_present = "all_groups", conflicts_with = "all_groups", value_name = "GROUP")]
     groups: Vec<String>,
-    /// Every group that there is.
+    /// All groups.
     #[arg(long)]
     all_groups: bool,
 }

@@ -9,15 +9,15 @@ use crate::exit::Failure;
 use crate::output::{Report, Table};
 use crate::parse;
 
-/// Delete a group's offsets of topics that nobody in it reads.
+/// Delete a group's committed offsets for topics that it is not subscribed to.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava groups delete-offsets billing orders
   vltava groups delete-offsets billing orders:0,1 payments")]
 pub(crate) struct DeleteOffsets {
-    /// Id of the group.
+    /// The group id.
     group: String,
-    /// Topics, or partitions of them.
+    /// Topics, each with an optional list of partitions.
     #[arg(required = true, value_name = "TOPIC[:PARTITION,…]", value_parser = parse::topic_and_partitions)]
     topics: Vec<(String, Option<Vec<i32>>)>,
 }

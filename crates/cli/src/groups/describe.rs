@@ -9,14 +9,14 @@ use super::named_or_all;
 use crate::exit::Failure;
 use crate::output::{Report, Table, dash};
 
-/// Describe groups: how far they have read, who their members are.
+/// Describe groups: committed offsets, lag and members.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava groups describe billing                 offsets and lag of each partition
-  vltava groups describe billing --members       who reads what
+  vltava groups describe billing --members       members and their assignments
   vltava groups describe --json                  all groups")]
 pub(crate) struct Describe {
-    /// Ids of groups; without any all that there are.
+    /// Group ids [default: all groups].
     #[arg(value_name = "GROUP")]
     groups: Vec<String>,
     /// Show the members instead of the offsets.
@@ -55,7 +55,7 @@ impl Describe {
         let total: i64 = lags.values().filter_map(|lag| lag.as_ref().ok()?.lag()).sum();
         let epochs = match (group.epoch, group.assignment_epoch) {
             (Some(epoch), Some(of)) if epoch == of => format!(", epoch {epoch}"),
-            (Some(epoch), of) => format!(", epoch {epoch}, assignment of epoch {}", dash(of)),
+            (Some(epoch), of) => format!(", epoch {epoch}, assignment epoch {}", dash(of)),
             (None, _) => String::new(),
         };
         report.line(format!(

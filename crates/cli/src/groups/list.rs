@@ -14,15 +14,15 @@ use crate::output::{Report, Table};
   vltava groups list --state stable --state empty
   vltava groups list --kind consumer --json")]
 pub(crate) struct List {
-    /// Only groups in this state; may be given again.
+    /// Only groups in this state; may be repeated.
     #[arg(long, value_name = "STATE", ignore_case = true)]
     state: Vec<State>,
-    /// Only groups of this kind; may be given again.
+    /// Only groups of this type; may be repeated.
     #[arg(long, value_name = "KIND", ignore_case = true)]
     kind: Vec<Kind>,
 }
 
-/// The states that groups have.
+/// Group states.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum State {
     Stable,
@@ -36,7 +36,7 @@ enum State {
     Dead,
 }
 
-/// The kinds of groups.
+/// Group types.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum Kind {
     Classic,

@@ -17,7 +17,7 @@ use crate::connect::Connect;
 use crate::exit::Failure;
 use crate::output::Report;
 
-/// Groups of consumers: members, offsets, lag.
+/// Manage consumer groups: members, offsets and lag.
 #[derive(Debug, Args)]
 pub(crate) struct Groups {
     #[command(flatten)]

@@ -15,10 +15,10 @@ use crate::exit::Failure;
 use crate::output::{Report, Table, dash};
 use crate::parse;
 
-/// Set a group's offsets: to read again, or to skip.
+/// Reset a group's offsets, to reprocess or skip records.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Without --execute nothing changes: the offsets that would be set are shown. The group must have no members.
+    after_help = "Without --execute, the command only shows the new offsets. The group must have no active members.
 
 Examples:
   vltava groups reset-offsets billing --topic orders --to-earliest
@@ -28,65 +28,65 @@ Examples:
   vltava groups reset-offsets billing --from-file offsets.csv --execute       lines of TOPIC,PARTITION,OFFSET"
 )]
 pub(crate) struct ResetOffsets {
-    /// Id of the group.
+    /// The group id.
     #[arg(required_unless_present = "all_groups", conflicts_with = "all_groups")]
     group: Option<String>,
-    /// Every group that there is.
+    /// All groups.
     #[arg(long)]
     all_groups: bool,
     #[command(flatten)]
     scope: Scope,
     #[command(flatten)]
     target: Target,
-    /// Set the offsets.
+    /// Apply the new offsets.
     #[arg(long)]
     execute: bool,
-    /// Only show the offsets; that is the default.
+    /// Show the new offsets without applying them. This is the default.
     #[arg(long, conflicts_with = "execute")]
     dry_run: bool,
-    /// Show the offsets as lines that --from-file reads.
+    /// Print the offsets in the CSV format that --from-file reads.
     #[arg(long)]
     export: bool,
 }
 
-/// Which partitions.
+/// The partitions to reset.
 #[derive(Clone, Debug, Args)]
 #[group(required = false, multiple = true)]
 pub(crate) struct Scope {
-    /// A topic, or partitions of it; may be given again.
+    /// A topic, with an optional list of partitions; may be repeated.
     #[arg(long = "topic", value_name = "TOPIC[:PARTITION,…]", value_parser = parse::topic_and_partitions)]
     pub(crate) topics: Vec<(String, Option<Vec<i32>>)>,
-    /// Every topic that the group has committed.
+    /// All topics for which the group has committed offsets.
     #[arg(long, conflicts_with = "topics")]
     pub(crate) all_topics: bool,
 }
 
-/// To where: Kafka's own flags.
+/// The reset target, selected with Kafka's flags.
 #[derive(Clone, Debug, Default, Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct Target {
-    /// The first record.
+    /// Reset to the earliest offset.
     #[arg(long)]
     pub(crate) to_earliest: bool,
-    /// After the last record.
+    /// Reset to the latest offset, after the last record.
     #[arg(long)]
     pub(crate) to_latest: bool,
-    /// Where the group is now.
+    /// Reset to the group's current offset.
     #[arg(long)]
     pub(crate) to_current: bool,
-    /// This offset.
+    /// Reset to this offset.
     #[arg(long, value_name = "OFFSET")]
     pub(crate) to_offset: Option<i64>,
-    /// The first record at or after this time.
+    /// Reset to the first record at or after this time.
     #[arg(long, value_name = "TIME", value_parser = parse::timestamp)]
     pub(crate) to_datetime: Option<i64>,
-    /// The first record that is no older than this: PT1H, P7D.
+    /// Reset to the first record no older than this duration, such as PT1H or P7D.
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     pub(crate) by_duration: Option<i64>,
-    /// So many records on, or back where negative.
+    /// Shift the offsets by this number; a negative number moves them back.
     #[arg(long, value_name = "RECORDS", allow_hyphen_values = true)]
     pub(crate) shift_by: Option<i64>,
-    /// What a file says, a line for each partition: TOPIC,PARTITION,OFFSET.
+    /// Reset to the offsets in a CSV file, with one line per partition: TOPIC,PARTITION,OFFSET.
     #[arg(long, value_name = "FILE")]
     pub(crate) from_file: Option<PathBuf>,
 }
@@ -125,7 +125,7 @@ impl ResetOffsets {
             Some(group) => rows = self.reset(admin, group, &lines, &mut report).await?,
             None if lines.iter().any(|(group, ..)| group.is_none()) => {
                 return Err(Failure::usage(
-                    "with --all-groups each line names its group: GROUP,TOPIC,PARTITION,OFFSET",
+                    "with --all-groups, each line must include the group: GROUP,TOPIC,PARTITION,OFFSET",
                 ));
             }
             None => {
@@ -171,7 +171,7 @@ impl ResetOffsets {
             let group = |row: &Row| self.all_groups.then(|| row.group.clone());
             rows.iter().for_each(|row| report.data(csv::line(group(row).as_deref(), &row.key, row.planned.offset)));
         } else {
-            report.table(&self.table(rows), "nothing to set");
+            report.table(&self.table(rows), "no offsets to reset");
             if !self.execute && !self.dry_run {
                 report.line("nothing was changed: add --execute to set these offsets");
             }
@@ -219,7 +219,7 @@ impl ResetOffsets {
     ) -> Result<BTreeMap<TopicPartition, OffsetTarget>, Failure> {
         let Some(target) = self.target.shared(Clock::system().now_ms()) else {
             if !self.scope.topics.is_empty() {
-                return Err(Failure::usage("--from-file says which partitions are meant: leave out --topic"));
+                return Err(Failure::usage("--from-file already selects the partitions: remove --topic"));
             }
             let rows = lines.iter().filter(|(of, ..)| of.as_ref().is_none_or(|of| of == group));
             return Ok(rows.map(|(_, key, offset)| (key.clone(), OffsetTarget::Offset(*offset))).collect());
@@ -227,7 +227,7 @@ impl ResetOffsets {
         let partitions = if self.scope.all_topics {
             admin.list_group_offsets(group, None).await?.into_keys().collect()
         } else if self.scope.topics.is_empty() {
-            return Err(Failure::usage("one of --topic, --all-topics and --from-file says which partitions are meant"));
+            return Err(Failure::usage("no partitions were selected: use --topic, --all-topics or --from-file"));
         } else {
             partitions_of(admin, &self.scope.topics, report).await
         };

@@ -15,18 +15,18 @@ use crate::acls::{CLUSTER, operation, operation_name};
 use crate::exit::Failure;
 use crate::output::terminal;
 
-/// List, add and remove access control entries.
+/// List, add and remove ACLs.
 #[derive(Debug, Parser)]
 pub(crate) struct Acls {
     #[command(flatten)]
     bootstrap: EitherBootstrap,
-    /// Add entries.
+    /// Add ACLs.
     #[arg(long)]
     add: bool,
-    /// Remove entries.
+    /// Remove ACLs.
     #[arg(long)]
     remove: bool,
-    /// List entries.
+    /// List ACLs.
     #[arg(long)]
     list: bool,
     /// A topic, or *.
@@ -44,40 +44,40 @@ pub(crate) struct Acls {
     /// A delegation token, or *.
     #[arg(long, value_name = "ID", action = ArgAction::Append)]
     delegation_token: Vec<String>,
-    /// A user for whom others may make tokens.
+    /// A user for whom other principals may create delegation tokens.
     #[arg(long, value_name = "KIND:NAME", action = ArgAction::Append)]
     user_principal: Vec<String>,
-    /// How the names are meant.
+    /// The pattern type of the resource names.
     #[arg(long, value_enum, ignore_case = true, default_value = "LITERAL")]
     resource_pattern_type: Pattern,
-    /// What is allowed or denied [default: All].
+    /// The operation to allow or deny [default: All].
     #[arg(long, value_name = "NAME", value_parser = operation, action = ArgAction::Append)]
     operation: Vec<Granted>,
-    /// Who may.
+    /// A principal to allow.
     #[arg(long, value_name = "KIND:NAME", action = ArgAction::Append)]
     allow_principal: Vec<String>,
-    /// Who may not.
+    /// A principal to deny.
     #[arg(long, value_name = "KIND:NAME", action = ArgAction::Append)]
     deny_principal: Vec<String>,
-    /// From where they may.
+    /// A host from which the allowed principals have access.
     #[arg(long, value_name = "ADDRESS", action = ArgAction::Append)]
     allow_host: Vec<String>,
-    /// From where they may not.
+    /// A host from which the denied principals are denied access.
     #[arg(long, value_name = "ADDRESS", action = ArgAction::Append)]
     deny_host: Vec<String>,
-    /// List the entries of this principal.
+    /// List the ACLs of this principal.
     #[arg(long, value_name = "KIND:NAME", action = ArgAction::Append)]
     principal: Vec<String>,
-    /// All that a producer needs.
+    /// The ACLs that a producer needs.
     #[arg(long)]
     producer: bool,
-    /// All that a consumer needs.
+    /// The ACLs that a consumer needs.
     #[arg(long)]
     consumer: bool,
-    /// With --producer: idempotence too.
+    /// With --producer: include the ACL for idempotent writes.
     #[arg(long)]
     idempotent: bool,
-    /// Ask nothing.
+    /// Do not ask for confirmation.
     #[arg(long)]
     force: bool,
 }

@@ -17,13 +17,13 @@ const KAFKA_VERSION: &str = "4.3.1";
 /// What Kafka's admin gives a call.
 const KAFKA_TIMEOUT_MS: u64 = 60_000;
 
-/// The cluster, as most of the tools ask for it.
+/// Connection options for most tools.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Bootstrap {
     /// The server to connect to.
     #[arg(long, value_name = "HOST:PORT")]
     bootstrap_server: String,
-    /// A file with settings of Kafka's clients.
+    /// A file with Kafka client properties.
     #[arg(long, value_name = "FILE")]
     command_config: Option<PathBuf>,
 }
@@ -34,7 +34,7 @@ impl Bootstrap {
     }
 }
 
-/// The cluster, for tools that may ask controllers instead.
+/// Connection options for tools that can also connect to controllers.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct EitherBootstrap {
     /// The server to connect to.
@@ -43,7 +43,7 @@ pub(crate) struct EitherBootstrap {
     /// The controller to connect to.
     #[arg(long, short = 'C', value_name = "HOST:PORT", global = true)]
     bootstrap_controller: Option<String>,
-    /// A file with settings of Kafka's clients.
+    /// A file with Kafka client properties.
     #[arg(long, value_name = "FILE", global = true, visible_alias = "config", short_alias = 'c')]
     command_config: Option<PathBuf>,
 }
@@ -51,7 +51,7 @@ pub(crate) struct EitherBootstrap {
 impl EitherBootstrap {
     pub(crate) fn connect(&self) -> Result<Connect, Failure> {
         if self.bootstrap_server.is_none() && self.bootstrap_controller.is_none() {
-            return Err(Failure::new("one of --bootstrap-server and --bootstrap-controller is needed"));
+            return Err(Failure::new("either --bootstrap-server or --bootstrap-controller is required"));
         }
         let (server, controller) = (self.bootstrap_server.clone(), self.bootstrap_controller.clone());
         Ok(connect(server, controller, self.command_config.clone()))

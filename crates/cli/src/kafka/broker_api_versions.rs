@@ -10,7 +10,7 @@ use super::arguments::Bootstrap;
 use super::printed::{Printed, message};
 use crate::exit::Failure;
 
-/// Show what each broker speaks.
+/// Show the API versions that each broker supports.
 #[derive(Debug, Parser)]
 pub(crate) struct BrokerApiVersions {
     #[command(flatten)]

@@ -8,7 +8,7 @@ use super::arguments::EitherBootstrap;
 use super::printed::{Printed, message};
 use crate::exit::Failure;
 
-/// The cluster: its id, its nodes, brokers that will not come back.
+/// Show the cluster id, list endpoints and unregister brokers.
 #[derive(Debug, Parser)]
 pub(crate) struct Cluster {
     #[command(flatten)]
@@ -21,15 +21,15 @@ pub(crate) struct Cluster {
 enum Verb {
     /// Show the cluster's id.
     ClusterId,
-    /// Forget a broker.
+    /// Unregister a broker.
     Unregister {
         /// The broker's id.
         #[arg(long, short = 'i', value_name = "ID")]
         id: i32,
     },
-    /// List the nodes and where they are reached.
+    /// List the nodes and their endpoints.
     ListEndpoints {
-        /// Also brokers that are registered and not alive.
+        /// Include fenced brokers (registered, but not active).
         #[arg(long)]
         include_fenced_brokers: bool,
     },

@@ -17,24 +17,24 @@ use super::printed::{Printed, message};
 use crate::connect::properties;
 use crate::exit::Failure;
 
-/// Describe and change settings of topics, brokers, groups and client metrics.
+/// Describe and alter the configuration of topics, brokers, groups and client metrics.
 #[derive(Debug, Parser)]
 pub(crate) struct Configs {
     #[command(flatten)]
     bootstrap: EitherBootstrap,
-    /// Change settings.
+    /// Alter the configuration.
     #[arg(long)]
     alter: bool,
-    /// Show settings.
+    /// Describe the configuration.
     #[arg(long)]
     describe: bool,
-    /// Also what is not set, but in force.
+    /// Include default and inherited values.
     #[arg(long)]
     all: bool,
     /// topics, brokers, broker-loggers, client-metrics, groups, users, clients or ips.
     #[arg(long, value_name = "TYPE", action = ArgAction::Append)]
     entity_type: Vec<String>,
-    /// The name that belongs to the type; without one, or as --entity-default, the default of the type.
+    /// The entity name. Without a name, or with --entity-default, the default entity of the type is used.
     #[arg(
         long, visible_alias = "entity-default", value_name = "NAME", action = ArgAction::Append, num_args = 0..=1,
         default_missing_value = ""
@@ -46,13 +46,13 @@ pub(crate) struct Configs {
     /// A broker.
     #[arg(long, value_name = "ID")]
     broker: Option<String>,
-    /// All brokers.
+    /// The cluster-wide defaults for all brokers.
     #[arg(long)]
     broker_defaults: bool,
     /// The loggers of a broker.
     #[arg(long, value_name = "ID")]
     broker_logger: Option<String>,
-    /// A subscription to client metrics.
+    /// A client metrics subscription.
     #[arg(long, value_name = "NAME")]
     client_metrics: Option<String>,
     /// A group.
@@ -61,28 +61,28 @@ pub(crate) struct Configs {
     /// A client's quotas.
     #[arg(long, value_name = "ID")]
     client: Option<String>,
-    /// All clients' quotas.
+    /// The default client quotas.
     #[arg(long)]
     client_defaults: bool,
     /// A user's quotas and credentials.
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
-    /// All users' quotas.
+    /// The default user quotas.
     #[arg(long)]
     user_defaults: bool,
-    /// An address's quotas.
+    /// An IP address's quotas.
     #[arg(long, value_name = "ADDRESS")]
     ip: Option<String>,
-    /// All addresses' quotas.
+    /// The default IP quotas.
     #[arg(long)]
     ip_defaults: bool,
-    /// Keys and values, separated by commas; brackets around a value that has commas.
+    /// Key=value pairs, separated by commas. Put square brackets around a value that contains commas.
     #[arg(long, value_name = "KEY=VALUE,…")]
     add_config: Option<String>,
     /// A properties file with keys and values.
     #[arg(long, value_name = "FILE")]
     add_config_file: Option<PathBuf>,
-    /// Keys that go back to their defaults, separated by commas.
+    /// Keys to reset to their defaults, separated by commas.
     #[arg(long, value_name = "KEY,…", value_delimiter = ',', action = ArgAction::Append)]
     delete_config: Vec<String>,
 }
@@ -181,7 +181,7 @@ impl Configs {
         let known = RESOURCES.into_iter().find(|(name, _)| *name == kind);
         let Some((kind_name, kind)) = known.filter(|_| types.len() == 1) else {
             let list = all.join(", ");
-            let nearest = config::nearest_of(all.into_iter(), kind).map(|near| format!(": was {near} meant?"));
+            let nearest = config::nearest_of(all.into_iter(), kind).map(|near| format!(": did you mean {near}?"));
             let nearest = nearest.unwrap_or_default();
             return Err(Failure::new(format!(
                 "Invalid entity type {kind}, the entity type must be one of {list}{nearest}"

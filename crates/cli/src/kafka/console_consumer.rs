@@ -27,56 +27,57 @@ pub(crate) struct ConsoleConsumer {
     /// The topic.
     #[arg(long, conflicts_with = "include", required_unless_present = "include")]
     topic: Option<String>,
-    /// Topics by a regular expression.
+    /// A regular expression that selects the topics.
     #[arg(long, value_name = "REGEX")]
     include: Option<String>,
-    /// The topic's partition; begins at its end, unless --offset or --from-beginning says otherwise.
+    /// The partition to consume. Starts at its end unless --offset or --from-beginning is given.
     #[arg(long, requires = "topic", conflicts_with = "group")]
     partition: Option<i32>,
-    /// Where to begin in the partition: earliest, latest or an offset.
+    /// Where to start in the partition: earliest, latest or an offset.
     #[arg(long, requires = "partition", conflicts_with = "from_beginning", allow_hyphen_values = true)]
     offset: Option<String>,
-    /// Begin at the first record, where the group has no offset.
+    /// Start at the earliest offset if the group has no committed offset.
     #[arg(long)]
     from_beginning: bool,
-    /// The group; one that nobody else has where it is not given.
+    /// The group id [default: a generated unique id].
     #[arg(long, value_name = "ID")]
     group: Option<String>,
-    /// End after so many records.
+    /// Exit after this many records.
     #[arg(long, value_name = "RECORDS")]
     max_messages: Option<u64>,
-    /// End when nothing came for so long.
+    /// Exit if no record arrives for this many milliseconds.
     #[arg(long, value_name = "MS", allow_hyphen_values = true)]
     timeout_ms: Option<i64>,
     /// read_uncommitted or read_committed.
     #[arg(long, value_name = "LEVEL")]
     isolation_level: Option<String>,
-    /// A file with settings of the consumer.
+    /// A file with consumer properties.
     #[arg(long, value_name = "FILE", alias = "consumer.config")]
     command_config: Option<PathBuf>,
-    /// A setting of the consumer; may be given again.
+    /// A consumer property; may be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::pair, action = ArgAction::Append, alias = "consumer-property")]
     command_property: Vec<(String, String)>,
-    /// What prints records: a class of Kafka's formatters.
+    /// The class name of one of Kafka's message formatters.
     #[arg(long, value_name = "CLASS", default_value = super::formatter::DEFAULT)]
     formatter: String,
-    /// How it does: print.timestamp, print.key, print.offset, print.epoch, print.partition, print.headers, print.value,
-    /// print.delivery, key.separator, line.separator, headers.separator, null.literal, *.deserializer; may be given again.
+    /// A formatter property: print.timestamp, print.key, print.offset, print.epoch, print.partition, print.headers,
+    /// print.value, print.delivery, key.separator, line.separator, headers.separator, null.literal, *.deserializer; may
+    /// be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::untrimmed_pair, action = ArgAction::Append, alias = "property")]
     formatter_property: Vec<(String, String)>,
-    /// A file with the same.
+    /// A file with formatter properties.
     #[arg(long, value_name = "FILE")]
     formatter_config: Option<PathBuf>,
-    /// How keys become text: a class of Kafka's deserializers.
+    /// The class name of one of Kafka's deserializers, for keys.
     #[arg(long, value_name = "CLASS")]
     key_deserializer: Option<String>,
-    /// How values become text.
+    /// The class name of one of Kafka's deserializers, for values.
     #[arg(long, value_name = "CLASS")]
     value_deserializer: Option<String>,
-    /// Go on where a record cannot be printed.
+    /// Skip a record that cannot be formatted instead of exiting.
     #[arg(long)]
     skip_message_on_error: bool,
-    /// Say on standard output when it ends.
+    /// Report the consumer's shutdown on standard output.
     #[arg(long)]
     enable_systest_events: bool,
 }
@@ -113,7 +114,7 @@ impl ConsoleConsumer {
         .await?;
         let mut printed = Printed::new();
         if outcome.idle {
-            printed.error("No record came in time (--timeout-ms)");
+            printed.error("No record arrived within --timeout-ms");
         }
         if outcome.unread {
             printed.error("Unable to write to standard out, closing consumer.");

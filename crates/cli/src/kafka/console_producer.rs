@@ -26,59 +26,59 @@ pub(crate) struct ConsoleProducer {
     /// The topic.
     #[arg(long)]
     topic: String,
-    /// A file with settings of the producer.
+    /// A file with producer properties.
     #[arg(long, value_name = "FILE", alias = "producer.config")]
     command_config: Option<PathBuf>,
-    /// A setting of the producer; may be given again.
+    /// A producer property; may be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::pair, action = ArgAction::Append, alias = "producer-property")]
     command_property: Vec<(String, String)>,
-    /// How lines are read: parse.key, key.separator, parse.headers, headers.delimiter, headers.separator,
-    /// headers.key.separator, ignore.error, null.marker; may be given again.
+    /// A line reader property: parse.key, key.separator, parse.headers, headers.delimiter, headers.separator,
+    /// headers.key.separator, ignore.error, null.marker; may be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::untrimmed_pair, action = ArgAction::Append, alias = "property")]
     reader_property: Vec<(String, String)>,
-    /// A file with the same.
+    /// A file with line reader properties.
     #[arg(long, value_name = "FILE")]
     reader_config: Option<PathBuf>,
-    /// What reads the lines; there is org.apache.kafka.tools.LineMessageReader alone.
+    /// The line reader class. Only org.apache.kafka.tools.LineMessageReader is supported.
     #[arg(long, value_name = "CLASS", default_value = LINE_READER)]
     line_reader: String,
-    /// Each record is waited for.
+    /// Wait for each record to be acknowledged before sending the next.
     #[arg(long)]
     sync: bool,
-    /// How records are packed; gzip where no codec is named.
+    /// The compression codec; gzip if the flag has no value.
     #[arg(long, value_name = "CODEC", num_args = 0..=1, default_missing_value = "gzip", value_parser = CODECS)]
     compression_codec: Option<String>,
-    /// Bytes of a batch.
+    /// Batch size in bytes.
     #[arg(long, value_name = "BYTES")]
     batch_size: Option<String>,
-    /// Bytes of a batch, if --batch-size is not given.
+    /// Batch size in bytes, if --batch-size is not given.
     #[arg(long, value_name = "BYTES")]
     max_partition_memory_bytes: Option<String>,
-    /// How often a batch is sent again.
+    /// Maximum number of retries for a batch.
     #[arg(long, value_name = "TIMES")]
     message_send_max_retries: Option<String>,
-    /// Pause before it is.
+    /// Delay before a retry, in milliseconds.
     #[arg(long, value_name = "MS")]
     retry_backoff_ms: Option<String>,
-    /// How long a batch waits for more.
+    /// How long a batch waits for more records (linger.ms).
     #[arg(long, value_name = "MS")]
     timeout: Option<String>,
-    /// Whose acknowledgement a record needs: -1 or all, 0, 1.
+    /// The required acks: -1 or all, 0, 1.
     #[arg(long, value_name = "ACKS", allow_hyphen_values = true)]
     request_required_acks: Option<String>,
-    /// How long an answer may take.
+    /// Request timeout, in milliseconds.
     #[arg(long, value_name = "MS")]
     request_timeout_ms: Option<String>,
-    /// After so long metadata is fetched again.
+    /// Interval between metadata refreshes, in milliseconds.
     #[arg(long, value_name = "MS")]
     metadata_expiry_ms: Option<String>,
-    /// How long a record may wait for room and for metadata.
+    /// How long a send may block for buffer memory or metadata, in milliseconds.
     #[arg(long, value_name = "MS")]
     max_block_ms: Option<String>,
-    /// Bytes of records that may wait.
+    /// Buffer memory for unsent records, in bytes.
     #[arg(long, value_name = "BYTES")]
     max_memory_bytes: Option<String>,
-    /// The socket's send buffer.
+    /// Size of the socket send buffer.
     #[arg(long, value_name = "BYTES")]
     socket_buffer_size: Option<String>,
 }
@@ -91,7 +91,7 @@ impl ConsoleProducer {
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
         if self.line_reader != LINE_READER && self.line_reader != "kafka.tools.ConsoleProducer$LineMessageReader" {
             return Err(Failure::new(format!(
-                "--line-reader {}: classes of Java cannot be used here",
+                "--line-reader {}: custom Java classes are not supported",
                 self.line_reader
             )));
         }
@@ -182,7 +182,7 @@ impl ConsoleProducer {
                 "ignore.error" => format.ignore_error = yes,
                 "null.marker" => format.null_marker = Some(value),
                 "topic" => {}
-                other => terminal::warn(&format!("--reader-property {other} means nothing")),
+                other => terminal::warn(&format!("unknown --reader-property {other}")),
             }
         }
         format.check().map_err(Failure::new)?;

@@ -33,59 +33,59 @@ pub(crate) struct ConsumerGroups {
     /// Delete groups.
     #[arg(long)]
     delete: bool,
-    /// Set offsets.
+    /// Reset offsets.
     #[arg(long)]
     reset_offsets: bool,
     /// Delete offsets.
     #[arg(long)]
     delete_offsets: bool,
-    /// A group; may be given again.
+    /// A group; may be repeated.
     #[arg(long, value_name = "ID", action = ArgAction::Append)]
     group: Vec<String>,
-    /// Every group.
+    /// All groups.
     #[arg(long, conflicts_with = "group")]
     all_groups: bool,
-    /// A topic, or partitions of it as topic:0,1; may be given again.
+    /// A topic, with optional partitions as in topic:0,1; may be repeated.
     #[arg(long, value_name = "TOPIC", action = ArgAction::Append)]
     topic: Vec<String>,
-    /// Every topic that the group has committed.
+    /// All topics for which the group has committed offsets.
     #[arg(long, conflicts_with = "topic")]
     all_topics: bool,
-    /// Describe offsets; that is the default.
+    /// Describe offsets. This is the default.
     #[arg(long, conflicts_with_all = ["members", "state"])]
     offsets: bool,
     /// Describe members.
     #[arg(long, conflicts_with = "state")]
     members: bool,
-    /// With --describe: show the state. With --list: show states, or only groups in these, separated by commas.
+    /// With --describe: show the state. With --list: show states, or list only groups in these comma-separated states.
     #[arg(long, value_name = "STATE,…", num_args = 0..=1, default_missing_value = "")]
     state: Option<String>,
-    /// With --list: show types, or only groups of these, separated by commas.
+    /// With --list: show types, or list only groups of these comma-separated types.
     #[arg(long, value_name = "TYPE,…", num_args = 0..=1, default_missing_value = "")]
     r#type: Option<String>,
-    /// Show more.
+    /// Show more details.
     #[arg(long)]
     verbose: bool,
-    /// Say whether this is a regular expression, and nothing else.
+    /// Only check whether this regular expression is valid.
     #[arg(long, value_name = "REGEX")]
     validate_regex: Option<String>,
-    /// How long the cluster may take.
+    /// Timeout for requests to the cluster, in milliseconds.
     #[arg(long, value_name = "MS", default_value_t = 30_000)]
     timeout: u64,
     #[command(flatten)]
     target: ResetTarget,
-    /// Only show what would be set; that is the default.
+    /// Show the new offsets without applying them. This is the default.
     #[arg(long, conflicts_with = "execute")]
     dry_run: bool,
-    /// Set the offsets.
+    /// Apply the new offsets.
     #[arg(long)]
     execute: bool,
-    /// Show what would be set as CSV.
+    /// Print the new offsets as CSV.
     #[arg(long)]
     export: bool,
 }
 
-/// Where offsets go. The same as for Vltava's own verb, but not needed for the other actions.
+/// The reset target. The flags are those of `vltava groups reset-offsets`, but other actions do not require them.
 #[derive(Clone, Debug, clap::Args)]
 #[group(required = false, multiple = false)]
 struct ResetTarget {

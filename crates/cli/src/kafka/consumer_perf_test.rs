@@ -17,7 +17,7 @@ use crate::login_file;
 use crate::output::terminal;
 use crate::parse;
 
-/// Read records as fast as possible, and measure.
+/// Measure consumer performance.
 #[derive(Debug, Parser)]
 pub(crate) struct ConsumerPerfTest {
     /// The server to connect to.
@@ -26,46 +26,46 @@ pub(crate) struct ConsumerPerfTest {
     /// The topic.
     #[arg(long, conflicts_with = "include", required_unless_present = "include")]
     topic: Option<String>,
-    /// Topics by a regular expression.
+    /// A regular expression that selects the topics.
     #[arg(long, value_name = "REGEX")]
     include: Option<String>,
-    /// How many records.
+    /// Number of records.
     #[arg(long, value_name = "RECORDS", alias = "messages")]
     num_records: u64,
-    /// The group; one that nobody else has where it is not given.
+    /// The group id [default: a generated unique id].
     #[arg(long, value_name = "ID")]
     group: Option<String>,
-    /// Bytes of a partition in one answer.
+    /// Maximum bytes per partition in one fetch response.
     #[arg(long, value_name = "BYTES", default_value_t = 1_048_576)]
     fetch_size: u32,
-    /// Begin at the end, where the group has no offset.
+    /// Start at the latest offset if the group has no committed offset.
     #[arg(long)]
     from_latest: bool,
-    /// The socket's receive buffer.
+    /// Size of the socket receive buffer.
     #[arg(long, value_name = "BYTES", default_value_t = 2_097_152)]
     socket_buffer_size: u32,
-    /// A file with settings of the consumer.
+    /// A file with consumer properties.
     #[arg(long, value_name = "FILE", alias = "consumer.config")]
     command_config: Option<PathBuf>,
-    /// A setting of the consumer; may be given again.
+    /// A consumer property; may be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::pair, action = ArgAction::Append)]
     command_property: Vec<(String, String)>,
-    /// Without effect: this client has no metrics of Kafka's.
+    /// Has no effect: this client does not have Kafka's client metrics.
     #[arg(long)]
     print_metrics: bool,
-    /// Print the numbers of each interval in place of those of the whole.
+    /// Print statistics for each reporting interval instead of the totals.
     #[arg(long)]
     show_detailed_stats: bool,
-    /// The interval.
+    /// Interval between progress reports, in milliseconds.
     #[arg(long, value_name = "MS", default_value_t = 5_000)]
     reporting_interval: u64,
-    /// End when no record came for so long.
+    /// Exit if no record arrives for this many milliseconds.
     #[arg(long, value_name = "MS", default_value_t = 10_000, num_args = 0..=1, default_missing_value = "10000")]
     timeout: u64,
-    /// How times are printed, in the letters of Java's SimpleDateFormat.
+    /// The format of times, as a Java SimpleDateFormat pattern.
     #[arg(long, value_name = "FORMAT", default_value = "yyyy-MM-dd HH:mm:ss:SSS", value_parser = DateFormat::parse)]
     date_format: DateFormat,
-    /// Leave the header out.
+    /// Do not print the header.
     #[arg(long)]
     hide_header: bool,
 }
@@ -106,7 +106,7 @@ impl ConsumerPerfTest {
             terminal::print(&format!("{times}, {}\n", numbers(read, read, elapsed, joining)))?;
         }
         if self.print_metrics {
-            terminal::warn("--print-metrics: this client has no metrics of Kafka's");
+            terminal::warn("--print-metrics has no effect: this client does not have Kafka's client metrics");
         }
         Ok(Printed::new())
     }

@@ -16,7 +16,7 @@ impl DateFormat {
         for letter in text.chars() {
             quoted ^= letter == '\'';
             if !quoted && letter.is_ascii_alphabetic() && !LETTERS.contains(letter) {
-                return Err(format!("the letter '{letter}' is not known: there are y, M, d, H, m, s and S"));
+                return Err(format!("unsupported pattern letter '{letter}': use y, M, d, H, m, s or S"));
             }
         }
         Ok(DateFormat(text.to_owned()))

@@ -13,40 +13,40 @@ use super::printed::Printed;
 use crate::exit::Failure;
 use crate::output::time;
 
-/// Make, renew, end and describe delegation tokens.
+/// Create, renew, expire and describe delegation tokens.
 #[derive(Debug, Parser)]
 pub(crate) struct DelegationTokens {
     /// The server to connect to.
     #[arg(long, value_name = "HOST:PORT")]
     bootstrap_server: String,
-    /// A file with settings of Kafka's clients: who asks must have shown who he is.
+    /// A file with Kafka client properties. Token requests require an authenticated connection.
     #[arg(long, value_name = "FILE")]
     command_config: std::path::PathBuf,
-    /// Make a token.
+    /// Create a token.
     #[arg(long)]
     create: bool,
-    /// Make a token valid for longer.
+    /// Renew a token.
     #[arg(long)]
     renew: bool,
-    /// End a token.
+    /// Expire a token.
     #[arg(long)]
     expire: bool,
-    /// Show tokens.
+    /// Describe tokens.
     #[arg(long)]
     describe: bool,
-    /// Whose token.
+    /// The token's owner.
     #[arg(long, value_name = "KIND:NAME", action = ArgAction::Append)]
     owner_principal: Vec<String>,
-    /// Who else may renew and end it.
+    /// Another principal that may renew and expire the token.
     #[arg(long, value_name = "KIND:NAME", action = ArgAction::Append)]
     renewer_principal: Vec<String>,
-    /// How long it can be renewed; -1 for as long as any.
+    /// Maximum lifetime in milliseconds; -1 uses the cluster's maximum.
     #[arg(long, value_name = "MS", allow_negative_numbers = true, required_if_eq("create", "true"))]
     max_life_time_period: Option<i64>,
-    /// For how long it is renewed; -1 for as long as any.
+    /// Renewal period in milliseconds; -1 uses the longest that the cluster allows.
     #[arg(long, value_name = "MS", allow_negative_numbers = true, required_if_eq("renew", "true"))]
     renew_time_period: Option<i64>,
-    /// After which time it ends; -1 for at once.
+    /// Milliseconds until the token expires; -1 expires it immediately.
     #[arg(long, value_name = "MS", allow_negative_numbers = true, required_if_eq("expire", "true"))]
     expiry_time_period: Option<i64>,
     /// The token's secret, in Base64.
@@ -102,7 +102,7 @@ impl DelegationTokens {
 
     async fn change(&self, admin: &Admin, printed: &mut Printed) -> Result<(), AdminError> {
         let text = self.hmac.as_deref().unwrap_or_default();
-        let hmac = STANDARD.decode(text).map_err(|_| AdminError::Invalid("the hmac is no Base64".to_owned()))?;
+        let hmac = STANDARD.decode(text).map_err(|_| AdminError::Invalid("the hmac is not valid Base64".to_owned()))?;
         let (verb, name, ms) = match self.renew {
             true => ("renew", "renew-time-period", self.renew_time_period.unwrap_or(-1)),
             false => ("expire", "expire-time-period", self.expiry_time_period.unwrap_or(-1)),

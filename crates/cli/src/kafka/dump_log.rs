@@ -21,46 +21,46 @@ pub(crate) struct DumpLog {
     /// The files, separated by commas.
     #[arg(long, value_name = "FILE,…", value_delimiter = ',', required = true)]
     files: Vec<PathBuf>,
-    /// Also keys and values of records; with that --deep-iteration.
+    /// Also print record keys and values; implies --deep-iteration.
     #[arg(long)]
     print_data_log: bool,
-    /// Also the records in the batches.
+    /// Also print the records in each batch.
     #[arg(long)]
     deep_iteration: bool,
-    /// Check the indexes for what would make them be built anew, and print nothing else.
+    /// Only run the index sanity check, which finds indexes that would be rebuilt.
     #[arg(long)]
     index_sanity_check: bool,
-    /// Check that indexes point at batches, and print nothing else.
+    /// Only verify that index entries point to batches.
     #[arg(long)]
     verify_index_only: bool,
-    /// Without effect: batches of any size are read.
+    /// Has no effect: batches of any size are read.
     #[arg(long, value_name = "BYTES")]
     max_message_size: Option<i32>,
-    /// Read no further than this.
+    /// Maximum number of bytes to read.
     #[arg(long, value_name = "BYTES", default_value_t = i32::MAX)]
     max_bytes: i32,
-    /// Records of __consumer_offsets.
+    /// Decode records of __consumer_offsets.
     #[arg(long)]
     offsets_decoder: bool,
-    /// Records of __transaction_state.
+    /// Decode records of __transaction_state.
     #[arg(long)]
     transaction_log_decoder: bool,
-    /// Records of __share_group_state.
+    /// Decode records of __share_group_state.
     #[arg(long)]
     share_group_state_decoder: bool,
-    /// Records of the metadata log.
+    /// Decode records of the metadata log.
     #[arg(long)]
     cluster_metadata_decoder: bool,
-    /// Records of __remote_log_metadata.
+    /// Decode records of __remote_log_metadata.
     #[arg(long)]
     remote_log_metadata_decoder: bool,
-    /// Only keys and values of records.
+    /// Print only the keys and values of records.
     #[arg(long)]
     skip_record_metadata: bool,
-    /// Classes of Java cannot be used here: keys are texts.
+    /// Java decoder classes are not supported: keys are printed as text.
     #[arg(long, value_name = "CLASS", num_args = 0..=1, hide = true)]
     key_decoder_class: Option<String>,
-    /// Classes of Java cannot be used here: values are texts.
+    /// Java decoder classes are not supported: values are printed as text.
     #[arg(long, value_name = "CLASS", num_args = 0..=1, hide = true)]
     value_decoder_class: Option<String>,
 }
@@ -278,7 +278,7 @@ impl DumpLog {
 fn sane(path: &Path, damages: usize, printed: &mut Printed) -> std::io::Result<()> {
     match damages {
         0 => printed.line(format!("{} passed sanity check.", path.display())),
-        _ => printed.error(format!("{} did not pass the sanity check: it will be built anew", path.display())),
+        _ => printed.error(format!("{} did not pass the sanity check: it will be rebuilt", path.display())),
     }
     Ok(())
 }

@@ -12,7 +12,7 @@ use super::printed::{Printed, message};
 use crate::exit::Failure;
 use crate::features::level_text;
 
-/// Describe and change the features that the cluster has agreed on.
+/// Describe and change the cluster's feature levels.
 #[derive(Debug, Parser)]
 pub(crate) struct Features {
     #[command(flatten)]
@@ -25,52 +25,52 @@ pub(crate) struct Features {
 enum Verb {
     /// Describe the features.
     Describe {
-        /// Ask this node.
+        /// Query this node.
         #[arg(long, value_name = "ID")]
         node_id: Option<i32>,
     },
-    /// Raise features.
+    /// Upgrade features.
     Upgrade(Change),
-    /// Lower features.
+    /// Downgrade features.
     Downgrade(Change),
-    /// Turn features off.
+    /// Disable features.
     Disable(Change),
     VersionMapping(VersionMapping),
     FeatureDependencies(FeatureDependencies),
 }
 
-/// What is to change.
+/// The changes to apply.
 #[derive(Debug, Args)]
 struct Change {
     /// The level of metadata.version, by its name.
     #[arg(long, value_name = "VERSION")]
     metadata: Option<String>,
-    /// The levels that this release begins with.
+    /// Use the default feature levels of this release.
     #[arg(long, value_name = "VERSION")]
     release_version: Option<String>,
-    /// A feature and its level; with disable the feature alone. May be given again.
+    /// A feature and its level, or only the feature name with disable; may be repeated.
     #[arg(long, value_name = "FEATURE=LEVEL", action = ArgAction::Append)]
     feature: Vec<String>,
-    /// Even where metadata is lost by it.
+    /// Allow the change even if it loses metadata.
     #[arg(long = "unsafe")]
     is_unsafe: bool,
-    /// Only ask the cluster whether it would do it.
+    /// Validate the request without applying it.
     #[arg(long)]
     dry_run: bool,
 }
 
-/// Show the levels of features that a release begins with.
+/// Show the default feature levels of a release.
 #[derive(Debug, Args)]
 pub(crate) struct VersionMapping {
-    /// The release; without it the newest.
+    /// The release version [default: the latest].
     #[arg(long, value_name = "VERSION")]
     release_version: Option<String>,
 }
 
-/// Show what a level of a feature needs.
+/// Show the dependencies of a feature level.
 #[derive(Debug, Args)]
 pub(crate) struct FeatureDependencies {
-    /// A feature and its level; may be given again.
+    /// A feature and its level; may be repeated.
     #[arg(long, value_name = "FEATURE=LEVEL", required = true, action = ArgAction::Append)]
     feature: Vec<String>,
 }

@@ -82,7 +82,7 @@ impl Formatter {
                     let known: Vec<&str> =
                         known.into_iter().chain(OF_COORDINATORS.iter().map(|(name, ..)| *name)).collect();
                     return Err(format!(
-                        "--formatter {class}: classes of Java cannot be used here; there are {}",
+                        "--formatter {class}: custom Java classes are not supported; use one of {}",
                         known.join(", ")
                     ));
                 }
@@ -167,7 +167,7 @@ impl Columns {
                 "key.deserializer" => columns.key_deserializer = Deserializer::of_class(value)?,
                 "value.deserializer" => columns.value_deserializer = Deserializer::of_class(value)?,
                 "headers.deserializer" => columns.headers_deserializer = Deserializer::of_class(value)?,
-                other => terminal::warn(&format!("--formatter-property {other} means nothing")),
+                other => terminal::warn(&format!("unknown --formatter-property {other}")),
             }
         }
         Ok(columns)
@@ -245,8 +245,8 @@ impl Deserializer {
             "Void" => Deserializer::Void,
             _ => {
                 return Err(format!(
-                    "{class}: classes of Java cannot be used here; there are those of Kafka for String, ByteArray, Integer, \
-                     Short, Long, Float, Double, Boolean, UUID and Void"
+                    "{class}: custom Java classes are not supported; use one of Kafka's deserializers for String, \
+                     ByteArray, Integer, Short, Long, Float, Double, Boolean, UUID or Void"
                 ));
             }
         })

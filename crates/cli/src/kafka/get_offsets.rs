@@ -10,15 +10,15 @@ use super::patterns::include_list;
 use super::printed::{Printed, message};
 use crate::exit::Failure;
 
-/// Show offsets of partitions.
+/// Show partition offsets.
 #[derive(Debug, Parser)]
 pub(crate) struct GetOffsets {
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// Topics; a regular expression.
+    /// A regular expression that selects the topics.
     #[arg(long)]
     topic: Option<String>,
-    /// Numbers of partitions, separated by commas.
+    /// Partition ids, separated by commas.
     #[arg(long, value_name = "PARTITION,…")]
     partitions: Option<String>,
     /// Topics and ranges of partitions: topic1:1,topic2:0-3,topic3,topic4:5-,topic5:-3.
@@ -28,7 +28,7 @@ pub(crate) struct GetOffsets {
     /// -6 or earliest-pending-upload.
     #[arg(long, default_value = "latest", allow_hyphen_values = true)]
     time: String,
-    /// Leave out the cluster's own topics.
+    /// Exclude internal topics.
     #[arg(long)]
     exclude_internal_topics: bool,
 }

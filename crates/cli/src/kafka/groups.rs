@@ -8,7 +8,7 @@ use super::java;
 use super::printed::Printed;
 use crate::exit::Failure;
 
-/// List groups of every kind.
+/// List groups of all types.
 #[derive(Debug, Parser)]
 pub(crate) struct Groups {
     #[command(flatten)]
@@ -16,7 +16,7 @@ pub(crate) struct Groups {
     /// List groups.
     #[arg(long)]
     list: bool,
-    /// Only groups of consumers, of either protocol.
+    /// Only consumer groups, with either group protocol.
     #[arg(long, conflicts_with_all = ["share", "streams", "group_type"])]
     consumer: bool,
     /// Only share groups.

@@ -14,15 +14,15 @@ use crate::connect::read;
 use crate::exit::Failure;
 use crate::partitions::elect::partitions_of_json;
 
-/// Elect leaders of partitions.
+/// Elect partition leaders.
 #[derive(Debug, Parser)]
 pub(crate) struct LeaderElection {
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// Without effect: --command-config does it.
+    /// Has no effect: use --command-config.
     #[arg(long = "admin.config", value_name = "FILE", hide = true)]
     admin_config: Option<PathBuf>,
-    /// Which leader: the preferred one, or any where none is in sync.
+    /// The election type: preferred, or unclean when no in-sync replica is available.
     #[arg(long, value_name = "TYPE", ignore_case = true)]
     election_type: Election,
     /// All partitions.

@@ -13,12 +13,12 @@ use super::printed::Printed;
 use crate::exit::Failure;
 use crate::output::list;
 
-/// Show the directories of brokers and what is in them.
+/// Describe the brokers' log directories and their replicas.
 #[derive(Debug, Parser)]
 pub(crate) struct LogDirs {
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// Show the directories.
+    /// Describe the log directories.
     #[arg(long)]
     describe: bool,
     /// Only these topics, separated by commas.
@@ -40,7 +40,7 @@ impl LogDirs {
         };
         let topics: BTreeSet<String> = words(&self.topic_list).into_iter().collect();
         let asked: Result<Vec<i32>, _> = words(&self.broker_list).iter().map(|id| id.parse()).collect();
-        let asked = asked.map_err(|_| Failure::new("--broker-list expects ids of brokers, separated by commas"))?;
+        let asked = asked.map_err(|_| Failure::new("--broker-list expects broker ids, separated by commas"))?;
         let admin = self.bootstrap.connect().admin()?;
         let there: Vec<i32> = admin.nodes().await?.into_iter().map(|node| node.id).collect();
         let missing: Vec<i32> = asked.iter().copied().filter(|id| !there.contains(id)).collect();

@@ -15,7 +15,7 @@ use crate::connect::client_properties;
 use crate::exit::Failure;
 use crate::quorum::leader_end;
 
-/// Describe the quorum of controllers, and change its voters.
+/// Describe the controller quorum and change its voters.
 #[derive(Debug, Parser)]
 pub(crate) struct MetadataQuorum {
     #[command(flatten)]
@@ -34,21 +34,21 @@ enum Verb {
 /// Describe the quorum.
 #[derive(Debug, Args)]
 struct Describe {
-    /// A short summary.
+    /// Show a summary of the quorum status.
     #[arg(long)]
     status: bool,
-    /// How far each replica is.
+    /// Show the replication progress of each replica.
     #[arg(long)]
     replication: bool,
-    /// With --replication: times as distances from now.
+    /// With --replication: show times relative to now.
     #[arg(long)]
     human_readable: bool,
 }
 
-/// Add the controller whose configuration file --command-config names.
+/// Add the controller whose configuration file is given with --command-config.
 #[derive(Debug, Args)]
 struct AddController {
-    /// Only say what would be done.
+    /// Show what would be done without changing anything.
     #[arg(long)]
     dry_run: bool,
 }
@@ -62,7 +62,7 @@ struct RemoveController {
     /// The id of the controller's metadata directory.
     #[arg(long, short = 'd', value_name = "ID")]
     controller_directory_id: Uuid,
-    /// Only say what would be done.
+    /// Show what would be done without changing anything.
     #[arg(long)]
     dry_run: bool,
 }
@@ -215,7 +215,7 @@ fn controller(file: &Path) -> Result<(NodeId, Uuid, Vec<VoterEndpoint>), Failure
         return Err(Failure::new(format!("{}: process.roles does not contain controller", file.display())));
     }
     let path = settings.metadata_log_dir();
-    let unformatted = || Failure::new(format!("{path} is not formatted: `vltava format` prepares it"));
+    let unformatted = || Failure::new(format!("{path} is not formatted: run `vltava format` first"));
     let meta = MetaProperties::read(Path::new(path))?.ok_or_else(unformatted)?;
     let directory = meta.get("directory.id").and_then(|id| id.parse().ok());
     let directory = directory.ok_or_else(|| Failure::new(format!("No directory id found in {path}")))?;

@@ -17,52 +17,52 @@ use crate::login_file;
 use crate::output::terminal;
 use crate::parse;
 
-/// Write records as fast as possible, or at a rate, and measure.
+/// Measure producer performance, at full speed or at a given rate.
 #[derive(Debug, Parser)]
 pub(crate) struct ProducerPerfTest {
-    /// The server to connect to; it may stand among the properties instead.
+    /// The server to connect to; it can also be set in the producer properties.
     #[arg(long, value_name = "HOST:PORT")]
     bootstrap_server: Option<String>,
     /// The topic.
     #[arg(long)]
     topic: String,
-    /// How many records.
+    /// Number of records.
     #[arg(long, value_name = "RECORDS", value_parser = clap::value_parser!(u64).range(1..))]
     num_records: u64,
-    /// Bytes of each record.
+    /// Record size in bytes.
     #[arg(long, value_name = "BYTES", required_unless_present_any = ["payload_file", "payload_monotonic"], conflicts_with_all = ["payload_file", "payload_monotonic"])]
     record_size: Option<usize>,
-    /// A file with records, one of which is chosen by chance each time.
+    /// A file of payloads; each record uses one chosen at random.
     #[arg(long, value_name = "FILE", conflicts_with = "payload_monotonic")]
     payload_file: Option<PathBuf>,
-    /// Records are the numbers from 0 on.
+    /// Use increasing integers, starting at 0, as payloads.
     #[arg(long)]
     payload_monotonic: bool,
-    /// Between two records in the file.
+    /// The delimiter between payloads in the file.
     #[arg(long, value_name = "TEXT", default_value = "\\n", value_parser = crate::stdio::template::unescaped)]
     payload_delimiter: String,
-    /// No more than so many records a second; -1 is as many as possible.
+    /// Maximum records per second; -1 disables throttling.
     #[arg(long, value_name = "RECORDS", allow_hyphen_values = true)]
     throughput: f64,
-    /// Settings of the producer.
+    /// Producer properties.
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::pair, num_args = 1.., action = ArgAction::Append, alias = "producer-props")]
     command_property: Vec<(String, String)>,
-    /// A file with settings of the producer.
+    /// A file with producer properties.
     #[arg(long, value_name = "FILE", alias = "producer.config")]
     command_config: Option<PathBuf>,
-    /// Without effect: this client has no metrics of Kafka's.
+    /// Has no effect: this client does not have Kafka's client metrics.
     #[arg(long)]
     print_metrics: bool,
-    /// Write in transactions under this id.
+    /// Produce in transactions with this transactional id.
     #[arg(long, value_name = "ID")]
     transactional_id: Option<String>,
-    /// Commit after so long; alone it makes transactions as well.
+    /// Commit each transaction after this many milliseconds. This flag also enables transactions.
     #[arg(long, value_name = "MS")]
     transaction_duration_ms: Option<u64>,
-    /// So many records come before the measurement.
+    /// Number of warm-up records to send before measuring.
     #[arg(long, value_name = "RECORDS", default_value_t = 0)]
     warmup_records: u64,
-    /// How often the numbers so far are printed.
+    /// Interval between progress reports, in milliseconds.
     #[arg(long, value_name = "MS", default_value_t = 5_000)]
     reporting_interval: u64,
 }
@@ -99,7 +99,7 @@ impl ProducerPerfTest {
         sent?;
         terminal::print(&summary)?;
         if self.print_metrics {
-            terminal::warn("--print-metrics: this client has no metrics of Kafka's");
+            terminal::warn("--print-metrics has no effect: this client does not have Kafka's client metrics");
         }
         Ok(Printed::new())
     }
@@ -174,7 +174,8 @@ impl ProducerPerfTest {
         if let Some(file) = &self.payload_file {
             terminal::print(&format!("Reading payloads from: {}\n", std::path::absolute(file)?.display()))?;
             let content = Disk::os().read(file).unwrap_or_default();
-            let text = String::from_utf8(content).map_err(|_| Failure::new("--payload-file: this is no UTF-8"))?;
+            let text =
+                String::from_utf8(content).map_err(|_| Failure::new("--payload-file: the file is not valid UTF-8"))?;
             let all: Vec<Vec<u8>> = text
                 .trim_end_matches(&self.payload_delimiter)
                 .split(&self.payload_delimiter)

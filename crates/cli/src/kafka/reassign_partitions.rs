@@ -22,7 +22,7 @@ use crate::output::list;
 use crate::parse;
 use crate::partitions::reassign::{Plan, PlanFile, plan_of_json};
 
-/// Move partitions between brokers and directories.
+/// Reassign partitions between brokers and log directories.
 #[derive(Debug, Parser)]
 pub(crate) struct ReassignPartitions {
     #[command(flatten)]
@@ -30,16 +30,17 @@ pub(crate) struct ReassignPartitions {
     /// Propose a plan; with --topics-to-move-json-file and --broker-list.
     #[arg(long)]
     generate: bool,
-    /// Begin the moves of --reassignment-json-file.
+    /// Start the reassignments in --reassignment-json-file.
     #[arg(long)]
     execute: bool,
-    /// Say how far the moves of --reassignment-json-file are, and take throttles away when they are done.
+    /// Show the status of the reassignments in --reassignment-json-file, and remove the throttles when they are
+    /// complete.
     #[arg(long)]
     verify: bool,
-    /// Take back the moves of --reassignment-json-file.
+    /// Cancel the reassignments in --reassignment-json-file.
     #[arg(long)]
     cancel: bool,
-    /// List the moves that are under way.
+    /// List the reassignments in progress.
     #[arg(long)]
     list: bool,
     /// {"version": 1, "partitions": [{"topic": "foo", "partition": 0, "replicas": [1, 2], "log_dirs": ["any", "/data"]}]}.
@@ -48,28 +49,28 @@ pub(crate) struct ReassignPartitions {
     /// {"version": 1, "topics": [{"topic": "foo"}]}.
     #[arg(long, value_name = "FILE")]
     topics_to_move_json_file: Option<PathBuf>,
-    /// The brokers of the plan, separated by commas.
+    /// The brokers to assign partitions to, separated by commas.
     #[arg(long, value_name = "ID,…")]
     broker_list: Option<String>,
-    /// Do not look at racks.
+    /// Disable rack-aware replica assignment.
     #[arg(long)]
     disable_rack_aware: bool,
-    /// Bytes a second between brokers.
+    /// Throttle for replication between brokers, in bytes per second.
     #[arg(long, value_name = "BYTES", default_value_t = -1, allow_hyphen_values = true)]
     throttle: i64,
-    /// Bytes a second between directories of a broker.
+    /// Throttle for moves between a broker's log directories, in bytes per second.
     #[arg(long, value_name = "BYTES", default_value_t = -1, allow_hyphen_values = true)]
     replica_alter_log_dirs_throttle: i64,
-    /// How long the moves between directories may take to begin.
+    /// How long to wait for log directory moves to start, in milliseconds.
     #[arg(long, value_name = "MS", default_value_t = 10_000)]
     timeout: u64,
-    /// Also while other moves are under way.
+    /// Execute even if other reassignments are in progress.
     #[arg(long)]
     additional: bool,
-    /// Leave throttles as they are.
+    /// Do not change the throttles.
     #[arg(long)]
     preserve_throttles: bool,
-    /// The number of replicas must stay.
+    /// Reject reassignments that change the replication factor.
     #[arg(long)]
     disallow_replication_factor_change: bool,
 }
@@ -129,7 +130,7 @@ impl ReassignPartitions {
     async fn generate(&self, admin: &Admin, printed: &mut Printed) -> Result<(), Failure> {
         let topics = topics(&read(named(&self.topics_to_move_json_file, "topics-to-move-json-file")?)?)?;
         let ids = parse::nodes(named(&self.broker_list, "broker-list")?)
-            .ok_or_else(|| Failure::new("--broker-list: ids of brokers are expected, separated by commas"))?;
+            .ok_or_else(|| Failure::new("--broker-list expects broker ids, separated by commas"))?;
         if ids.iter().collect::<BTreeSet<_>>().len() != ids.len() {
             return Err(Failure::new(format!("Broker list contains duplicate entries: {}", list(&ids))));
         }
@@ -156,13 +157,13 @@ fn named<'a, T: ?Sized, U: AsRef<T>>(value: &'a Option<U>, flag: &str) -> Result
 /// The topics of a file, each once.
 fn topics(bytes: &[u8]) -> Result<BTreeSet<String>, Failure> {
     let document: Value =
-        serde_json::from_slice(bytes).map_err(|error| Failure::new(format!("the file is not JSON: {error}")))?;
+        serde_json::from_slice(bytes).map_err(|error| Failure::new(format!("the file is not valid JSON: {error}")))?;
     let entries = document.get("topics").and_then(Value::as_array);
     let entries = entries.ok_or_else(|| Failure::new("the list `topics` is missing"))?;
     let mut topics = BTreeSet::new();
     for entry in entries {
         let name = entry.get("topic").and_then(Value::as_str);
-        let name = name.ok_or_else(|| Failure::new(format!("{entry}: a topic is expected")))?;
+        let name = name.ok_or_else(|| Failure::new(format!("{entry}: expected a topic")))?;
         if !topics.insert(name.to_owned()) {
             return Err(Failure::new(format!("List of topics to reassign contains duplicate entries: {name}")));
         }

@@ -38,15 +38,15 @@ const CONSOLE_FILE: &str = "kafkaServer.out";
 /// Start a node.
 #[derive(Debug, Parser)]
 pub(crate) struct ServerStart {
-    /// Start it in the background; what it says goes to $LOG_DIR/kafkaServer.out.
+    /// Run in the background and write the output to $LOG_DIR/kafkaServer.out.
     #[arg(long)]
     daemon: bool,
-    /// With --daemon: a name for the file, in place of kafkaServer.
+    /// With --daemon: the name of the output file, instead of kafkaServer.
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
     /// Apache Kafka's server.properties.
     file: PathBuf,
-    /// A key, on top of the file; may be given again.
+    /// Set a configuration key, overriding the file; may be repeated.
     #[arg(long = "override", value_name = "KEY=VALUE", action = clap::ArgAction::Append)]
     overrides: Vec<String>,
 }
@@ -67,7 +67,7 @@ impl ServerStart {
         let path = Path::new(&directory).join(name);
         Disk::os().create_dir_all(Path::new(&directory))?;
         let output = std::fs::OpenOptions::new().create(true).append(true).open(&path).map_err(|error| {
-            Failure::new(format!("cannot write {}: {error}; ${LOG_DIR} says where", path.display()))
+            Failure::new(format!("cannot write {}: {error}; set ${LOG_DIR} to a writable directory", path.display()))
         })?;
         let mut process = Process::new(std::env::current_exe()?);
         // The program may have the name of this tool, which would be taken for what is to be done.
@@ -79,7 +79,7 @@ impl ServerStart {
     }
 }
 
-/// Stop nodes of this machine: they get SIGTERM, and end in their own time.
+/// Send SIGTERM to the nodes on this machine, without waiting for them to exit.
 #[derive(Debug, Parser)]
 pub(crate) struct ServerStop {
     /// Only nodes with this role.
@@ -108,7 +108,10 @@ impl ServerStop {
         for node in found {
             let ended = Process::new("kill").args(["-s", "TERM", &node.pid]).status();
             if !ended.is_ok_and(|status| status.success()) {
-                return Err(Failure::new(format!("process {} cannot be told to stop: is it yours?", node.pid)));
+                return Err(Failure::new(format!(
+                    "cannot signal process {} to stop: check that it belongs to your user",
+                    node.pid
+                )));
             }
         }
         Ok(())

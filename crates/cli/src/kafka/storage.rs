@@ -19,7 +19,7 @@ use crate::config_file;
 use crate::exit::Failure;
 use crate::format::How;
 
-/// Look at log directories and format them.
+/// Inspect and format log directories.
 #[derive(Debug, Parser)]
 pub(crate) struct Storage {
     #[command(subcommand)]
@@ -28,7 +28,7 @@ pub(crate) struct Storage {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Say what the log directories hold.
+    /// Show information about the log directories.
     Info {
         /// Apache Kafka's server.properties.
         #[arg(short = 'c', long, value_name = "FILE")]
@@ -37,7 +37,7 @@ enum Verb {
     Format(How),
     VersionMapping(VersionMapping),
     FeatureDependencies(FeatureDependencies),
-    /// Print a new id for a cluster.
+    /// Print a random UUID for use as a cluster id.
     RandomUuid,
 }
 

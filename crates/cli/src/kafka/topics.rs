@@ -32,58 +32,58 @@ pub(crate) struct Topics {
     /// Describe topics.
     #[arg(long)]
     describe: bool,
-    /// Let topics grow.
+    /// Increase the number of partitions of topics.
     #[arg(long)]
     alter: bool,
     /// Delete topics.
     #[arg(long)]
     delete: bool,
-    /// A topic; except for --create a regular expression.
+    /// The topic name. It is a regular expression, except with --create.
     #[arg(long)]
     topic: Option<String>,
     /// A topic by its id, for --describe.
     #[arg(long, value_name = "ID")]
     topic_id: Option<String>,
-    /// A setting of the topic to create; may be given again.
+    /// A configuration override for the new topic; may be repeated.
     #[arg(long, value_name = "KEY=VALUE", action = clap::ArgAction::Append)]
     config: Vec<String>,
-    /// Without effect since Kafka 4.0.
+    /// Has no effect since Kafka 4.0.
     #[arg(long, value_name = "KEY", action = clap::ArgAction::Append)]
     delete_config: Vec<String>,
     /// Number of partitions.
     #[arg(long)]
     partitions: Option<i32>,
-    /// Replicas of each partition.
+    /// The replication factor.
     #[arg(long)]
     replication_factor: Option<i32>,
-    /// Nodes of each partition: 1:2,2:3.
+    /// The broker ids of each partition, such as 1:2,2:3.
     #[arg(long, value_name = "NODE:NODE,…")]
     replica_assignment: Option<String>,
-    /// Only partitions that lack a replica in sync.
+    /// Only under-replicated partitions.
     #[arg(long)]
     under_replicated_partitions: bool,
     /// Only partitions without a leader.
     #[arg(long)]
     unavailable_partitions: bool,
-    /// Only partitions below min.insync.replicas.
+    /// Only partitions whose ISR is smaller than min.insync.replicas.
     #[arg(long)]
     under_min_isr_partitions: bool,
-    /// Only partitions at min.insync.replicas.
+    /// Only partitions whose ISR size equals min.insync.replicas.
     #[arg(long)]
     at_min_isr_partitions: bool,
-    /// Only topics with settings of their own, without partitions.
+    /// Only topics with configuration overrides; partitions are not shown.
     #[arg(long)]
     topics_with_overrides: bool,
-    /// A topic that is not there is fine.
+    /// Do not fail if the topic does not exist.
     #[arg(long)]
     if_exists: bool,
-    /// A topic that is there already is fine.
+    /// Do not fail if the topic already exists.
     #[arg(long)]
     if_not_exists: bool,
-    /// Leave out the cluster's own topics.
+    /// Exclude internal topics.
     #[arg(long)]
     exclude_internal: bool,
-    /// Partitions in one answer; pages are put together anyway.
+    /// Maximum partitions per response. The output still includes all partitions.
     #[arg(long, value_name = "COUNT")]
     partition_size_limit_per_response: Option<i32>,
 }

@@ -11,7 +11,7 @@ use super::printed::{Printed, message};
 use crate::exit::Failure;
 use crate::transactions::beginning_at;
 
-/// Transactions and their producers.
+/// Inspect and abort transactions.
 #[derive(Debug, Parser)]
 pub(crate) struct Transactions {
     #[command(flatten)]
@@ -24,7 +24,7 @@ pub(crate) struct Transactions {
 enum Verb {
     /// List transactions.
     List {
-        /// Only those that have been open for longer, in milliseconds.
+        /// Only transactions that have been open for longer than this many milliseconds.
         #[arg(long, value_name = "MS", allow_hyphen_values = true)]
         duration_filter: Option<i64>,
         /// Only ids that match this regular expression.
@@ -33,13 +33,13 @@ enum Verb {
     },
     /// Describe a transactional id.
     Describe {
-        /// The id.
+        /// The transactional id.
         #[arg(long, value_name = "ID")]
         transactional_id: String,
     },
     /// Describe the producers of a partition.
     DescribeProducers {
-        /// A replica other than the leader. Only the leader can be asked here.
+        /// A replica to query instead of the leader. Not supported: only the leader can be queried.
         #[arg(long, value_name = "ID")]
         broker_id: Option<i32>,
         /// The topic.
@@ -51,16 +51,16 @@ enum Verb {
     },
     Abort(Abort),
     FindHanging(FindHanging),
-    /// Abort the open transaction of an id, and fence its producer.
+    /// Abort the open transaction of a transactional id, and fence its producer.
     #[command(name = "forceTerminateTransaction")]
     ForceTerminate {
-        /// The id.
+        /// The transactional id.
         #[arg(long = "transactionalId", value_name = "ID")]
         transactional_id: String,
     },
 }
 
-/// Abort a transaction that hangs.
+/// Abort a hanging transaction.
 #[derive(Debug, Args)]
 struct Abort {
     /// The topic.
@@ -69,7 +69,7 @@ struct Abort {
     /// The partition.
     #[arg(long)]
     partition: i32,
-    /// Where the transaction begins.
+    /// The transaction's first offset.
     #[arg(long, value_name = "OFFSET")]
     start_offset: Option<i64>,
     /// The producer's id.
@@ -83,13 +83,13 @@ struct Abort {
     coordinator_epoch: Option<i32>,
 }
 
-/// Find transactions that hang.
+/// Find hanging transactions.
 #[derive(Debug, Args)]
 struct FindHanging {
     /// Only partitions with a replica on this broker.
     #[arg(long, value_name = "ID")]
     broker_id: Option<i32>,
-    /// Transactions may be open for so many minutes.
+    /// The maximum transaction timeout, in minutes.
     #[arg(long, value_name = "MINUTES", default_value_t = 15)]
     max_transaction_timeout: i64,
     /// Only this topic.
@@ -201,7 +201,7 @@ async fn producers(
         .and_then(Result::ok)
         .and_then(|topic| topic.partitions.iter().find(|it| it.partition == key.partition).and_then(|it| it.leader));
     if broker.is_some() && broker != leader {
-        return Err(Failure::new(format!("--broker-id: only the leader of {key} can be asked; leave the flag out")));
+        return Err(Failure::new(format!("--broker-id: only the leader of {key} can be queried; remove the flag")));
     }
     for outcome in admin.describe_producers([key.clone()]).await.into_values() {
         let found = outcome

@@ -27,7 +27,7 @@ pub(crate) fn document(record: &batch::Record) -> String {
             Some((name, data)) => (name.to_owned(), data),
             None => (format!("UNKNOWN({})", record.record_type().code()), "{}".to_owned()),
         },
-        Err(error) => return format!("a control record that cannot be read: {error}"),
+        Err(error) => return format!("cannot read the control record: {error}"),
     };
     format!(r#"{{"type":"{name}","data":{data}}}"#)
 }

@@ -17,25 +17,25 @@ use super::files::{find, topic_of};
 use crate::exit::Failure;
 use crate::output::{dash, terminal};
 
-/// Print what files say: segments, indexes, snapshots, checkpoints, metadata.
+/// Print the contents of segments, indexes, snapshots, checkpoints and metadata files.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "A file that is damaged is reported with the position of the damage; the rest is still read, and the exit code is 1.
+    after_help = "Corrupt data is reported with its file position. The rest is still read, and the exit code is 1.
 
 Examples:
-  vltava log dump /data/orders-0                             everything of a partition
+  vltava log dump /data/orders-0                             all files of a partition
   vltava log dump /data/orders-0/00000000000000000000.log --records
   vltava log dump /data/__cluster_metadata-0 --records       the cluster's metadata, record by record
   vltava log dump /data --json"
 )]
 pub(super) struct Dump {
-    /// Files, directories of partitions, or log directories.
+    /// Files, partition directories or log directories.
     #[arg(required = true, value_name = "PATH")]
     paths: Vec<PathBuf>,
-    /// Also the records in the batches.
+    /// Also print the records in each batch.
     #[arg(short, long)]
     records: bool,
-    /// One JSON document instead of text.
+    /// Print one JSON document instead of text.
     #[arg(long)]
     json: bool,
 }
@@ -54,8 +54,8 @@ impl Dump {
                 match printer.damages.len() {
                     0 => return Ok(ExitCode::SUCCESS),
                     _ if self.json => {}
-                    1 => terminal::error("one place is damaged: it is marked with !!"),
-                    count => terminal::error(&format!("{count} places are damaged: they are marked with !!")),
+                    1 => terminal::error("found corrupt data at one position, marked with !!"),
+                    count => terminal::error(&format!("found corrupt data at {count} positions, marked with !!")),
                 }
                 Ok(ExitCode::FAILURE)
             }
@@ -73,7 +73,7 @@ impl Dump {
             match read {
                 Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Err(error),
                 Err(error) => {
-                    printer.damage(path, Damage { position: 0, reason: format!("it cannot be read: {error}") })?
+                    printer.damage(path, Damage { position: 0, reason: format!("cannot be read: {error}") })?
                 }
                 Ok(()) => {}
             }

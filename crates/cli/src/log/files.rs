@@ -24,7 +24,7 @@ pub(super) fn find(paths: &[PathBuf]) -> Result<Vec<(PathBuf, FileKind)>, Failur
         }
         let kind = FileKind::of(path).ok_or_else(|| {
             Failure::new(format!(
-                "{} is none of Kafka's files, by its name; name a segment or a directory",
+                "{} does not have a Kafka file name; specify a segment or a directory",
                 path.display()
             ))
         })?;
@@ -32,7 +32,7 @@ pub(super) fn find(paths: &[PathBuf]) -> Result<Vec<(PathBuf, FileKind)>, Failur
     }
     match files.is_empty() {
         true => {
-            Err(Failure::new("there are no files of Kafka's in there: name a log directory, a partition's, or a file"))
+            Err(Failure::new("no Kafka files were found: specify a log directory, a partition directory or a file"))
         }
         false => Ok(files),
     }

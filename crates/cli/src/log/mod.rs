@@ -13,7 +13,7 @@ use clap::{Args, Subcommand};
 
 use crate::exit::Failure;
 
-/// Look into the files of a log directory; no node is needed, and nothing is changed.
+/// Inspect the files of a log directory. No running node is needed, and nothing is changed.
 #[derive(Debug, Args)]
 pub(crate) struct Log {
     #[command(subcommand)]

@@ -16,18 +16,18 @@ use super::files::{find, topic_of};
 use crate::exit::Failure;
 use crate::output::{Report, Table, dash, terminal};
 
-/// Check files: batches and their CRCs, offsets that rise, indexes that point at what is there, records of the metadata.
+/// Verify batches, CRCs, offset order, index entries and metadata records.
 #[derive(Debug, Args)]
-#[command(after_help = "Reads everything and changes nothing. Exit code 1 when something is damaged.
+#[command(after_help = "Reads all files without changing them. The exit code is 1 if any data is corrupt.
 
 Examples:
   vltava log verify /data
   vltava log verify /data/orders-0 --json")]
 pub(super) struct Verify {
-    /// Files, directories of partitions, or log directories.
+    /// Files, partition directories or log directories.
     #[arg(required = true, value_name = "PATH")]
     paths: Vec<PathBuf>,
-    /// One JSON document instead of text.
+    /// Print one JSON document instead of text.
     #[arg(long)]
     json: bool,
 }
@@ -81,8 +81,8 @@ impl Verify {
         let mut report = Report::new();
         report.table(&table, "no segments");
         report.line(match damages.len() {
-            0 => format!("{} files, no damage", files.len()),
-            count => format!("{} files, {count} damaged places", files.len()),
+            0 => format!("{} files, no corruption", files.len()),
+            count => format!("{} files, {count} corrupt positions", files.len()),
         });
         report.set("files", Value::Array(rows));
         for (path, damage) in damages {
@@ -114,7 +114,7 @@ fn check(disk: &Disk, path: &Path, kind: FileKind, of_all: &str) -> (Counted, Ve
         }),
     };
     checked.unwrap_or_else(|error| {
-        let damage = Damage { position: 0, reason: format!("it cannot be read: {error}") };
+        let damage = Damage { position: 0, reason: format!("cannot be read: {error}") };
         (Counted::default(), vec![(path.to_owned(), damage)])
     })
 }
@@ -143,7 +143,7 @@ fn snapshot(disk: &Disk, path: &Path) -> std::io::Result<(Counted, Vec<(PathBuf,
         }
     }
     if !is_complete && damages.is_empty() {
-        let reason = "the snapshot ends without its footer".to_owned();
+        let reason = "the snapshot has no footer".to_owned();
         damages.push((path.to_owned(), Damage { position: file.len(), reason }));
     }
     damages.extend(undecodable(disk, path)?);

@@ -24,30 +24,30 @@ pub(crate) fn explain(error: &AdminError) -> String {
 pub(crate) fn meaning(code: ErrorCode) -> Option<&'static str> {
     use ErrorCode::*;
     Some(match code {
-        UnknownTopicOrPartition | UnknownTopicId => "there is no such topic or partition",
-        GroupIdNotFound => "there is no such group",
-        NonEmptyGroup => "the group has members",
-        GroupSubscribedToTopic => "a member of the group reads this topic",
-        UnknownMemberId | IllegalGeneration => "the group has members, and only they may commit",
-        TopicAlreadyExists => "a topic of this name is there already",
+        UnknownTopicOrPartition | UnknownTopicId => "the topic or partition does not exist",
+        GroupIdNotFound => "the group does not exist",
+        NonEmptyGroup => "the group has active members",
+        GroupSubscribedToTopic => "the group is subscribed to this topic",
+        UnknownMemberId | IllegalGeneration => "the group has active members, and only they can commit offsets",
+        TopicAlreadyExists => "the topic already exists",
         LeaderNotAvailable => "the partition has no leader",
-        OffsetOutOfRange => "the partition does not reach there",
-        ElectionNotNeeded => "the right leader leads already",
+        OffsetOutOfRange => "the offset is out of range",
+        ElectionNotNeeded => "the election is not needed: the partition already has the correct leader",
         PreferredLeaderNotAvailable => "the preferred leader is not in sync",
-        EligibleLeadersNotAvailable => "no replica may become the leader",
-        NoReassignmentInProgress => "nothing is being moved",
-        TransactionalIdNotFound => "there is no such transactional id",
+        EligibleLeadersNotAvailable => "no replica is eligible to become the leader",
+        NoReassignmentInProgress => "no reassignment is in progress",
+        TransactionalIdNotFound => "the transactional id does not exist",
         TopicAuthorizationFailed
         | GroupAuthorizationFailed
         | ClusterAuthorizationFailed
-        | DelegationTokenAuthorizationFailed => "it is not allowed",
-        DelegationTokenAuthDisabled => "the cluster has no delegation tokens",
-        DelegationTokenRequestNotAllowed => "this connection may not ask for delegation tokens",
-        DelegationTokenNotFound => "there is no such delegation token",
+        | DelegationTokenAuthorizationFailed => "authorization failed",
+        DelegationTokenAuthDisabled => "delegation tokens are disabled on this cluster",
+        DelegationTokenRequestNotAllowed => "delegation token requests are not allowed on this connection",
+        DelegationTokenNotFound => "the delegation token does not exist",
         DelegationTokenExpired => "the delegation token has expired",
-        DelegationTokenOwnerMismatch => "the delegation token is somebody else's",
-        UnsupportedVersion => "the server is too old for this",
-        FeatureUpdateFailed => "the features cannot be changed so",
+        DelegationTokenOwnerMismatch => "the delegation token belongs to another principal",
+        UnsupportedVersion => "the server version does not support this request",
+        FeatureUpdateFailed => "the feature update failed",
         _ => return Option::None,
     })
 }
@@ -61,16 +61,16 @@ fn remedy(code: ErrorCode) -> Option<&'static str> {
         NonEmptyGroup | UnknownMemberId | IllegalGeneration | GroupSubscribedToTopic => {
             "stop its members first; `vltava groups describe --members` shows them"
         }
-        TopicAlreadyExists => "use --if-not-exists where that is fine",
+        TopicAlreadyExists => "use --if-not-exists to ignore this error",
         InvalidReplicationFactor => "`vltava cluster describe` shows the brokers",
-        OffsetOutOfRange => "`vltava topics offsets` shows how far it reaches",
-        TransactionalIdNotFound => "`vltava transactions list` shows them",
-        DelegationTokenAuthDisabled => "set delegation.token.secret.key on its nodes",
-        DelegationTokenRequestNotAllowed => "log in with a password or a certificate, and not with a token",
+        OffsetOutOfRange => "`vltava topics offsets` shows the valid range",
+        TransactionalIdNotFound => "`vltava transactions list` shows the transactional ids",
+        DelegationTokenAuthDisabled => "set delegation.token.secret.key on the cluster's nodes",
+        DelegationTokenRequestNotAllowed => "authenticate with a password or a certificate instead of a token",
         TopicAuthorizationFailed
         | GroupAuthorizationFailed
         | ClusterAuthorizationFailed
-        | DelegationTokenAuthorizationFailed => "ask for the right, or use another principal",
+        | DelegationTokenAuthorizationFailed => "ask an administrator for the required ACL, or use another principal",
         NotController | CoordinatorNotAvailable | CoordinatorLoadInProgress => "try again in a moment",
         _ => return Option::None,
     })

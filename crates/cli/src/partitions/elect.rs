@@ -12,14 +12,14 @@ use crate::exit::Failure;
 use crate::output::{Report, Table};
 use crate::parse;
 
-/// Elect leaders of partitions.
+/// Elect partition leaders.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  vltava partitions elect --all                        every preferred leader that is in sync
+  vltava partitions elect --all                        preferred leader election for all partitions
   vltava partitions elect orders:0 orders:1
-  vltava partitions elect orders:0 --unclean           a leader where none is in sync: records may be lost")]
+  vltava partitions elect orders:0 --unclean           unclean leader election: records may be lost")]
 pub(crate) struct Elect {
-    /// Partitions.
+    /// The partitions to elect leaders for.
     #[arg(value_name = "TOPIC:PARTITION", value_parser = parse::partition, required_unless_present_any = ["all", "file"])]
     partitions: Vec<TopicPartition>,
     /// All partitions.
@@ -28,7 +28,7 @@ pub(crate) struct Elect {
     /// Partitions as JSON: {"partitions": [{"topic": "orders", "partition": 0}]}.
     #[arg(long, conflicts_with = "partitions")]
     file: Option<PathBuf>,
-    /// Elect a replica that is not in sync where no other is left; records may be lost.
+    /// Elect an out-of-sync replica if no in-sync replica is available; records may be lost.
     #[arg(long)]
     unclean: bool,
 }
@@ -66,7 +66,8 @@ impl Elect {
 
 /// Partitions in the form that Kafka's tool reads; each once.
 pub(crate) fn partitions_of_json(bytes: &[u8]) -> Result<Vec<TopicPartition>, String> {
-    let document: Value = serde_json::from_slice(bytes).map_err(|error| format!("the file is not JSON: {error}"))?;
+    let document: Value =
+        serde_json::from_slice(bytes).map_err(|error| format!("the file is not valid JSON: {error}"))?;
     let entries = document.get("partitions").and_then(Value::as_array);
     let entries = entries.ok_or("Replica election data is missing \"partitions\" field")?;
     let mut partitions = Vec::new();
@@ -75,7 +76,7 @@ pub(crate) fn partitions_of_json(bytes: &[u8]) -> Result<Vec<TopicPartition>, St
             let partition = i32::try_from(entry.get("partition")?.as_i64()?).ok()?;
             Some(TopicPartition::new(entry.get("topic")?.as_str()?, partition))
         };
-        let key = read().ok_or_else(|| format!("{entry}: topic and partition are expected"))?;
+        let key = read().ok_or_else(|| format!("{entry}: expected a topic and a partition"))?;
         if partitions.contains(&key) {
             return Err(format!("Replica election data contains duplicate partitions: {key}"));
         }

@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use crate::connect::Connect;
 use crate::exit::Failure;
 
-/// Partitions: move them to other nodes, elect their leaders.
+/// Reassign partitions and elect leaders.
 #[derive(Debug, Args)]
 pub(crate) struct Partitions {
     #[command(flatten)]

@@ -17,27 +17,28 @@ use crate::parse;
 /// How often `--wait` looks.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
-/// Move partitions to other nodes.
+/// Reassign partitions to other brokers.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava partitions reassign orders:0=1,2,3 orders:1=2,3,1 --wait
-  vltava partitions reassign --file plan.json         the file of kafka-reassign-partitions
-  vltava partitions reassign --list                   what moves
-  vltava partitions reassign orders:0 --cancel        take it back")]
+  vltava partitions reassign --file plan.json         same format as kafka-reassign-partitions
+  vltava partitions reassign --list                   reassignments in progress
+  vltava partitions reassign orders:0 --cancel        cancels the reassignment")]
 pub(crate) struct Reassign {
-    /// Partitions, each with the nodes that shall hold it, the preferred leader first; with --cancel without nodes.
+    /// Partitions, each with its new replicas, the preferred leader first. With --cancel, omit the replicas.
     #[arg(value_name = "TOPIC:PARTITION=NODES", value_parser = move_of, required_unless_present_any = ["file", "list"])]
     moves: Vec<(TopicPartition, Option<Vec<i32>>)>,
-    /// Partitions and nodes as JSON: {"version": 1, "partitions": [{"topic": "orders", "partition": 0, "replicas": [1, 2]}]}.
+    /// Partitions and replicas as JSON: {"version": 1, "partitions": [{"topic": "orders", "partition": 0, "replicas":
+    /// [1, 2]}]}.
     #[arg(long, conflicts_with = "moves")]
     file: Option<PathBuf>,
-    /// Show the moves that are under way.
+    /// List the reassignments in progress.
     #[arg(long, conflicts_with_all = ["moves", "file", "cancel", "wait"])]
     list: bool,
-    /// Take back moves that are under way.
+    /// Cancel reassignments in progress.
     #[arg(long)]
     cancel: bool,
-    /// Wait until the moves are done.
+    /// Wait until the reassignments are complete.
     #[arg(long, conflicts_with = "cancel")]
     wait: bool,
 }
@@ -65,7 +66,8 @@ impl Reassign {
                     plan_of_json(&read(file)?).map_err(|why| Failure::new(format!("{}: {why}", file.display())))?;
                 if !plan.directories.is_empty() {
                     terminal::warn(
-                        "`log_dirs` is left out: kafka-reassign-partitions moves replicas between directories",
+                        "`log_dirs` is ignored: use kafka-reassign-partitions to move replicas between log \
+                         directories",
                     );
                 }
                 plan.replicas.into_iter().map(|(key, nodes)| (key, Some(nodes))).collect()
@@ -75,7 +77,7 @@ impl Reassign {
         let missing = moves.iter().find(|(_, nodes)| !self.cancel && nodes.is_none());
         if let Some((key, _)) = missing {
             let place = format!("{}:{}", key.topic, key.partition);
-            return Err(Failure::usage(format!("{place}: the nodes are missing, as in {place}=1,2,3")));
+            return Err(Failure::usage(format!("{place}: the replicas are missing; list them as in {place}=1,2,3")));
         }
         let targets = moves.into_iter().map(|(key, nodes)| (key, nodes.filter(|_| !self.cancel)));
         let outcomes = admin.alter_partition_reassignments(targets).await;
@@ -122,7 +124,7 @@ async fn under_way(admin: &Admin, only: Option<&[TopicPartition]>, report: &mut 
             "removing": it.removing,
         }));
     }
-    report.table(&table, "nothing moves");
+    report.table(&table, "no reassignments in progress");
     report.set("partitions", Value::Array(rows));
     Ok(())
 }
@@ -135,7 +137,7 @@ async fn wait(admin: &Admin, partitions: &[TopicPartition]) -> Result<(), Failur
             terminal::end_progress();
             return Ok(());
         }
-        terminal::progress(&format!("{left} of {} partitions are still moving", partitions.len()));
+        terminal::progress(&format!("{left} of {} partitions are still being reassigned", partitions.len()));
         tokio::time::sleep(LOOK_AGAIN).await;
     }
 }
@@ -151,14 +153,15 @@ pub(crate) struct PlanFile {
 
 /// A plan in the form that Kafka's tool reads and writes.
 pub(crate) fn plan_of_json(bytes: &[u8]) -> Result<PlanFile, String> {
-    let document: Value = serde_json::from_slice(bytes).map_err(|error| format!("the file is not JSON: {error}"))?;
+    let document: Value =
+        serde_json::from_slice(bytes).map_err(|error| format!("the file is not valid JSON: {error}"))?;
     if let Some(version) = document.get("version").filter(|version| version.as_i64() != Some(1)) {
         return Err(format!("Not supported version field value {version}"));
     }
     let entries = document.get("partitions").and_then(Value::as_array).ok_or("the list `partitions` is missing")?;
     let mut plan = PlanFile::default();
     for entry in entries {
-        let wrong = || format!("{entry}: topic, partition and replicas are expected");
+        let wrong = || format!("{entry}: expected a topic, a partition and replicas");
         let read = || {
             let partition = i32::try_from(entry.get("partition")?.as_i64()?).ok()?;
             let replicas = entry.get("replicas")?.as_array()?;

@@ -27,7 +27,7 @@ pub(super) fn run(options: &ServerOptions, warnings: &[Warning]) -> Result<Repor
 }
 
 fn describe(preview: &Preview, settings: &Settings, report: &mut Report) {
-    report.line("The configuration is fine. `vltava serve` would");
+    report.line("The configuration is valid. `vltava serve` would");
     let mut listeners = Vec::new();
     for (name, address) in &preview.listeners {
         report.line(format!("  listen       {address} ({name})"));
@@ -42,8 +42,8 @@ fn describe(preview: &Preview, settings: &Settings, report: &mut Report) {
             DirectoryPreview::There(Some(space)) => {
                 (format!("{} GiB free of {}", space.available >> 30, space.total >> 30), Some(space), None)
             }
-            DirectoryPreview::There(None) => ("its room is not known".to_owned(), None, None),
-            DirectoryPreview::Missing => ("would be made".to_owned(), None, None),
+            DirectoryPreview::There(None) => ("free space unknown".to_owned(), None, None),
+            DirectoryPreview::Missing => ("would be created".to_owned(), None, None),
             DirectoryPreview::Offline(reason) => ("would be offline".to_owned(), None, Some(reason)),
         };
         report.line(format!("  data         {} ({state})", path.display()));
@@ -57,7 +57,7 @@ fn describe(preview: &Preview, settings: &Settings, report: &mut Report) {
     let node = settings.node_id();
     match &preview.cluster_id {
         Some(cluster) => report.line(format!("  cluster      {cluster} (node {node})")),
-        None => report.line(format!("  cluster      a new one: the directories would be formatted (node {node})")),
+        None => report.line(format!("  cluster      new: the directories would be formatted (node {node})")),
     }
     report.line(format!("  roles        {}", roles::names(settings).join(",")));
     if let Some(quorum) = roles::quorum(settings) {

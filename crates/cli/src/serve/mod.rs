@@ -29,20 +29,21 @@ const LONGEST_START: Duration = Duration::from_secs(5);
   vltava serve server.properties                 a node with Apache Kafka's configuration file
   vltava serve --set log.dirs=/data --set num.partitions=8
   vltava serve --set listeners=PLAINTEXT://localhost:9192,CONTROLLER://localhost:9193
-  vltava serve server.properties --check         says what would happen, and changes nothing")]
+  vltava serve server.properties --check         checks the configuration and changes nothing")]
 pub(crate) struct Serve {
-    /// Apache Kafka's server.properties, as it is. Without it: a lone node on localhost:9092 with its data in ./vltava-data.
+    /// An unmodified Apache Kafka server.properties file. Without it, a single node runs on localhost:9092 with its
+    /// data in ./vltava-data.
     file: Option<PathBuf>,
-    /// Set a key, on top of the file.
+    /// Set a configuration key, overriding the file.
     #[arg(long = "set", value_name = "KEY=VALUE")]
     set: Vec<String>,
-    /// What to log: error, warn, info, debug, trace, or a filter such as `info,broker=debug`.
+    /// Log level: error, warn, info, debug, trace, or a filter such as `info,broker=debug`.
     #[arg(long, default_value = "info", value_name = "FILTER")]
     log: String,
-    /// Read the configuration, try the ports, look at the directories, say what would happen, and end. Nothing is changed.
+    /// Check the configuration, ports and log directories, report what a start would do, and exit. Nothing is changed.
     #[arg(long)]
     check: bool,
-    /// With --check: answer with one JSON document.
+    /// With --check: print the result as one JSON document.
     #[arg(long, requires = "check")]
     json: bool,
     /// Stop as on SIGTERM when standard input ends. `vltava dev cluster` starts its nodes with this.
@@ -129,7 +130,7 @@ async fn until_stopped(server: &Server, signals: &mut StopSignals) -> Result<(),
     tokio::select! {
         biased;
         () = signals.any() => {}
-        reason = server.failed() => return Err(Failure::new(format!("the node cannot go on: {reason}"))),
+        reason = server.failed() => return Err(Failure::new(format!("the node stopped after a fatal error: {reason}"))),
     }
     terminal::note("stopping…");
     Ok(())

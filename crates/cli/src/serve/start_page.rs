@@ -18,13 +18,13 @@ pub(crate) fn print(server: &Server, settings: &Settings, warnings: &[Warning]) 
         terminal::warn(&warning.to_string());
     }
     if warnings.len() > MAX_WARNINGS {
-        terminal::warn(&format!("and {} more settings without effect", warnings.len() - MAX_WARNINGS));
+        terminal::warn(&format!("and {} more settings that have no effect", warnings.len() - MAX_WARNINGS));
     }
     for (path, reason) in server.offline_directories() {
         terminal::warn(&format!("log directory {} is offline, and so are its partitions: {reason}", path.display()));
     }
     for feature in server.unserved_features() {
-        terminal::warn(&format!("the cluster has finalised {feature}, which this version does not serve yet"));
+        terminal::warn(&format!("the cluster has finalized {feature}, which this version does not support yet"));
     }
     let row = |name: &str, value: &dyn Display| format!("  {name:<10} {value}");
     let mut page = vec![format!("Vltava {}", env!("CARGO_PKG_VERSION"))];
@@ -55,15 +55,18 @@ pub(crate) fn print(server: &Server, settings: &Settings, warnings: &[Warning]) 
 
 /// The budget of the node.
 pub(super) fn memory(settings: &Settings) -> String {
-    format!("{} MiB at the most (vltava.memory.bytes)", settings.get_long("vltava.memory.bytes") >> 20)
+    format!("up to {} MiB (vltava.memory.bytes)", settings.get_long("vltava.memory.bytes") >> 20)
 }
 
 /// What an acknowledgement is worth.
 pub(super) fn durability(mode: &str) -> &'static str {
     match mode {
-        "kafka" => "acks=all is answered from memory: it survives a kill; a kernel crash or a power cut can take it",
-        "synced" => "acks=all is answered when synced: it survives a kill, a kernel crash and a power cut",
-        _ => "acks=all is answered when synced or on two nodes: it survives a node's kill, kernel crash or power cut",
+        "kafka" => {
+            "acks=all does not wait for fsync: records survive a process kill, but a kernel crash or power loss can \
+             lose them"
+        }
+        "synced" => "acks=all waits for fsync: records survive a process kill, a kernel crash and power loss",
+        _ => "acks=all waits for fsync or a second node: records survive one node's kill, kernel crash or power loss",
     }
 }
 
@@ -93,8 +96,8 @@ fn example(address: &str, protocol: SecurityProtocol) -> String {
     }
     // The program of this very node needs no further installation; the file holds what a Java client would be given.
     format!(
-        "  echo hello | vltava produce first --bootstrap-server {address} --command-config client.properties\n\
-         Here client.properties says security.protocol={protocol} and what goes with it: see docs/security.md."
+        "  echo hello | vltava produce first --bootstrap-server {address} --command-config client.properties\nIn \
+         client.properties, set security.protocol={protocol} and the related properties: see docs/security.md."
     )
 }
 

@@ -17,52 +17,50 @@ use crate::login_file;
 use crate::output::terminal;
 use crate::parse;
 
-/// Read records of topics.
+/// Consume records from topics.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Without --follow reading ends where the partitions end now. With a group, what has been printed is committed,
-and no more.
+#[command(after_help = "Without --follow, the command stops at the current end of each partition. With a group, it
+commits only the offsets of records that it has printed.
 
 Examples:
-  vltava consume orders                                   everything that is there
-  vltava consume orders --follow                          what comes from now on
+  vltava consume orders                                   all existing records
+  vltava consume orders --follow                          new records only
   vltava consume orders --from 2026-01-31T12:00:00 --to 2026-01-31T13:00:00 --json
   vltava consume orders --partition 0 --from 4711 --count 1
   vltava consume orders --format '%p:%o %k=%s\\n'
-  vltava consume orders --group billing --follow"
-)]
+  vltava consume orders --group billing --follow")]
 pub(crate) struct Consume {
     #[command(flatten)]
     connect: Connect,
     /// The topics.
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Only this partition; may be given again.
+    /// Only this partition; may be repeated.
     #[arg(long, conflicts_with = "group", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Vec<i32>,
-    /// Where to begin: earliest, latest, an offset or a time. A group's own offsets count more.
+    /// Where to start: earliest, latest, an offset or a time. A group's committed offsets take precedence.
     #[arg(long, value_name = "POINT", value_parser = point)]
     from: Option<Point>,
-    /// Where to end: before this offset or time, or latest.
+    /// Where to stop: before this offset or time, or at latest.
     #[arg(long, value_name = "POINT", value_parser = point, conflicts_with = "follow")]
     to: Option<Point>,
-    /// End after so many records.
+    /// Exit after this many records.
     #[arg(short = 'n', long, value_name = "RECORDS")]
     count: Option<u64>,
-    /// Read as a member of this group, and commit what was printed.
+    /// Consume as a member of this group, and commit the offsets of printed records.
     #[arg(short, long, value_name = "ID")]
     group: Option<String>,
-    /// Go on at the end: wait for more. Begins there, unless --from says otherwise.
+    /// Keep waiting for new records. Starts at the latest offset unless --from is given.
     #[arg(short, long)]
     follow: bool,
-    /// Only what transactions have committed.
+    /// Use the read_committed isolation level.
     #[arg(long)]
     committed: bool,
-    /// What to print of each record: %t topic, %p partition, %o offset, %T time in ms, %k key, %s value, %h headers, %K and %S
-    /// lengths of key and value; \\n, \\t, \\0, \\xHH.
+    /// Output format of each record: %t topic, %p partition, %o offset, %T time in ms, %k key, %s value, %h headers, %K
+    /// and %S lengths of key and value; \\n, \\t, \\0, \\xHH.
     #[arg(long, value_name = "FORMAT", value_parser = Template::parse, conflicts_with = "json")]
     format: Option<Template>,
-    /// A setting of Kafka's consumer; may be given again.
+    /// A consumer property; may be repeated.
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = parse::pair)]
     set: Vec<(String, String)>,
 }
@@ -80,7 +78,8 @@ fn point(text: &str) -> Result<Point, String> {
     match text.parse::<i64>() {
         Ok(offset) if (0..FIRST_TIME_MS).contains(&offset) => Ok(Point::Offset(offset)),
         _ => parse::offset_spec(text).map(Point::Spec).map_err(|_| {
-            "expected are earliest, latest, an offset, milliseconds since 1970 or a time such as 2026-01-31T12:00:00".to_owned()
+            "expected earliest, latest, an offset, milliseconds since 1970 or a time such as 2026-01-31T12:00:00"
+                .to_owned()
         }),
     }
 }
@@ -146,8 +145,8 @@ impl Consume {
                 !matches!(point, None | Some(Point::Spec(OffsetSpec::Earliest | OffsetSpec::Latest)))
             };
             if word(self.from) {
-                let words = "--from: a group goes on where it is; earliest and latest say where it begins the first time. \
-                             `vltava groups reset-offsets` moves it";
+                let words = "--from: a group resumes from its committed offsets; only earliest and latest are \
+                     allowed, and they apply when it has none. Use `vltava groups reset-offsets` to change its offsets";
                 return Err(Failure::usage(words));
             }
             consumer.subscribe(self.topics.clone())?;
@@ -184,7 +183,7 @@ impl Consume {
             if let Some(missing) = self.partition.iter().find(|partition| !there.contains(partition)) {
                 let count = there.len();
                 return Err(Failure::new(format!(
-                    "{topic} has no partition {missing}: it has {count}, counted from 0"
+                    "{topic} has no partition {missing}: it has {count}, numbered from 0"
                 )));
             }
             let chosen = if self.partition.is_empty() { there } else { self.partition.clone() };

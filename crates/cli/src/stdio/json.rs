@@ -49,9 +49,8 @@ fn of_bytes(bytes: Option<&[u8]>) -> Value {
 
 /// A record to be sent. Texts are taken as they are, what is neither text nor `base64` as the JSON that it is.
 pub(super) fn to_record(line: &[u8]) -> Result<Outgoing, String> {
-    let document: &RawValue = serde_json::from_slice(line).map_err(|error| format!("this is not JSON: {error}"))?;
-    let fields: Fields<'_> =
-        from_str(document.get()).map_err(|_| "an object is expected: {\"key\": …, \"value\": …}")?;
+    let document: &RawValue = serde_json::from_slice(line).map_err(|error| format!("invalid JSON: {error}"))?;
+    let fields: Fields<'_> = from_str(document.get()).map_err(|_| "expected an object: {\"key\": …, \"value\": …}")?;
     let mut record = Outgoing::default();
     for (name, value) in fields {
         let number = || from_str::<Option<i64>>(value.get()).map_err(|_| format!("{name} must be a number"));
@@ -68,7 +67,7 @@ pub(super) fn to_record(line: &[u8]) -> Result<Outgoing, String> {
             other => {
                 let known = ["key", "value", "headers", "partition", "timestamp_ms"];
                 let nearest = config::nearest_of(known.into_iter(), other).unwrap_or("value");
-                return Err(format!("'{other}' is no field of a record: was '{nearest}' meant?"));
+                return Err(format!("'{other}' is not a record field: did you mean '{nearest}'?"));
             }
         }
     }
@@ -77,7 +76,7 @@ pub(super) fn to_record(line: &[u8]) -> Result<Outgoing, String> {
 
 fn to_bytes(value: &RawValue) -> Result<Option<Vec<u8>>, String> {
     if value.get().starts_with('"') || value.get() == "null" {
-        let text: Option<String> = from_str(value.get()).map_err(|error| format!("this is no text: {error}"))?;
+        let text: Option<String> = from_str(value.get()).map_err(|error| format!("expected a string: {error}"))?;
         return Ok(text.map(String::into_bytes));
     }
     match encoded(value) {

@@ -122,7 +122,7 @@ impl LineFormat {
             let shown = String::from_utf8_lossy(pair);
             match split(pair, self.headers_key_separator.as_bytes()) {
                 Some((key, _)) if self.is_null(key) => {
-                    return Err(format!("the key of a header cannot be null: '{shown}' on line number {number}"));
+                    return Err(format!("a header key cannot be null: '{shown}' on line number {number}"));
                 }
                 Some((key, value)) => {
                     let value = (!self.is_null(value)).then(|| value.to_vec());

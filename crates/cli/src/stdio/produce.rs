@@ -23,11 +23,11 @@ pub(super) const PROGRESS: u64 = 10_000;
 /// Names of codecs.
 pub(crate) const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 
-/// Write records to a topic: each line of standard input or of files is one.
+/// Produce records to a topic, one per line of standard input or of files.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   echo hello | vltava produce orders
-  vltava produce orders --key-separator : < lines-of-key-and-value
+  vltava produce orders --key-separator : < keys-and-values.txt
   vltava produce orders --key customer-7 --header trace=7f3a --partition 2 message.txt
   vltava produce orders --json-lines records.jsonl        lines such as {\"key\": \"k\", \"value\": \"v\", \"headers\": {\"a\": \"1\"}}
   vltava consume orders --json | vltava produce copy --json-lines
@@ -37,39 +37,40 @@ pub(crate) struct Produce {
     connect: Connect,
     /// The topic.
     topic: String,
-    /// Files in place of standard input.
+    /// Read these files instead of standard input.
     files: Vec<PathBuf>,
-    /// Each file is one record.
+    /// Send each file as one record.
     #[arg(long, requires = "files", conflicts_with_all = ["json_lines", "key_separator", "header_separator"])]
     whole_files: bool,
-    /// Lines are JSON: key, value, headers, partition, timestamp_ms; all may be left out. What `vltava consume --json` prints is such a line.
+    /// Parse each line as JSON with the optional fields key, value, headers, partition and timestamp_ms. `vltava
+    /// consume --json` prints this format.
     #[arg(long, conflicts_with_all = ["key_separator", "header_separator", "null"])]
     json_lines: bool,
-    /// Lines begin with a key, and this is behind it: \\t, or any text.
+    /// Each line starts with a key, followed by this separator: \\t, or any text.
     #[arg(long, value_name = "TEXT", value_parser = unescaped)]
     key_separator: Option<String>,
-    /// Lines begin with headers as name:value,name:value, and this is behind them.
+    /// Each line starts with headers as name:value,name:value, followed by this separator.
     #[arg(long, value_name = "TEXT", value_parser = unescaped)]
     header_separator: Option<String>,
-    /// Keys and values that are this text are null.
+    /// Send keys and values that equal this text as null.
     #[arg(long, value_name = "TEXT")]
     null: Option<String>,
-    /// The key of all records that have none of their own.
+    /// The key for records that do not have one.
     #[arg(long, value_name = "TEXT")]
     key: Option<String>,
-    /// A header of all records; may be given again.
+    /// Add this header to every record; may be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse::pair)]
     header: Vec<(String, String)>,
-    /// The partition of all records that name none.
+    /// The partition for records that do not specify one.
     #[arg(long, value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
-    /// The time of all records that have none.
+    /// The timestamp for records that do not have one.
     #[arg(long, value_name = "TIME", value_parser = parse::timestamp)]
     timestamp: Option<i64>,
-    /// How records are packed.
+    /// The compression codec.
     #[arg(long, value_name = "CODEC", value_parser = CODECS)]
     compression: Option<String>,
-    /// A setting of Kafka's producer; may be given again.
+    /// A producer property; may be repeated.
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = parse::pair)]
     set: Vec<(String, String)>,
 }

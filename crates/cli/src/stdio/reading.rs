@@ -121,13 +121,20 @@ pub(crate) async fn run(
                 Some(Ok(())) => uncommitted.clear(),
                 // Not tried again: it would take back what another member has committed since.
                 Some(Err(CommitError::Fenced(_))) => {
-                    terminal::warn("the group went on without this member: what was printed last will be read again");
+                    terminal::warn(
+                        "this consumer is no longer a member of the group: the last printed records will be read \
+                         again",
+                    );
                     uncommitted.clear();
                 }
                 // The next poll tells what is still this member's. That is committed then, and others print the rest again.
                 Some(Err(CommitError::Rebalancing)) => {}
                 Some(Err(error)) => break Err(error.into()),
-                None => break Err(Failure::new("what was printed last is not committed: the cluster did not answer")),
+                None => {
+                    break Err(Failure::new(
+                        "the offsets of the last printed records were not committed: the cluster did not respond",
+                    ));
+                }
             }
         }
         if result.is_err() {
@@ -144,7 +151,7 @@ pub(crate) async fn run(
             has_partitions = Instant::now();
         }
         if ends.at_present_end && has_partitions.elapsed() >= WITHOUT_PARTITIONS {
-            terminal::warn("the group has no partitions for this member: others read them");
+            terminal::warn("no partitions are assigned to this consumer: other members of the group have them");
             break Ok(());
         }
     };

@@ -93,5 +93,5 @@ impl Sending {
 }
 
 fn interrupted() -> Failure {
-    Failure::new("interrupted: the cluster has not answered to what was sent last, which may be written or not")
+    Failure::new("interrupted: the last records sent were not acknowledged, so they may or may not have been written")
 }

@@ -51,7 +51,7 @@ impl Template {
                         other => {
                             let other = other.map(String::from).unwrap_or_default();
                             return Err(format!(
-                                "'%{other}' means nothing: there are %t %p %o %T %k %s %h %K %S and %%"
+                                "unknown placeholder '%{other}': use one of %t %p %o %T %k %s %h %K %S %%"
                             ));
                         }
                     };
@@ -107,11 +107,11 @@ fn escaped(rest: &mut std::str::Chars<'_>) -> Result<u8, String> {
         Some('\\') => Ok(b'\\'),
         Some('x') => {
             let digits: String = rest.by_ref().take(2).collect();
-            u8::from_str_radix(&digits, 16).map_err(|_| format!("'\\x{digits}': two hexadecimal digits are expected"))
+            u8::from_str_radix(&digits, 16).map_err(|_| format!("'\\x{digits}': expected two hexadecimal digits"))
         }
         other => {
             let other = other.map(String::from).unwrap_or_default();
-            Err(format!("'\\{other}' means nothing: there are \\n \\t \\r \\0 \\\\ and \\xHH"))
+            Err(format!("unknown escape '\\{other}': use one of \\n \\t \\r \\0 \\\\ \\xHH"))
         }
     }
 }

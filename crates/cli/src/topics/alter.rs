@@ -10,23 +10,25 @@ use crate::exit::Failure;
 use crate::output::Report;
 use crate::parse;
 
-/// Let a topic grow.
+/// Increase a topic's number of partitions.
 #[derive(Debug, Args)]
-#[command(after_help = "Records with keys go to other partitions afterwards. Topics never shrink.
+#[command(
+    after_help = "Adding partitions changes which partition a key maps to. The partition count cannot be reduced.
 
 Examples:
   vltava topics alter orders --partitions 12
-  vltava configs alter --topic orders --set retention.ms=86400000      for its settings")]
+  vltava configs alter --topic orders --set retention.ms=86400000      changes its configuration"
+)]
 pub(crate) struct Alter {
     /// Name of the topic.
     topic: String,
-    /// Number of partitions afterwards.
+    /// The new total number of partitions.
     #[arg(short, long, value_parser = clap::value_parser!(i32).range(1..))]
     partitions: i32,
-    /// The nodes of each new partition, the preferred leader first.
+    /// The broker ids of each new partition, the preferred leader first.
     #[arg(long, value_name = "NODE:NODE,…", value_parser = parse::assignment)]
     replica_assignment: Option<BTreeMap<i32, Vec<i32>>>,
-    /// Only ask the cluster whether it would do it.
+    /// Validate the request without applying it.
     #[arg(long)]
     validate_only: bool,
 }

@@ -17,27 +17,27 @@ use crate::parse;
 #[command(after_help = "Examples:
   vltava topics create orders
   vltava topics create orders payments --partitions 6 --config retention.ms=86400000
-  vltava topics create audit --replica-assignment 1:2,2:3       two partitions on nodes of your choice")]
+  vltava topics create audit --replica-assignment 1:2,2:3       two partitions on the given brokers")]
 pub(crate) struct Create {
     /// Names of the topics.
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Number of partitions; without it the broker's num.partitions.
+    /// Number of partitions [default: the broker's num.partitions].
     #[arg(short, long, value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// Replicas of each partition; without it the broker's default.replication.factor.
+    /// Replication factor [default: the broker's default.replication.factor].
     #[arg(short, long, value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
-    /// The nodes of each partition, the preferred leader first.
+    /// The broker ids of each partition, the preferred leader first.
     #[arg(long, value_name = "NODE:NODE,…", value_parser = parse::assignment, conflicts_with_all = ["partitions", "replication_factor"])]
     replica_assignment: Option<BTreeMap<i32, Vec<i32>>>,
-    /// A setting of the topic; may be given again.
+    /// A topic configuration override; may be repeated.
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = parse::pair)]
     config: Vec<(String, String)>,
-    /// A topic that is there already is fine.
+    /// Do not fail if the topic already exists.
     #[arg(long)]
     if_not_exists: bool,
-    /// Only ask the cluster whether it would do it.
+    /// Validate the request without applying it.
     #[arg(long)]
     validate_only: bool,
 }
@@ -74,7 +74,7 @@ impl Create {
                     }));
                 }
                 Err(error) if self.if_not_exists && error.code() == Some(ErrorCode::TopicAlreadyExists) => {
-                    report.line(format!("{name}: is there already"));
+                    report.line(format!("{name}: already exists"));
                     created.push(json!({ "name": name, "created": false }));
                 }
                 Err(error) => report.fail("topic", name, &error),
@@ -90,6 +90,6 @@ pub(crate) fn warn_of_unknown(key: &str) {
     if config::find(Scope::Topic, key).is_none()
         && let Some(nearest) = config::nearest(Scope::Topic, key)
     {
-        terminal::warn(&format!("topics have no setting {key}: was {nearest} meant?"));
+        terminal::warn(&format!("unknown topic configuration key {key}: did you mean {nearest}?"));
     }
 }

@@ -8,7 +8,7 @@ use vltava_client::Admin;
 use crate::exit::Failure;
 use crate::output::Report;
 
-/// Delete topics and everything in them.
+/// Delete topics and all their records.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava topics delete orders
@@ -17,7 +17,7 @@ pub(crate) struct Delete {
     /// Names of the topics.
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
-    /// A topic that is not there is fine.
+    /// Do not fail if the topic does not exist.
     #[arg(long)]
     if_exists: bool,
 }
@@ -32,7 +32,7 @@ impl Delete {
                     topics.push(json!({ "name": name, "deleted": true }));
                 }
                 Err(error) if self.if_exists && error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
-                    report.line(format!("{name}: was not there"));
+                    report.line(format!("{name}: does not exist"));
                     topics.push(json!({ "name": name, "deleted": false }));
                 }
                 Err(error) => report.fail("topic", name, &error),

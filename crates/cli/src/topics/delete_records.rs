@@ -16,10 +16,10 @@ use crate::parse;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava topics delete-records orders:0=1000 orders:1=1200
-  vltava topics delete-records orders:0=-1                    all that are there
-  vltava topics delete-records --file offsets.json            the file of kafka-delete-records")]
+  vltava topics delete-records orders:0=-1                    all records
+  vltava topics delete-records --file offsets.json            same format as kafka-delete-records")]
 pub(crate) struct DeleteRecords {
-    /// Partitions, each with the first offset that stays (-1: none stays).
+    /// Partitions, each with the first offset to keep (-1 deletes all records).
     #[arg(value_name = "TOPIC:PARTITION=OFFSET", value_parser = parse::partition_and_offset, required_unless_present = "file")]
     partitions: Vec<(TopicPartition, i64)>,
     /// Partitions and offsets as JSON: {"partitions": [{"topic": "orders", "partition": 0, "offset": 1000}], "version": 1}.
@@ -35,7 +35,7 @@ impl DeleteRecords {
         };
         let mut seen = std::collections::BTreeSet::new();
         if let Some((key, _)) = before.iter().find(|(key, _)| !seen.insert(key.clone())) {
-            return Err(Failure::usage(format!("{key} is named twice")));
+            return Err(Failure::usage(format!("{key} is listed twice")));
         }
         let mut report = Report::new();
         let mut table = Table::new(&["TOPIC", "PARTITION", "FIRST OFFSET"]);
@@ -57,9 +57,10 @@ impl DeleteRecords {
 
 /// Partitions and offsets in the form that Kafka's tool reads; each partition once.
 pub(crate) fn from_json(bytes: &[u8]) -> Result<Vec<(TopicPartition, i64)>, String> {
-    let document: Value = serde_json::from_slice(bytes).map_err(|error| format!("the file is not JSON: {error}"))?;
+    let document: Value =
+        serde_json::from_slice(bytes).map_err(|error| format!("the file is not valid JSON: {error}"))?;
     if let Some(version) = document.get("version").filter(|version| version.as_i64() != Some(1)) {
-        return Err(format!("version {version} is not supported: 1 is"));
+        return Err(format!("version {version} is not supported: use version 1"));
     }
     let entries = document.get("partitions").and_then(Value::as_array).ok_or("the list `partitions` is missing")?;
     let mut before: Vec<(TopicPartition, i64)> = Vec::new();
@@ -69,7 +70,7 @@ pub(crate) fn from_json(bytes: &[u8]) -> Result<Vec<(TopicPartition, i64)>, Stri
             let partition = i32::try_from(entry.get("partition")?.as_i64()?).ok()?;
             Some((TopicPartition::new(topic, partition), entry.get("offset")?.as_i64()?))
         };
-        let (key, offset) = read().ok_or_else(|| format!("{entry}: topic, partition and offset are expected"))?;
+        let (key, offset) = read().ok_or_else(|| format!("{entry}: expected a topic, a partition and an offset"))?;
         if before.iter().any(|(known, _)| *known == key) {
             return Err(format!("Offset json file contains duplicate topic partitions: {key}"));
         }

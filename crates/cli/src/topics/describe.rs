@@ -14,29 +14,29 @@ use super::named_or_all;
 use crate::exit::Failure;
 use crate::output::{Report, Table, dash, list};
 
-/// Describe topics: partitions, leaders, replicas, settings.
+/// Describe topics: partitions, leaders, replicas and configuration.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava topics describe orders
-  vltava topics describe --under-replicated          of all topics, the partitions that lack a replica
+  vltava topics describe --under-replicated          under-replicated partitions of all topics
   vltava topics describe orders --json")]
 pub(crate) struct Describe {
-    /// Names of topics; without any all but the cluster's own.
+    /// Topic names [default: all topics except internal topics].
     #[arg(value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Also the cluster's own topics.
+    /// Include internal topics.
     #[arg(long)]
     internal: bool,
-    /// Only partitions that lack a replica in sync.
+    /// Only under-replicated partitions.
     #[arg(long)]
     under_replicated: bool,
     /// Only partitions without a leader.
     #[arg(long)]
     unavailable: bool,
-    /// Only partitions with fewer replicas in sync than min.insync.replicas.
+    /// Only partitions whose ISR is smaller than min.insync.replicas.
     #[arg(long)]
     under_min_isr: bool,
-    /// Only partitions with just min.insync.replicas in sync.
+    /// Only partitions whose ISR size equals min.insync.replicas.
     #[arg(long)]
     at_min_isr: bool,
 }
@@ -170,7 +170,7 @@ impl Describe {
             }
         }
         if unwell.asked() && topics.is_empty() {
-            report.line("no such partitions");
+            report.line("no matching partitions");
         }
         report.set("topics", Value::Array(topics));
         Ok(report)

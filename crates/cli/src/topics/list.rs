@@ -13,7 +13,7 @@ use crate::output::Report;
   vltava topics list
   vltava topics list --exclude-internal --json")]
 pub(crate) struct List {
-    /// Leave out the cluster's own topics.
+    /// Exclude internal topics.
     #[arg(long)]
     exclude_internal: bool,
 }

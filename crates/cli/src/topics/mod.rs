@@ -16,7 +16,7 @@ use vltava_client::Admin;
 use crate::connect::Connect;
 use crate::exit::Failure;
 
-/// Topics: create, list, describe, alter, delete; what is in them.
+/// Create, list, describe, alter and delete topics; show offsets and delete records.
 #[derive(Debug, Args)]
 pub(crate) struct Topics {
     #[command(flatten)]

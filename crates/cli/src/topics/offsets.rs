@@ -10,20 +10,20 @@ use crate::exit::Failure;
 use crate::output::{Report, Table, dash, time};
 use crate::parse;
 
-/// Offsets of partitions: first, last, or by time.
+/// Show partition offsets: earliest, latest or by timestamp.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava topics offsets orders                              first and next offset of each partition
   vltava topics offsets orders:0,1 --at max-timestamp
   vltava topics offsets orders --at 2026-01-31T12:00:00     the first record at or after this time")]
 pub(crate) struct Offsets {
-    /// Topics, or partitions of them; without any all topics but the cluster's own.
+    /// Topics, each with an optional list of partitions [default: all topics except internal topics].
     #[arg(value_name = "TOPIC[:PARTITION,…]", value_parser = parse::topic_and_partitions)]
     topics: Vec<(String, Option<Vec<i32>>)>,
     /// Which offset: earliest, latest, max-timestamp, earliest-local, latest-tiered, earliest-pending-upload, or a time.
     #[arg(long, value_name = "POINT", value_parser = parse::offset_spec)]
     at: Option<OffsetSpec>,
-    /// Only what transactions have committed.
+    /// Use the read_committed isolation level.
     #[arg(long)]
     committed: bool,
 }

@@ -207,7 +207,7 @@ async fn alter_credentials(admin: &Admin, user: &str, changes: &Changes) -> Resu
 /// `iterations=8192,password=…`; without the first part the fewest rounds. No message repeats the password.
 fn credential(mechanism: ScramMechanism, text: &str) -> Result<(u32, Secret), String> {
     let name = mechanism.name();
-    let wrong = || format!("Invalid credential property {name}: iterations=NUMBER,password=PASSWORD is expected");
+    let wrong = || format!("Invalid credential property {name}: expected iterations=NUMBER,password=PASSWORD");
     let text = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
     let (iterations, rest) = match text.strip_prefix("iterations=") {
         Some(rest) => rest.split_once(',').ok_or_else(wrong)?,

@@ -70,9 +70,7 @@ pub(super) async fn reset(tool: &ConsumerGroups, admin: &Admin, printed: &mut Pr
         plans.push((group, keys.into_iter().map(|key| (key.clone(), planned[&key])).collect()));
     }
     if !tool.execute && !tool.dry_run {
-        printed.error(
-            "Nothing was changed: --execute sets these offsets, and --dry-run says that they shall only be shown.",
-        );
+        printed.error("Nothing was changed: use --execute to apply these offsets, or --dry-run to only show them.");
     }
     match tool.export {
         true => export(&plans, tool.group.len() == 1, printed),
@@ -88,7 +86,7 @@ async fn targets(tool: &ConsumerGroups, admin: &Admin, group: &str, printed: &mu
         let rows = csv::offsets(&bytes).map_err(Trouble::Call)?.into_iter();
         if tool.group.len() != 1 && rows.as_slice().iter().any(|(of, ..)| of.is_none()) {
             return Err(Trouble::Call(
-                "with several groups each line names its group: GROUP,TOPIC,PARTITION,OFFSET".to_owned(),
+                "with several groups, each line must include the group: GROUP,TOPIC,PARTITION,OFFSET".to_owned(),
             ));
         }
         let rows = rows.filter(|(of, ..)| of.as_ref().is_none_or(|of| of == group));

@@ -47,7 +47,7 @@ pub(super) async fn run(
         plan.iter().find(|(key, nodes)| tool.disallow_replication_factor_change && current[key].len() != nodes.len())
     {
         return Err(Failure::new(format!(
-            "Error reassigning partition(s):\n{key}: the number of replicas would change"
+            "Error reassigning partition(s):\n{key}: the replication factor would change"
         )));
     }
     printed.line(format!(
