@@ -8,7 +8,7 @@ from subprocess import DEVNULL, PIPE, Popen
 
 from login import PATIENCE, Refused, play
 
-REFUSALS = {"the authentication at": "authentication", "the TLS handshake with": "tls"}
+REFUSALS = {"authentication with": "authentication", "the TLS handshake with": "tls"}
 
 
 class Client:

@@ -17,7 +17,7 @@ pub struct RecordError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
     /// The bytes end before the batch does.
-    #[error("the batch is cut off: {needed} bytes are needed, {available} are there")]
+    #[error("the batch is truncated: {needed} bytes are needed, {available} are available")]
     Incomplete {
         /// Bytes of the whole batch (or of its header, where not even that is there).
         needed: usize,
@@ -25,10 +25,10 @@ pub enum BatchError {
         available: usize,
     },
     /// A length that no batch can have.
-    #[error("the batch length {0} is impossible")]
+    #[error("the batch length {0} is invalid")]
     Length(i32),
     /// A format that does not exist.
-    #[error("magic {0} is no record format")]
+    #[error("magic {0} is not a known record format")]
     Magic(i8),
     /// Message sets of the formats 0 and 1.
     #[error("record format {0} is not supported, record batches must have magic 2")]
@@ -42,10 +42,10 @@ pub enum BatchError {
         computed: u32,
     },
     /// A produce request without a batch for the partition.
-    #[error("there must be exactly one record batch per partition, there is none")]
+    #[error("there must be exactly one record batch per partition, but there is none")]
     NoBatch,
     /// A produce request with several batches for one partition.
-    #[error("there must be exactly one record batch per partition, there are more")]
+    #[error("there must be exactly one record batch per partition, but there are more")]
     ManyBatches,
     /// Larger than `max.message.bytes`.
     #[error("the batch has {size} bytes, at most {limit} are allowed")]
@@ -56,13 +56,13 @@ pub enum BatchError {
         limit: usize,
     },
     /// The records unpack to more than a sane batch does.
-    #[error("the records of the batch unpack to more than {limit} bytes")]
+    #[error("the records of the batch decompress to more than {limit} bytes")]
     UnpacksTooLarge {
         /// The limit that was passed.
         limit: u64,
     },
     /// Compression 5, 6 or 7.
-    #[error("compression type {0} does not exist")]
+    #[error("compression type {0} is unknown")]
     UnknownCodec(u8),
     /// zstd from a client that speaks a Produce version before 7.
     #[error("this version of Produce is not allowed to use zstd")]
@@ -87,7 +87,7 @@ pub enum BatchError {
     #[error("the base offset of a produced batch must be 0, it is {0}")]
     BaseOffset(i64),
     /// Count and offsets of a batch do not fit each other.
-    #[error("the batch says it has {count} records, its last offset delta is {last_offset_delta}")]
+    #[error("the batch declares {count} records, but its last offset delta is {last_offset_delta}")]
     Count {
         /// Records that the header announces.
         count: i32,
@@ -119,7 +119,7 @@ pub enum BatchError {
         reason: &'static str,
     },
     /// Records that parse and may not be appended.
-    #[error("{} of the batch's records are refused, the first: {}", .errors.len(), .errors.first().map_or("", |e| e.message.as_str()))]
+    #[error("{} of the batch's records are rejected, the first: {}", .errors.len(), .errors.first().map_or("", |e| e.message.as_str()))]
     Records {
         /// The records and the reasons, the first ones where there are very many.
         errors: Vec<RecordError>,
@@ -132,7 +132,7 @@ pub enum BatchError {
     #[error("the control record is invalid: {0}")]
     Control(&'static str),
     /// The builder was given more than a batch can hold.
-    #[error("a batch holds at most {} bytes and one record more than 0", i32::MAX)]
+    #[error("a batch must have at most {} bytes and at least one record", i32::MAX)]
     Build,
 }
 

@@ -37,19 +37,19 @@ impl<'a> RecordView<'a> {
     #[inline(always)]
     pub(crate) fn parse(body: &'a [u8]) -> Result<RecordView<'a>, &'static str> {
         let mut rest = body.get(1..).ok_or("it has no attributes")?;
-        let timestamp_delta = take_varlong(&mut rest).ok_or("the timestamp is no number")?;
-        let offset_delta = take_varint(&mut rest).ok_or("the offset is no number")?;
+        let timestamp_delta = take_varlong(&mut rest).ok_or("the timestamp is not a valid varint")?;
+        let offset_delta = take_varint(&mut rest).ok_or("the offset is not a valid varint")?;
         let key = take_bytes(&mut rest).ok_or("the key's length is wrong")?;
         let value = take_bytes(&mut rest).ok_or("the value's length is wrong")?;
-        let header_count = take_varint(&mut rest).ok_or("the number of headers is no number")?;
+        let header_count = take_varint(&mut rest).ok_or("the header count is not a valid varint")?;
         // A header has two bytes at least: this keeps hostile counts away from the loop.
         if header_count < 0 || header_count as usize > rest.len() / 2 {
-            return Err("the number of headers is wrong");
+            return Err("the header count is invalid");
         }
         let headers = rest;
         for _ in 0..header_count {
-            take_bytes(&mut rest).flatten().ok_or("a header's key is wrong")?;
-            take_bytes(&mut rest).ok_or("a header's value is wrong")?;
+            take_bytes(&mut rest).flatten().ok_or("a header key is invalid")?;
+            take_bytes(&mut rest).ok_or("a header value is invalid")?;
         }
         if !rest.is_empty() {
             return Err("its length is larger than its fields");
@@ -108,7 +108,10 @@ pub fn walk_records(
         }
     }
     if frames.next(batch.count())?.is_some() {
-        return Err(BatchError::Record { index: batch.count(), reason: "there are more records than the batch says" });
+        return Err(BatchError::Record {
+            index: batch.count(),
+            reason: "there are more records than the batch declares",
+        });
     }
     Ok(())
 }
@@ -117,10 +120,10 @@ pub fn walk_records(
 pub fn first_record<'a>(header: &Header, body: &'a [u8]) -> Result<RecordView<'a>, BatchError> {
     let invalid = |reason| BatchError::Record { index: 0, reason };
     if header.codec() != Ok(Codec::None) {
-        return Err(invalid("control batches are not compressed"));
+        return Err(invalid("control batches must not be compressed"));
     }
     let mut rest = body;
-    let length = take_varint(&mut rest).ok_or_else(|| invalid("its length is no number"))?;
+    let length = take_varint(&mut rest).ok_or_else(|| invalid("its length is not a valid varint"))?;
     let record = usize::try_from(length).ok().and_then(|length| rest.get(..length));
     RecordView::parse(record.ok_or_else(|| invalid("its length is wrong"))?).map_err(invalid)
 }
@@ -161,7 +164,7 @@ impl<'a> Frames<'a> {
                     return Ok(None);
                 }
                 let before = rest.len();
-                let length = take_varint(rest).ok_or_else(|| invalid("its length is no number"))?;
+                let length = take_varint(rest).ok_or_else(|| invalid("its length is not a valid varint"))?;
                 let (body, after) = usize::try_from(length)
                     .ok()
                     .and_then(|length| rest.split_at_checked(length))
@@ -176,7 +179,7 @@ impl<'a> Frames<'a> {
                 }
                 let mut rest = &buffer[*start..*end];
                 let before = rest.len();
-                let length = take_varint(&mut rest).ok_or_else(|| invalid("its length is no number"))?;
+                let length = take_varint(&mut rest).ok_or_else(|| invalid("its length is not a valid varint"))?;
                 let length = usize::try_from(length).map_err(|_| invalid("its length is wrong"))?;
                 let size = before - rest.len() + length;
                 fill(unpacker, buffer, start, end, size)?;

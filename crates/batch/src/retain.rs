@@ -29,9 +29,9 @@ impl<'a> KeyedRecord<'a> {
     #[inline(always)]
     fn parse(header: &Header, body: &'a [u8]) -> Result<KeyedRecord<'a>, &'static str> {
         let mut rest = body.get(1..).ok_or("it has no attributes")?;
-        let timestamp_delta = take_varlong(&mut rest).ok_or("the timestamp is no number")?;
-        let offset_delta = take_varint(&mut rest).ok_or("the offset is no number")?;
-        let length = take_varint(&mut rest).ok_or("the key's length is no number")?;
+        let timestamp_delta = take_varlong(&mut rest).ok_or("the timestamp is not a valid varint")?;
+        let offset_delta = take_varint(&mut rest).ok_or("the offset is not a valid varint")?;
+        let length = take_varint(&mut rest).ok_or("the key's length is not a valid varint")?;
         let key = match length {
             -1 => None,
             _ => {
@@ -41,7 +41,7 @@ impl<'a> KeyedRecord<'a> {
                 Some(key)
             }
         };
-        let has_value = take_varint(&mut rest).ok_or("the value's length is no number")? >= 0;
+        let has_value = take_varint(&mut rest).ok_or("the value's length is not a valid varint")? >= 0;
         let offset = header.base_offset().saturating_add(i64::from(offset_delta));
         Ok(KeyedRecord { offset, key, has_value, timestamp_delta })
     }
@@ -83,7 +83,7 @@ pub fn walk_keys(
     for index in 0..header.count() {
         let invalid = |reason| BatchError::Record { index, reason };
         let start = rest;
-        let length = take_varint(&mut rest).ok_or_else(|| invalid("its length is no number"))?;
+        let length = take_varint(&mut rest).ok_or_else(|| invalid("its length is not a valid varint"))?;
         let length = usize::try_from(length).map_err(|_| invalid("its length is wrong"))?;
         let (body, after) = rest.split_at_checked(length).ok_or_else(|| invalid("its length is wrong"))?;
         rest = after;
@@ -91,7 +91,10 @@ pub fn walk_keys(
         visit(KeyedRecord::parse(header, body).map_err(invalid)?, encoding);
     }
     if !rest.is_empty() {
-        return Err(BatchError::Record { index: header.count(), reason: "there are more records than the batch says" });
+        return Err(BatchError::Record {
+            index: header.count(),
+            reason: "there are more records than the batch declares",
+        });
     }
     Ok(())
 }

@@ -258,7 +258,7 @@ fn refuse(
             )));
         }
     } else if header.timestamp_type() == TimestampType::LogAppendTime {
-        return Some(Refusal::Timestamp("type LogAppendTime is not for producers to set".to_owned()));
+        return Some(Refusal::Timestamp("type LogAppendTime must not be set by producers".to_owned()));
     }
     None
 }

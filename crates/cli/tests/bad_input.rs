@@ -233,7 +233,7 @@ fn values_may_stand_elsewhere_and_are_not_shown() {
     refused(&run(&format, "3"), &["broker.rack", "${dir:.:rack}", "cannot read"]);
     std::fs::write(directory.path().join("rack"), "r1\n").expect("a file can be written");
     let wrong = run(&format, "hidden-value");
-    refused(&wrong, &["num.partitions", "a whole number"]);
+    refused(&wrong, &["num.partitions", "a 32-bit integer"]);
     assert!(!String::from_utf8_lossy(&wrong.stderr).contains("hidden-value"));
     assert!(run(&format, "3").status.success());
     let ready = run(&["serve", "server.properties", "--check"], "3");

@@ -103,9 +103,9 @@ async fn whatever_is_no_request_is_worth_one_line() {
     let request = [0, 0, 0, 14, 0, 3, 0, 1, 0, 0, 0, 1, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff];
     let cases: [(&[u8], usize, &str); 4] = [
         (&i32::MAX.to_be_bytes(), 0, "2147483647 bytes"),
-        (b"GET / HTTP/1.1\r\n\r\n", 0, "does not speak the protocol"),
-        (&[&request[..], b"garbage"].concat(), 1, "does not speak the protocol"),
-        (&request[..10], 0, "in the middle of a frame"),
+        (b"GET / HTTP/1.1\r\n\r\n", 0, "does not use the Kafka protocol"),
+        (&[&request[..], b"garbage"].concat(), 1, "does not use the Kafka protocol"),
+        (&request[..10], 0, "in the middle of a request"),
     ];
     for (count, (sent, answers, reason)) in cases.into_iter().enumerate() {
         let mut client = Client::connect(process.address()).await;

@@ -20,13 +20,13 @@ pub(crate) fn check(settings: &Settings, errors: &mut Vec<ConfigError>) {
 fn check_node(settings: &Settings, errors: &mut Vec<ConfigError>) {
     let roles = settings.get_list("process.roles");
     if roles.is_empty() || (roles.len() > 1 && roles.iter().all(|role| *role == roles[0])) || roles.len() > 2 {
-        let reason = "name `broker`, `controller` or both, each once";
+        let reason = "specify `broker`, `controller` or both, without duplicates";
         errors.push(ConfigError::conflict("process.roles", roles.join(","), reason));
     }
     if let Some(older) = settings.explicit("broker.id")
         && settings.get_int("broker.id") != settings.node_id()
     {
-        let reason = format!("node.id is {}; the two must be equal, or only node.id set", settings.node_id());
+        let reason = format!("node.id is {}; set both to the same value, or set only node.id", settings.node_id());
         errors.push(ConfigError::conflict("broker.id", older, reason));
     }
 }
@@ -40,22 +40,22 @@ fn check_quorum(settings: &Settings, errors: &mut Vec<ConfigError>) {
     ids.sort_unstable();
     ids.dedup();
     if ids.len() < voters.len() {
-        errors.push(ConfigError::conflict(key, text.as_str(), "an id stands in it twice"));
+        errors.push(ConfigError::conflict(key, text.as_str(), "it contains a duplicate id"));
     }
     if voters.is_empty() {
         let bootstrap = settings.get_list("controller.quorum.bootstrap.servers");
         if !settings.is_controller() && bootstrap.is_empty() {
-            let remedy = "a node that is no controller must be told where the controllers are".to_owned();
+            let remedy = "a node without the controller role needs the addresses of the controllers".to_owned();
             errors.push(ConfigError::Missing { key: "controller.quorum.bootstrap.servers", remedy });
         }
         return;
     }
     if settings.is_controller() && !ids.contains(&node_id) {
-        let reason = format!("this node is a controller and its id {node_id} is not in it");
+        let reason = format!("this node is a controller, but its id {node_id} is not in the list");
         errors.push(ConfigError::conflict(key, text.as_str(), reason));
     }
     if !settings.is_controller() && ids.contains(&node_id) {
-        let reason = format!("this node is no controller and its id {node_id} is in it");
+        let reason = format!("this node is not a controller, but its id {node_id} is in the list");
         errors.push(ConfigError::conflict(key, text.as_str(), reason));
     }
 }
@@ -65,14 +65,14 @@ fn check_directories(settings: &Settings, errors: &mut Vec<ConfigError>) {
     let directories = settings.log_dirs();
     let text = directories.join(",");
     if directories.iter().any(String::is_empty) || directories.is_empty() {
-        errors.push(ConfigError::conflict(key, text.as_str(), "a directory needs a name"));
+        errors.push(ConfigError::conflict(key, text.as_str(), "a directory name must not be empty"));
     }
     let twice = |(index, directory): (usize, &String)| directories[..index].contains(directory);
     if directories.iter().enumerate().any(twice) {
-        errors.push(ConfigError::conflict(key, text.as_str(), "each directory may stand in it once"));
+        errors.push(ConfigError::conflict(key, text.as_str(), "it contains a duplicate directory"));
     }
     if settings.retention_ms() == 0 {
-        let reason = "records are kept for at least 1 ms, or with -1 forever";
+        let reason = "the retention time must be at least 1 ms, or -1 for no limit";
         errors.push(ConfigError::conflict("log.retention.ms", "0", reason));
     }
 }
@@ -81,12 +81,12 @@ fn check_limits(settings: &Settings, errors: &mut Vec<ConfigError>) {
     let queued = settings.get_long("queued.max.request.bytes");
     let request = settings.get_long("socket.request.max.bytes");
     if queued > 0 && queued < request {
-        let reason = format!("one request may have {request} bytes (socket.request.max.bytes)");
+        let reason = format!("it is less than the maximum request size of {request} bytes (socket.request.max.bytes)");
         errors.push(ConfigError::conflict("queued.max.request.bytes", queued.to_string(), reason));
     }
     let memory = settings.get_long("vltava.request.memory.bytes");
     if memory < request && settings.explicit("vltava.request.memory.bytes").is_some() {
-        let reason = format!("one request may have {request} bytes (socket.request.max.bytes)");
+        let reason = format!("it is less than the maximum request size of {request} bytes (socket.request.max.bytes)");
         errors.push(ConfigError::conflict("vltava.request.memory.bytes", memory.to_string(), reason));
     }
     let overrides = settings.get_str("max.connections.per.ip.overrides");
@@ -103,7 +103,7 @@ fn check_limits(settings: &Settings, errors: &mut Vec<ConfigError>) {
         }
     }
     if settings.get_int("max.connections.per.ip") == 0 && overrides.is_empty() {
-        let reason = "0 turns every address away unless max.connections.per.ip.overrides lets some in";
+        let reason = "0 rejects all connections unless max.connections.per.ip.overrides allows some addresses";
         errors.push(ConfigError::conflict("max.connections.per.ip", "0", reason));
     }
 }
@@ -112,7 +112,8 @@ fn check_replication(settings: &Settings, errors: &mut Vec<ConfigError>) {
     let wait = settings.get_int("replica.fetch.wait.max.ms");
     let lag = settings.get_long("replica.lag.time.max.ms");
     if i64::from(wait) > lag {
-        let reason = format!("a follower waiting that long would be out of sync after {lag} (replica.lag.time.max.ms)");
+        let reason =
+            format!("a follower that waits this long would drop out of the ISR after {lag} (replica.lag.time.max.ms)");
         errors.push(ConfigError::conflict("replica.fetch.wait.max.ms", wait.to_string(), reason));
     }
 }
@@ -121,7 +122,7 @@ fn check_groups(settings: &Settings, errors: &mut Vec<ConfigError>) {
     let key = "group.coordinator.rebalance.protocols";
     let protocols = settings.get_list(key);
     if !protocols.iter().any(|protocol| protocol == "classic") {
-        errors.push(ConfigError::conflict(key, protocols.join(","), "`classic` cannot be left out"));
+        errors.push(ConfigError::conflict(key, protocols.join(","), "it must include `classic`"));
     }
     let bounds = [
         (
@@ -138,14 +139,14 @@ fn check_groups(settings: &Settings, errors: &mut Vec<ConfigError>) {
     for (key, least, most) in bounds {
         let value = settings.get_int(key);
         if value < settings.get_int(least) || value > settings.get_int(most) {
-            let reason = format!("it is not between {least} and {most}");
+            let reason = format!("it must be between {least} and {most}");
             errors.push(ConfigError::conflict(key, value.to_string(), reason));
         }
     }
     let heartbeat = settings.get_int("group.consumer.heartbeat.interval.ms");
     if heartbeat >= settings.get_int("group.consumer.session.timeout.ms") {
         let key = "group.consumer.heartbeat.interval.ms";
-        let reason = "it is not less than group.consumer.session.timeout.ms";
+        let reason = "it must be less than group.consumer.session.timeout.ms";
         errors.push(ConfigError::conflict(key, heartbeat.to_string(), reason));
     }
 }

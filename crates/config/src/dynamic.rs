@@ -27,15 +27,15 @@ pub fn validate_broker_change(name: &str, value: &str, for_all_brokers: bool) ->
     let key = row(Scope::Broker, name)?;
     let not_dynamic = |reason| Err(ConfigError::NotDynamic { key: name.to_owned(), reason });
     match key.update {
-        Update::ReadOnly => return not_dynamic("it takes a change of the file and a restart"),
-        Update::PerBroker if for_all_brokers => return not_dynamic("it is set for each broker by itself"),
+        Update::ReadOnly => return not_dynamic("it is read-only; change the configuration file and restart the node"),
+        Update::PerBroker if for_all_brokers => return not_dynamic("it can only be set per broker"),
         _ if for_all_brokers && key.name != name => {
-            return not_dynamic("with a listener's prefix it is set for each broker by itself");
+            return not_dynamic("with a listener prefix it can only be set per broker");
         }
         Update::PerBroker | Update::ClusterWide | Update::PerResource => {}
     }
     if names_code(key, value) {
-        return not_dynamic("it names a Java class, and none can be run");
+        return not_dynamic("it names a Java class, and Vltava cannot load Java classes");
     }
     validate(Scope::Broker, name, value)
 }
@@ -70,16 +70,16 @@ pub fn validate_group(
         let Some(value) = overrides.get(name).and_then(|value| value.trim().parse::<i64>().ok()) else { continue };
         let bound = |key: &str| broker_value(key).and_then(|value| value.trim().parse::<i64>().ok());
         if bound(least).is_some_and(|least| value < least) {
-            return Err(ConfigError::conflict(name, value.to_string(), format!("it is less than {least}")));
+            return Err(ConfigError::conflict(name, value.to_string(), format!("it must be at least {least}")));
         }
         if bound(most).is_some_and(|most| value > most) {
-            return Err(ConfigError::conflict(name, value.to_string(), format!("it is more than {most}")));
+            return Err(ConfigError::conflict(name, value.to_string(), format!("it must be at most {most}")));
         }
     }
     let options = GroupOptions::resolve(overrides, broker_value);
     if options.consumer_heartbeat_interval_ms >= options.consumer_session_timeout_ms {
         let (name, value) = ("consumer.heartbeat.interval.ms", options.consumer_heartbeat_interval_ms);
-        return Err(ConfigError::conflict(name, value.to_string(), "it is not less than consumer.session.timeout.ms"));
+        return Err(ConfigError::conflict(name, value.to_string(), "it must be less than consumer.session.timeout.ms"));
     }
     Ok(())
 }
@@ -95,11 +95,11 @@ pub fn validate_topic(
     let set = |name: &str| overrides.get(name).map(String::as_str).unwrap_or_default();
     let options = TopicOptions::resolve(overrides, broker_value);
     if options.min_compaction_lag_ms > options.max_compaction_lag_ms {
-        let reason = format!("max.compaction.lag.ms is {}, which is less", options.max_compaction_lag_ms);
+        let reason = format!("it must not exceed max.compaction.lag.ms, which is {}", options.max_compaction_lag_ms);
         return Err(ConfigError::conflict("min.compaction.lag.ms", options.min_compaction_lag_ms.to_string(), reason));
     }
     if options.remote_storage_enable && options.cleanup_policy.compact {
-        let reason = "a compacted topic cannot keep segments in remote storage";
+        let reason = "a compacted topic cannot use remote storage";
         return Err(ConfigError::conflict("remote.storage.enable", set("remote.storage.enable"), reason));
     }
     check_local(
@@ -126,7 +126,7 @@ fn check_local(name: &str, local: i64, total_name: &str, total: i64, remote: boo
         (local, total) => total != -1 && local > total,
     };
     if remote && too_much {
-        let reason = format!("{total_name} is {total}, and what is kept on local disk is a part of that");
+        let reason = format!("local retention must not exceed {total_name}, which is {total}");
         return Err(ConfigError::conflict(name, local.to_string(), reason));
     }
     Ok(())

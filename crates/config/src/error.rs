@@ -19,7 +19,7 @@ pub enum ConfigError {
         allowed: String,
     },
     /// The value contradicts another key.
-    #[error("{key}: `{value}` does not fit: {reason}")]
+    #[error("{key}: `{value}` is invalid: {reason}")]
     Conflict {
         /// The key.
         key: String,
@@ -47,7 +47,7 @@ pub enum ConfigError {
         reason: String,
     },
     /// No key has this name.
-    #[error("{key} is no configuration key{}", did_you_mean(.nearest))]
+    #[error("{key} is not a known configuration key{}", did_you_mean(.nearest))]
     Unknown {
         /// The name.
         key: String,
@@ -55,7 +55,7 @@ pub enum ConfigError {
         nearest: Option<&'static str>,
     },
     /// The key cannot change at run time, or not for all brokers at once.
-    #[error("{key} cannot be changed like this: {reason}")]
+    #[error("{key} cannot be updated dynamically: {reason}")]
     NotDynamic {
         /// The key.
         key: String,
@@ -190,24 +190,24 @@ impl fmt::Display for Warning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Warning::Unknown { key, nearest } => {
-                write!(f, "{key} is no configuration key and is passed over{}", did_you_mean(nearest))
+                write!(f, "{key} is not a known configuration key and is ignored{}", did_you_mean(nearest))
             }
-            Warning::NotYet { key, reason } => write!(f, "{key} is set but does nothing yet: {reason}"),
-            Warning::Inert { key, reason } => write!(f, "{key} is set but has no effect here: {reason}"),
+            Warning::NotYet { key, reason } => write!(f, "{key} is set but has no effect yet: {reason}"),
+            Warning::Inert { key, reason } => write!(f, "{key} is set but has no effect in Vltava: {reason}"),
             Warning::Duplicate { key, file, line } => {
-                write!(f, "{file}:{line}: {key} is set more than once; this last one counts")
+                write!(f, "{file}:{line}: {key} is set more than once; the last value is used")
             }
             Warning::Stray { file, line } => {
-                write!(f, "{file}:{line}: this line sets nothing and is passed over; should the one before end in \\?")
+                write!(f, "{file}:{line}: this line sets no key and is ignored; should the previous line end in \\?")
             }
             Warning::HeldToShare { key, most } => {
-                write!(f, "{key} is held to {most}, its share of the node's memory; raise vltava.memory.bytes for more")
-            }
-            Warning::NoProvider { key, variable } => {
                 write!(
                     f,
-                    "{key}: {variable} is taken as it is written, since config.providers does not name who knows it"
+                    "{key} is capped at {most}, its fraction of the node's memory limit; raise vltava.memory.bytes to allow more"
                 )
+            }
+            Warning::NoProvider { key, variable } => {
+                write!(f, "{key}: {variable} is used literally because its provider is not listed in config.providers")
             }
         }
     }
@@ -239,6 +239,6 @@ mod tests {
     #[test]
     fn unknown_names_come_with_the_nearest_key() {
         let error = ConfigError::unknown(Scope::Topic, "retension.ms");
-        assert_eq!(error.to_string(), "retension.ms is no configuration key; did you mean retention.ms?");
+        assert_eq!(error.to_string(), "retension.ms is not a known configuration key; did you mean retention.ms?");
     }
 }

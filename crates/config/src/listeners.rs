@@ -163,7 +163,7 @@ fn protocols(
         let (name, protocol) = item.split_once(':').ok_or_else(invalid)?;
         let protocol = SecurityProtocol::parse(protocol).ok_or_else(invalid)?;
         if protocols.insert(name.trim().to_uppercase(), protocol).is_some() {
-            return Err(ConfigError::conflict(key, item.as_str(), "this listener name stands in it twice"));
+            return Err(ConfigError::conflict(key, item.as_str(), "it contains a duplicate listener name"));
         }
     }
     if !texts.protocol_map_is_set {
@@ -184,7 +184,7 @@ fn parse(
     for item in list(text) {
         match parse_one(key, &item, protocols) {
             Ok(listener) if listeners.iter().any(|earlier| earlier.name == listener.name) => {
-                errors.push(ConfigError::conflict(key, item, "each listener needs a name of its own"));
+                errors.push(ConfigError::conflict(key, item, "each listener must have a unique name"));
             }
             Ok(listener) => listeners.push(listener),
             Err(error) => errors.push(error),
@@ -203,7 +203,8 @@ fn parse_one(key: &str, item: &str, protocols: &BTreeMap<String, SecurityProtoco
         return Err(ConfigError::Invalid { key: key.to_owned(), value: item.to_owned(), allowed });
     };
     let Some(security_protocol) = protocols.get(&name).copied() else {
-        let reason = format!("{name} is no security protocol; add {name}:PLAINTEXT to listener.security.protocol.map");
+        let reason =
+            format!("{name} is not a security protocol; add {name}:PLAINTEXT to listener.security.protocol.map");
         return Err(ConfigError::conflict(key, item, reason));
     };
     Ok(Listener { name, security_protocol, host, port })
@@ -233,7 +234,7 @@ fn inter_broker_name(texts: &ListenerTexts<'_>) -> Result<String, ConfigError> {
         (Some(name), Some(_)) => Err(ConfigError::conflict(
             "inter.broker.listener.name",
             name,
-            "security.inter.broker.protocol is set too; remove one of the two",
+            "security.inter.broker.protocol is also set; remove one of the two",
         )),
         (Some(name), None) => Ok(name.to_uppercase()),
         (None, protocol) => Ok(protocol.unwrap_or("PLAINTEXT").to_uppercase()),
@@ -243,7 +244,7 @@ fn inter_broker_name(texts: &ListenerTexts<'_>) -> Result<String, ConfigError> {
 /// One port is one listener, except that an IPv4 and an IPv6 address may share it.
 fn check_bound(listeners: &Listeners, text: &str, errors: &mut Vec<ConfigError>) {
     if listeners.all.is_empty() {
-        errors.push(ConfigError::conflict("listeners", text, "at least one listener is needed"));
+        errors.push(ConfigError::conflict("listeners", text, "at least one listener is required"));
     }
     for (index, listener) in listeners.all.iter().enumerate() {
         let mut earlier = listeners.all[..index].iter().filter(|earlier| earlier.port == listener.port);
@@ -257,7 +258,7 @@ fn check_bound(listeners: &Listeners, text: &str, errors: &mut Vec<ConfigError>)
 fn check_roles(listeners: &Listeners, texts: &ListenerTexts<'_>, errors: &mut Vec<ConfigError>) {
     let names = texts.controller_names;
     if listeners.controller_names.is_empty() {
-        let remedy = "name the listener that serves controllers, for example CONTROLLER".to_owned();
+        let remedy = "set it to the name of the controller listener, for example CONTROLLER".to_owned();
         errors.push(ConfigError::Missing { key: "controller.listener.names", remedy });
         return;
     }
@@ -267,15 +268,15 @@ fn check_roles(listeners: &Listeners, texts: &ListenerTexts<'_>, errors: &mut Ve
         errors.push(ConfigError::conflict("controller.listener.names", names, reason));
     }
     if !texts.is_controller && bound {
-        let reason = "a node that is no controller must not have these names in listeners";
+        let reason = "a node without the controller role must not have these names in listeners";
         errors.push(ConfigError::conflict("controller.listener.names", names, reason));
     }
     if !texts.is_controller && !listeners.advertised_controllers.is_empty() {
-        let reason = "a node that is no controller must not advertise a listener of controllers";
+        let reason = "a node without the controller role must not advertise a controller listener";
         errors.push(ConfigError::conflict("advertised.listeners", texts.advertised.unwrap_or_default(), reason));
     }
     if texts.is_broker && listeners.is_controller(&listeners.inter_broker_name) {
-        let reason = "brokers cannot talk to each other over a listener of controllers";
+        let reason = "the inter-broker listener must not be a controller listener";
         errors.push(ConfigError::conflict("inter.broker.listener.name", listeners.inter_broker_name.as_str(), reason));
     }
 }
@@ -297,14 +298,15 @@ fn check_advertised(listeners: &Listeners, texts: &ListenerTexts<'_>, errors: &m
         }
         if told.host.parse::<IpAddr>().is_ok_and(|address| address.to_canonical().is_unspecified()) {
             let host = &told.host;
-            let reason =
-                format!("nobody can connect to {host}; set advertised.listeners to an address that clients can reach");
+            let reason = format!(
+                "clients cannot connect to {host}; set advertised.listeners to an address that clients can reach"
+            );
             errors.push(ConfigError::conflict(key, text, reason));
         }
     }
     if !listeners.advertised.iter().any(|told| told.name == listeners.inter_broker_name) {
         let reason = format!(
-            "brokers talk to each other over {}, which is not advertised; set inter.broker.listener.name",
+            "the inter-broker listener {} is not advertised; set inter.broker.listener.name",
             listeners.inter_broker_name
         );
         errors.push(ConfigError::conflict(key, text, reason));
@@ -395,7 +397,7 @@ mod tests {
     #[test]
     fn names_and_ports_are_used_once() {
         let listeners = "PLAINTEXT://a:9092,PLAINTEXT://a:9094,CONTROLLER://a:9093";
-        assert!(refusal(ListenerTexts { listeners, ..COMBINED }).contains("a name of its own"));
+        assert!(refusal(ListenerTexts { listeners, ..COMBINED }).contains("a unique name"));
         let listeners = "PLAINTEXT://a:9092,CONTROLLER://b:9092";
         assert!(refusal(ListenerTexts { listeners, ..COMBINED }).contains("port 9092 is used by two"));
         let listeners = "PLAINTEXT://1.2.3.4:9092,CONTROLLER://[::1]:9092";
@@ -411,13 +413,13 @@ mod tests {
         let advertised = Some("PLAINTEXT://a:9092");
         assert!(resolve(&ListenerTexts { listeners, advertised, ..COMBINED }).is_ok());
         let listeners = "PLAINTEXT://[::]:9092,CONTROLLER://[::]:9093";
-        assert!(refusal(ListenerTexts { listeners, ..COMBINED }).contains("nobody can connect to ::"));
+        assert!(refusal(ListenerTexts { listeners, ..COMBINED }).contains("clients cannot connect to ::"));
     }
 
     #[test]
     fn a_name_without_a_protocol_is_refused() {
         let listeners = "OUTSIDE://a:9092,CONTROLLER://a:9093";
-        assert!(refusal(ListenerTexts { listeners, ..COMBINED }).contains("OUTSIDE is no security protocol"));
+        assert!(refusal(ListenerTexts { listeners, ..COMBINED }).contains("OUTSIDE is not a security protocol"));
     }
 
     #[test]
@@ -449,7 +451,7 @@ mod tests {
         assert_eq!(resolve(&texts).unwrap().inter_broker_name, "INSIDE");
         assert!(refusal(ListenerTexts { inter_broker_name: None, ..texts }).contains("set inter.broker.listener.name"));
         assert!(refusal(ListenerTexts { protocol_map: "OUTSIDE", ..texts }).contains("`NAME:PROTOCOL`"));
-        assert!(refusal(ListenerTexts { protocol_map: "A:SSL,a:SSL", ..texts }).contains("twice"));
+        assert!(refusal(ListenerTexts { protocol_map: "A:SSL,a:SSL", ..texts }).contains("duplicate listener name"));
     }
 
     #[test]
@@ -461,7 +463,7 @@ mod tests {
         };
         assert!(refusal(texts).contains("remove one of the two"));
         let texts = ListenerTexts { inter_broker_name: Some("CONTROLLER"), ..COMBINED };
-        assert!(refusal(texts).contains("over a listener of controllers"));
+        assert!(refusal(texts).contains("must not be a controller listener"));
     }
 
     #[test]

@@ -34,7 +34,7 @@ pub struct Property {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PropertiesError {
     /// It is larger than `MAX_FILE_BYTES`.
-    #[error("{file}: {bytes} bytes are more than the {limit} a properties file may have", limit = MAX_FILE_BYTES)]
+    #[error("{file}: the file has {bytes} bytes, which exceeds the limit of {limit} for a properties file", limit = MAX_FILE_BYTES)]
     TooLarge {
         /// The file.
         file: String,
@@ -42,7 +42,7 @@ pub enum PropertiesError {
         bytes: usize,
     },
     /// `\u` is not followed by four hexadecimal digits that mean a character.
-    #[error("{file}:{line}: `\\u` needs four hexadecimal digits that mean a character")]
+    #[error("{file}:{line}: `\\u` must be followed by four hexadecimal digits that encode a character")]
     Unicode {
         /// The file.
         file: String,

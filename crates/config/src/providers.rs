@@ -81,7 +81,7 @@ pub fn resolve_argument(text: &str, lookup: &Lookup<'_>) -> Result<String, Strin
             "file" => Provider::File(None),
             "dir" => Provider::Directory(None),
             // What is no variable may be a part of a password.
-            _ => return Err("only ${env:NAME}, ${file:PATH:KEY} and ${dir:PATH:NAME} can be looked up".to_owned()),
+            _ => return Err("only ${env:NAME}, ${file:PATH:KEY} and ${dir:PATH:NAME} can be resolved".to_owned()),
         };
         let found = provider.get(&variable, lookup).map_err(|reason| format!("{}: {reason}", variable.text))?;
         resolved.push_str(before);
@@ -160,7 +160,7 @@ fn providers(pairs: &[(String, String)]) -> Result<BTreeMap<String, Provider>, C
                 let compile = |pattern: &str| {
                     // Checked alone first: `A)|(B` would fit within what is put around it, and allow more than it says.
                     let whole = Regex::new(pattern).and_then(|_| Regex::new(&format!(r"\A(?:{pattern})\z")));
-                    whole.map_err(|_| ConfigError::conflict(&key, pattern, "it is no pattern"))
+                    whole.map_err(|_| ConfigError::conflict(&key, pattern, "it is not a valid regular expression"))
                 };
                 Provider::Environment(pattern.map(compile).transpose()?)
             }
@@ -170,7 +170,7 @@ fn providers(pairs: &[(String, String)]) -> Result<BTreeMap<String, Provider>, C
                 return Err(ConfigError::Unsupported {
                     key: class_key,
                     value: class.to_owned(),
-                    reason: "there are Kafka's EnvVarConfigProvider, FileConfigProvider and DirectoryConfigProvider"
+                    reason: "only Kafka's EnvVarConfigProvider, FileConfigProvider and DirectoryConfigProvider are supported"
                         .to_owned(),
                 });
             }
@@ -209,10 +209,10 @@ fn normalized(path: &Path) -> PathBuf {
 impl Provider {
     /// The value of a variable. The error is a sentence without its beginning, and holds nothing of what was read.
     fn get(&self, variable: &Variable<'_>, lookup: &Lookup<'_>) -> Result<String, String> {
-        let text = |bytes| String::from_utf8(bytes).map_err(|_| "it leads to what is no text".to_owned());
+        let text = |bytes| String::from_utf8(bytes).map_err(|_| "its value is not valid UTF-8".to_owned());
         match self {
             Provider::Environment(_) if !variable.path.is_empty() => {
-                Err("variables of the environment have no path: write ${provider:NAME}".to_owned())
+                Err("environment variables have no path: write ${provider:NAME}".to_owned())
             }
             Provider::Environment(Some(pattern)) if !pattern.is_match(variable.key) => {
                 Err(format!("the provider's {PATTERN} does not allow it"))
@@ -230,7 +230,7 @@ impl Provider {
                 let directory = permitted(variable.path, allowed.as_deref())?;
                 let mut parts = Path::new(variable.key).components();
                 if !matches!((parts.next(), parts.next()), (Some(Component::Normal(_)), None)) {
-                    return Err("behind the directory stands the name of a file in it".to_owned());
+                    return Err("the directory must be followed by the name of a file in it".to_owned());
                 }
                 text(content(&directory.join(variable.key), allowed.as_deref(), lookup)?)
             }
@@ -241,7 +241,7 @@ impl Provider {
 /// The path, if the provider may read there.
 fn permitted(path: &str, allowed: Option<&[PathBuf]>) -> Result<PathBuf, String> {
     if path.is_empty() {
-        return Err("it needs a path: write ${provider:/path:key}".to_owned());
+        return Err("a path is required: write ${provider:/path:key}".to_owned());
     }
     let Some(allowed) = allowed else { return Ok(PathBuf::from(path)) };
     let path = normalized(Path::new(path));
@@ -253,7 +253,7 @@ fn content(path: &Path, allowed: Option<&[PathBuf]>, lookup: &Lookup<'_>) -> Res
     let Some(allowed) = allowed else { return lookup(Elsewhere::File(path)) };
     let target = |path: &Path| {
         let text = String::from_utf8(lookup(Elsewhere::Target(path))?);
-        text.map(PathBuf::from).map_err(|_| format!("{} leads to a path that is no text", path.display()))
+        text.map(PathBuf::from).map_err(|_| format!("{} resolves to a path that is not valid UTF-8", path.display()))
     };
     let file = target(path)?;
     let is_inside = allowed.iter().any(|allowed| target(allowed).is_ok_and(|allowed| file.starts_with(allowed)));
@@ -261,7 +261,7 @@ fn content(path: &Path, allowed: Option<&[PathBuf]>, lookup: &Lookup<'_>) -> Res
 }
 
 fn outside() -> String {
-    format!("the provider's {PATHS} do not hold it")
+    format!("it is outside the provider's {PATHS}")
 }
 
 #[cfg(test)]

@@ -389,7 +389,7 @@ fn initial(key: &Key, explicit: &BTreeMap<String, String>) -> Result<Value, Conf
         (None, DefaultValue::Is(text)) => parse(key, text),
         (None, DefaultValue::Null) => Ok(Value::Null),
         (None, DefaultValue::Required) => {
-            Err(ConfigError::Missing { key: key.name, remedy: format!("every node needs it. {}", key.words) })
+            Err(ConfigError::Missing { key: key.name, remedy: format!("it is required on every node. {}", key.words) })
         }
     }
 }

@@ -21,22 +21,22 @@ pub struct Family {
 pub const FAMILIES: &[Family] = &[
     Family {
         title: "Node and roles",
-        words: "Who this node is, what it does in the cluster, how it starts and leaves.",
+        words: "The identity and roles of this node, startup and shutdown.",
         keys: broker::node::KEYS,
     },
     Family {
         title: "Controller quorum and metadata log",
-        words: "How the controllers elect a leader and how they keep the cluster's metadata.",
+        words: "Controller leader election and storage of the cluster metadata.",
         keys: broker::quorum::KEYS,
     },
     Family {
         title: "Listeners and connections",
-        words: "Where the node listens, how it is reached, and how much one client may take.",
+        words: "Listener addresses, advertised addresses and connection limits.",
         keys: broker::listeners::KEYS,
     },
     Family {
         title: "Topics, produce and fetch",
-        words: "How topics come to be, and the limits of writing and reading them.",
+        words: "Topic creation, and limits on produce and fetch requests.",
         keys: broker::topics::KEYS,
     },
     Family {
@@ -46,10 +46,14 @@ pub const FAMILIES: &[Family] = &[
     },
     Family {
         title: "Compaction",
-        words: "The cleaner, which keeps the last record of every key in compacted topics.",
+        words: "The log cleaner, which retains the latest record of each key in compacted topics.",
         keys: broker::cleaner::KEYS,
     },
-    Family { title: "Replication", words: "How followers copy their leaders.", keys: broker::replication::KEYS },
+    Family {
+        title: "Replication",
+        words: "How followers replicate from their leaders.",
+        keys: broker::replication::KEYS,
+    },
     Family {
         title: "Consumer groups and offsets",
         words: "The classic group protocol and the offsets of all groups.",
@@ -57,12 +61,12 @@ pub const FAMILIES: &[Family] = &[
     },
     Family {
         title: "Consumer groups with server-side assignment",
-        words: "The newer protocol: the coordinator computes the assignment.",
+        words: "The consumer group protocol (KIP-848), in which the coordinator computes the assignment.",
         keys: broker::consumer_groups::KEYS,
     },
     Family {
         title: "Share groups",
-        words: "Groups whose members share partitions record by record, and where their state is kept.",
+        words: "Groups whose members consume individual records from shared partitions, and the storage of their state.",
         keys: broker::share_groups::KEYS,
     },
     Family {
@@ -72,43 +76,51 @@ pub const FAMILIES: &[Family] = &[
     },
     Family {
         title: "Producers and transactions",
-        words: "Producer ids, and transactions over several partitions.",
+        words: "Producer ids and transactions.",
         keys: broker::transactions::KEYS,
     },
-    Family { title: "Remote storage", words: "Segments that move to an object store.", keys: broker::tiered::KEYS },
+    Family {
+        title: "Remote storage",
+        words: "Tiered storage: segments that are moved to an object store.",
+        keys: broker::tiered::KEYS,
+    },
     Family {
         title: "TLS",
-        words: "Certificates and protocols; `listener.name.<name>.` in front of a key sets it for one listener.",
+        words: "Certificates and protocols. Prefix a key with `listener.name.<name>.` to set it for one listener.",
         keys: broker::tls::KEYS,
     },
     Family { title: "SASL", words: "Authentication by password, ticket or token.", keys: broker::sasl::KEYS },
     Family {
         title: "Authorization and delegation tokens",
-        words: "Who may do what, and tokens that act for somebody.",
+        words: "ACLs, super users and delegation tokens.",
         keys: broker::security::KEYS,
     },
     Family {
         title: "Quotas",
-        words: "How rates are measured, and which code enforces them.",
+        words: "How rates are measured for quotas, and the quota callback.",
         keys: broker::quotas::KEYS,
     },
-    Family { title: "Metrics and telemetry", words: "How the node reports on itself.", keys: broker::metrics::KEYS },
     Family {
-        title: "Live settings",
-        words: "Broker keys that tools set at run time and that never stand in a file.",
+        title: "Metrics and telemetry",
+        words: "Metrics reporters and client telemetry.",
+        keys: broker::metrics::KEYS,
+    },
+    Family {
+        title: "Dynamic-only keys",
+        words: "Broker keys that can only be set at run time, not in the configuration file.",
         keys: broker::live::KEYS,
     },
     Family {
-        title: "Vltava's own keys",
-        words: "Broker keys that Apache Kafka does not have; it ignores them.",
+        title: "Vltava-specific keys",
+        words: "Broker keys that exist only in Vltava. Apache Kafka ignores them.",
         keys: own::KEYS,
     },
     Family {
         title: "Topics",
-        words: "Keys of one topic, set when it is created or at any time after.",
+        words: "Per-topic keys, set when the topic is created or at any later time.",
         keys: topic::KEYS,
     },
-    Family { title: "Groups", words: "Keys of one group, set at any time.", keys: group::KEYS },
+    Family { title: "Groups", words: "Per-group keys, which can be set at any time.", keys: group::KEYS },
 ];
 
 static BY_NAME: LazyLock<HashMap<(Scope, &'static str), &'static Key>> =

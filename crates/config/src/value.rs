@@ -50,9 +50,9 @@ impl Value {
 pub(crate) fn parse(key: &Key, text: &str) -> Result<Value, ConfigError> {
     let value = match key.kind {
         Kind::Bool => boolean(text).map(Value::Bool).ok_or("`true` or `false`"),
-        Kind::Short => whole(text, i16::MIN.into(), i16::MAX.into()).ok_or("a whole number of 16 bits"),
-        Kind::Int => whole(text, i32::MIN.into(), i32::MAX.into()).ok_or("a whole number of 32 bits"),
-        Kind::Long => whole(text, i64::MIN, i64::MAX).ok_or("a whole number of 64 bits"),
+        Kind::Short => whole(text, i16::MIN.into(), i16::MAX.into()).ok_or("a 16-bit integer"),
+        Kind::Int => whole(text, i32::MIN.into(), i32::MAX.into()).ok_or("a 32-bit integer"),
+        Kind::Long => whole(text, i64::MIN, i64::MAX).ok_or("a 64-bit integer"),
         Kind::Double => double(text).map(Value::Double).ok_or("a number"),
         // A password as well, as in Kafka: it may come from a file that ends with a line break.
         Kind::Str | Kind::Class | Kind::Password => Ok(Value::Text(text.trim().to_owned())),

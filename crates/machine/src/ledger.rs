@@ -1,11 +1,13 @@
-//! `Ledger`: state rebuilt from its own log.
+//! `Ledger`: a replicated state machine that is rebuilt from its log.
 //!
-//! `decide` reads the state and says which records shall be written and who shall be answered; it changes nothing durable.
-//! `apply` is the only door by which durable state changes, live and on replay alike. The driver appends the records, applies
-//! them, and lets the answers go when the records are committed: an answer never runs ahead of its records.
+//! `decide` reads the state and returns the records to write and the responses to send. It changes no durable state.
+//! Only `apply` does, both live and on replay. The driver appends the records, applies them, and sends the responses
+//! after the records are committed.
 //!
-//! What need not survive (sessions, waiting requests, timers) lives in `Soft`. When an append fails the driver refuses the
-//! answers, drops the soft state and rebuilds the ledger from its log, so that memory never disagrees with disk.
+//! In-memory state (sessions, waiting requests, timers) is in `Soft`, which `decide` may change. A failed append does
+//! not rebuild the ledger from its log. A coordinator's driver has not applied the records yet: it fails the responses,
+//! resets the in-memory state and continues after a backoff. The controller's driver applies records before it appends
+//! them. If the disk is full it rolls them back and rejects the changes; any other write error stops the node.
 
 use std::time::Duration;
 

@@ -9,25 +9,25 @@ use crate::frames::FrameError;
 pub(crate) enum End {
     #[error("closed by the peer")]
     Peer,
-    #[error("its peer left in the middle of a frame")]
+    #[error("the peer disconnected in the middle of a request")]
     Torn,
     #[error("idle for too long")]
     Idle,
-    #[error("an unfinished frame held memory that others need")]
+    #[error("an incomplete request held memory that other connections need")]
     Stalled,
-    #[error("its answers were not read and held memory that others need")]
+    #[error("its unread responses held memory that other connections need")]
     Deaf,
-    #[error("connections held too much memory (vltava.connection.memory.bytes), and it was among those that held most")]
+    #[error("connections exceeded vltava.connection.memory.bytes, and this one was among the largest")]
     Evicted,
-    #[error("the node has all the connections that it may have, and it had not logged in")]
+    #[error("the node reached its connection limit, and this connection had not authenticated")]
     Displaced,
-    #[error("not authenticated in time")]
+    #[error("authentication timed out")]
     Unknown,
     #[error("the TLS handshake failed: {0}")]
     Handshake(io::Error),
-    #[error("the node is stopping")]
+    #[error("the node is shutting down")]
     Stopping,
-    #[error("a request could not be answered")]
+    #[error("a response could not be produced")]
     Refused,
     #[error(transparent)]
     Frame(#[from] FrameError),

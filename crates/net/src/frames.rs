@@ -25,7 +25,7 @@ const UNCOUNTED: usize = 1024;
 /// Why the stream cannot be cut further.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FrameError {
-    #[error("the frame announces {announced} bytes; between 1 and {limit} are allowed")]
+    #[error("the frame declares a size of {announced} bytes; between 1 and {limit} are allowed")]
     Length { announced: i64, limit: usize },
 }
 

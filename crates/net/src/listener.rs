@@ -164,13 +164,13 @@ impl Listener {
             self.limits.holdings.make_places();
             return TOO_MANY.say(since_start(), |left_out| {
                 let limit = runtime::open_file_limit();
-                warn!(listener = %self.name, %peer, left_out, limit, "too many connections for the limit of open files: raise it (ulimit -n)");
+                warn!(listener = %self.name, %peer, left_out, limit, "too many connections for the open file limit: raise it (ulimit -n)");
             });
         }
         let (place, pause) = match service.enter(&self.name, peer.ip()) {
             Entrance::Open(place, pause) => (place, pause),
             Entrance::Later(place, after) => {
-                debug!(listener = %self.name, %peer, "connections come too fast from this address");
+                debug!(listener = %self.name, %peer, "the connection creation rate of this address exceeds its quota");
                 let stop = stops.stop.clone();
                 tasks.spawn(async move {
                     let _held = (stream, place);
@@ -189,7 +189,7 @@ impl Listener {
         }
         let prepared = socket::prepare(&stream, self.limits.send_buffer, self.limits.receive_buffer);
         let (Ok(()), Ok(local)) = (prepared, stream.local_addr()) else {
-            return debug!(listener = %self.name, %peer, "gone before it was accepted");
+            return debug!(listener = %self.name, %peer, "the connection closed before it was accepted");
         };
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
         let info = ConnectionInfo { id, listener: self.name.clone(), peer, local, certificate: None };
@@ -286,7 +286,7 @@ async fn serve<S: Service>(
 fn report(id: u64, peer: SocketAddr, end: End) {
     match end {
         End::Frame(error) => NO_FRAME.say(since_start(), |left_out| {
-            info!(id, %peer, %error, left_out, "closed a connection that does not speak the protocol, or sends more than socket.request.max.bytes allows");
+            info!(id, %peer, %error, left_out, "closed a connection that does not use the Kafka protocol, or whose request exceeds socket.request.max.bytes");
         }),
         End::Handshake(error) => NO_HANDSHAKE.say(since_start(), |left_out| {
             let told = error.get_ref().and_then(|inner| inner.downcast_ref::<tls::rustls::Error>());

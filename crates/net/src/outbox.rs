@@ -163,7 +163,7 @@ impl Outbox {
             let done = ready!(Pin::new(warming).poll(context));
             self.warming = None;
             self.warm = true;
-            return Poll::Ready(done.unwrap_or_else(|_| Err(io::Error::other("reading ahead was cancelled"))));
+            return Poll::Ready(done.unwrap_or_else(|_| Err(io::Error::other("the read-ahead was cancelled"))));
         }
         self.read_ahead.follow(slice);
         if socket::is_cached(slice) {

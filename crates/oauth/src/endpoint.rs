@@ -68,13 +68,13 @@ pub enum EndpointError {
     #[error("it cannot be reached: {0}")]
     Unreachable(String),
     /// It took too long.
-    #[error("it did not answer within {0:?}")]
+    #[error("it did not respond within {0:?}")]
     Silent(Duration),
     /// What it says is no HTTP, or too long.
-    #[error("its answer cannot be read: {0}")]
+    #[error("its response cannot be read: {0}")]
     Unreadable(String),
     /// It refuses.
-    #[error("it answers with the status {status}{}{reason}", if .reason.is_empty() { "" } else { ": " })]
+    #[error("it returned HTTP status {status}{}{reason}", if .reason.is_empty() { "" } else { ": " })]
     Refused {
         /// The HTTP status.
         status: u16,
@@ -136,7 +136,7 @@ impl Endpoint {
         let of_every_request: [(HeaderName, &str); 4] =
             [(HOST, host), (ACCEPT, "application/json"), (CACHE_CONTROL, "no-cache"), (CONNECTION, "close")];
         for (name, value) in of_every_request {
-            let value = value.parse().map_err(|_| EndpointError::Unreadable("the host has no name".to_owned()))?;
+            let value = value.parse().map_err(|_| EndpointError::Unreadable("the host name is invalid".to_owned()))?;
             request.headers_mut().insert(name, value);
         }
         let EndpointTimes { connect, read } = self.times;

@@ -91,7 +91,7 @@ impl Keys {
         let bytes = self.source.read().await?;
         let keys = KeySet::parse(&bytes).map_err(|error| error.to_string())?;
         if keys != **self.current.load() {
-            tracing::info!(from = %self.source, ?keys, "read the keys that tokens are signed with");
+            tracing::info!(from = %self.source, ?keys, "loaded the token signing keys (JWKS)");
             self.current.store(Arc::new(keys));
         }
         Ok(())
@@ -110,7 +110,7 @@ impl Keys {
                 Err(error) => {
                     // Once is enough until they can be read again.
                     if failures == 0 {
-                        tracing::warn!(from = %self.source, %error, "the keys that tokens are signed with cannot be read");
+                        tracing::warn!(from = %self.source, %error, "cannot load the token signing keys (JWKS)");
                     }
                     failures = failures.saturating_add(1);
                     let doubled = self.times.backoff.saturating_mul(1u32.checked_shl(failures - 1).unwrap_or(u32::MAX));

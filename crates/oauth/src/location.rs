@@ -23,7 +23,7 @@ pub enum Location {
 
 /// A text that is no location.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("it is no address: write https://host/path, http://host/path or file:///path, without a user")]
+#[error("it is not a valid URL: use https://host/path, http://host/path or file:///path, without a user name")]
 pub struct MalformedLocation;
 
 impl Location {

@@ -77,7 +77,7 @@ pub struct RenewalTimes {
 
 /// There is no token. Says why, without secrets.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no token from {from}: {reason}")]
+#[error("cannot get a token from {from}: {reason}")]
 pub struct NoToken {
     from: String,
     reason: String,
@@ -124,7 +124,7 @@ impl Tokens {
             Ok(fetched) => Ok(held.insert(fetched).token.clone()),
             Err(error) => match held.as_mut().filter(|known| self.clock.now_ms() < known.end_ms) {
                 Some(known) => {
-                    tracing::warn!(%error, "a token cannot be renewed; the old one is still valid");
+                    tracing::warn!(%error, "token refresh failed; the current token is still valid");
                     known.renew_ms = self.clock.now_ms() + PAUSE_AFTER_FAILURE.as_millis() as i64;
                     Ok(known.token.clone())
                 }
@@ -159,7 +159,7 @@ impl Tokens {
             let error = match endpoint.post(&credentials.authorization(), credentials.form()).await {
                 Ok(answer) => {
                     let token = token_in(&answer);
-                    return token.ok_or_else(|| self.none("its answer holds no token".to_owned(), true));
+                    return token.ok_or_else(|| self.none("its response contains no token".to_owned(), true));
                 }
                 Err(error) => error,
             };
@@ -203,7 +203,7 @@ impl RenewalTimes {
 
 fn explained(error: &EndpointError) -> String {
     match error {
-        EndpointError::Refused { status: 400 | 401, .. } => format!("{error}; are the client's id and secret right?"),
+        EndpointError::Refused { status: 400 | 401, .. } => format!("{error}; check the client id and secret"),
         error => error.to_string(),
     }
 }

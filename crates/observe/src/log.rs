@@ -76,7 +76,7 @@ pub struct UnknownLevel(String);
 pub enum LogError {
     /// The filter cannot be read.
     #[error(
-        "the log filter {filter:?} cannot be read: {reason}; a filter is a level such as info, or info,broker=debug"
+        "the log filter {filter:?} is invalid: {reason}; use a level such as info, or a list such as info,broker=debug"
     )]
     Filter {
         /// What was given.

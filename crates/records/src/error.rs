@@ -10,12 +10,12 @@ pub enum RecordError {
     #[error(transparent)]
     Fields(#[from] DecodeError),
     /// A frame of another version than 1, the only one there is.
-    #[error("frame version {0} is not known")]
+    #[error("frame version {0} is unknown")]
     FrameVersion(u32),
     /// A kind of record that is not known.
-    #[error("no record has the type {0}")]
+    #[error("record type {0} is unknown")]
     UnknownType(u32),
     /// A version beyond what a record's version can be.
-    #[error("{0} is no record version")]
+    #[error("{0} is not a valid record version")]
     Version(u32),
 }

@@ -60,7 +60,7 @@ impl Port {
 
 /// Listens at the first address that this machine has. One where somebody else listens is not passed over: he would get some of the clients.
 fn listen_at_first(addresses: &[SocketAddr], backlog: u32) -> io::Result<TcpListener> {
-    let mut result = Err(io::Error::new(ErrorKind::NotFound, "the host name has no address"));
+    let mut result = Err(io::Error::new(ErrorKind::NotFound, "the host name does not resolve"));
     for address in addresses {
         result = listen(*address, backlog);
         if result.as_ref().err().is_none_or(|error| error.kind() == ErrorKind::AddrInUse) {

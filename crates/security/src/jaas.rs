@@ -30,25 +30,25 @@ pub struct LoginModule {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JaasError {
     /// There is nothing in it.
-    #[error("no login module is named")]
+    #[error("no login module is specified")]
     Empty,
     /// It is longer than `MAX_LENGTH`.
     #[error("the text is longer than {MAX_LENGTH} bytes")]
     TooLong,
     /// Behind the class comes no flag.
-    #[error("behind the class {0} one of required, requisite, sufficient, optional is needed")]
+    #[error("the class {0} must be followed by required, requisite, sufficient or optional")]
     Flag(String),
     /// An option has no value.
     #[error("the option {0} has no value")]
     Value(String),
     /// Something stands behind a value that is no option and no entry. It is not named, for it may be the rest of a password.
-    #[error("a value needs quotes if there are blanks, semicolons or equals signs in it")]
+    #[error("a value that contains spaces, semicolons or equals signs must be quoted")]
     Quotes,
     /// The entry does not end.
     #[error("the entry does not end with a semicolon")]
     Unterminated,
     /// A file does not consist of sections, or names one twice.
-    #[error("sections are needed, each with a name of its own: NAME {{ login modules }};")]
+    #[error("expected sections with unique names: NAME {{ login modules }};")]
     Section,
 }
 

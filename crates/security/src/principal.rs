@@ -12,7 +12,7 @@ pub struct Principal {
 
 /// A text that names no principal.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is no principal: write kind and name with a colon between them, such as User:alice")]
+#[error("`{0}` is not a valid principal: use the form type:name, such as User:alice")]
 pub struct MalformedPrincipal(pub String);
 
 impl Principal {

@@ -101,7 +101,7 @@ fn who_does_not_exist_looks_like_those_who_do() {
         panic!("no challenge")
     };
     let refused = server.respond(&client.prove(&challenge).unwrap(), |_, _| None).unwrap_err();
-    assert!(!refused.may_be_told && refused.reason == "there is no such user");
+    assert!(!refused.may_be_told && refused.reason == "the user does not exist");
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn the_whole_nonce_is_compared() {
             let last = String::from_utf8(client.prove(challenge).unwrap()).unwrap();
             last.replace(&format!("r={CLIENT_NONCE}"), half).into_bytes()
         });
-        assert_eq!(refused.unwrap_err().reason, "the final message has another nonce");
+        assert_eq!(refused.unwrap_err().reason, "the nonce in the final message does not match");
     }
 }
 

@@ -180,7 +180,7 @@ async fn settings_that_cannot_be_put_in_force_are_refused() {
     let mut admin = Client::login(broker.address_of("SASL_PLAINTEXT"), "admin").await;
     let (another_key, _) = authority.issue("localhost");
     for (key, operation, value, reason) in [
-        ("ssl.keystore.key", SET, another_key.as_str(), "do not fit"),
+        ("ssl.keystore.key", SET, another_key.as_str(), "does not match the certificate chain"),
         ("ssl.keystore.certificate.chain", SET, "no certificate", "ssl.keystore.key"),
         ("ssl.truststore.location", SET, "/nowhere", "/nowhere"),
         ("ssl.cipher.suites", SUBTRACT, "TLS_AES_256_GCM_SHA384", "ssl.cipher.suites"),

@@ -35,7 +35,7 @@ where
         let roots = match self.roots()? {
             Some(roots) => roots,
             None => {
-                usual().ok_or_else(|| format!("`{TRUSTED}` is not set: with TLS a client must know whom to trust"))?
+                usual().ok_or_else(|| format!("`{TRUSTED}` is not set: a TLS client needs trusted CA certificates"))?
             }
         };
         let tls = ClientTls { identity: self.identity()?, roots, checks_name, choice };

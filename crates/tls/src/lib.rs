@@ -38,18 +38,18 @@ pub use validity::{day, reason, valid_until};
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// The key does not belong to the certificate, or is of a kind that is not served.
-    #[error("the private key and the certificate chain do not fit: {0}")]
+    #[error("the private key does not match the certificate chain: {0}")]
     Identity(rustls::Error),
     /// No certificate is trusted.
-    #[error("the trust store holds no certificate that can be trusted")]
+    #[error("the trust store contains no usable certificate")]
     NoRoots,
     /// A certificate of the trust store cannot be used.
-    #[error("a certificate of the trust store cannot be used: {0}")]
+    #[error("a certificate in the trust store cannot be used: {0}")]
     Root(rustls::Error),
     /// Protocols and ciphers leave nothing over.
     #[error(transparent)]
     Names(#[from] NamesError),
     /// The protocols and ciphers chosen do not go together.
-    #[error("the protocols and cipher suites do not go together: {0}")]
+    #[error("the enabled protocols and cipher suites are incompatible: {0}")]
     Versions(rustls::Error),
 }

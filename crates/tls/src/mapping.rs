@@ -11,7 +11,8 @@ const PATTERN_BYTES: usize = 1024 * 1024;
 /// A rule cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the rule `{0}` cannot be read: write DEFAULT or RULE:pattern/replacement/ with L or U behind it where wanted; patterns know no look-around, no back-references and no \\Q"
+    "the rule `{0}` is invalid: use DEFAULT or RULE:pattern/replacement/ with an optional L or U at the end; patterns \
+     do not support look-around, back-references or \\Q"
 )]
 pub struct MappingRulesError(pub String);
 

@@ -10,10 +10,10 @@ use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NamesError {
     /// None of the protocols is served.
-    #[error("of the protocols {0} none is served: TLSv1.3 and TLSv1.2 are")]
+    #[error("none of the protocols {0} is supported: use TLSv1.3 or TLSv1.2")]
     Protocols(String),
     /// None of the cipher suites is served.
-    #[error("of the cipher suites {0} none is served: those with AES-GCM or ChaCha20 and forward secrecy are")]
+    #[error("none of the cipher suites {0} is supported: use suites with AES-GCM or ChaCha20 and forward secrecy")]
     Ciphers(String),
 }
 

@@ -42,7 +42,7 @@ pub fn reason(error: &Error) -> String {
             format!("the certificate expired on {}", day(i64::try_from(not_after.as_secs()).unwrap_or(i64::MAX)))
         }
         Error::AlertReceived(AlertDescription::CertificateExpired) => {
-            "the certificate that was shown to the other side has expired".to_owned()
+            "the certificate presented to the peer has expired".to_owned()
         }
         other => other.to_string(),
     }

@@ -54,7 +54,7 @@ impl<'a> Version1<'a> {
         let algorithms = || served.all.iter().filter(|it| it.signature_alg_id().as_ref() == self.signed_with);
         if algorithms().next().is_none() {
             return Err(Error::General(
-                "the certificate is signed by an algorithm that is not served, such as SHA-1".to_owned(),
+                "the certificate is signed with an unsupported algorithm, such as SHA-1".to_owned(),
             ));
         }
         if !issuers.any(|issuer| has_signed(&issuer, algorithms(), signed, signature)) {

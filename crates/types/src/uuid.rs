@@ -81,7 +81,7 @@ pub struct InvalidUuid(pub String);
 
 impl fmt::Display for InvalidUuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "'{}' is not an id: 22 characters of A-Z, a-z, 0-9, '-' and '_' are expected", self.0)
+        write!(f, "'{}' is not a valid id: expected 22 characters of A-Z, a-z, 0-9, '-' and '_'", self.0)
     }
 }
 

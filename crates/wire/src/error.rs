@@ -6,37 +6,37 @@ use thiserror::Error;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum DecodeError {
     /// The input ends within a value.
-    #[error("the input ends within a value")]
+    #[error("the input ends in the middle of a value")]
     Truncated,
     /// A variable-length integer goes on past the bytes it may have.
     #[error("a variable-length integer is too long")]
     VarintTooLong,
     /// A length below -1.
-    #[error("{0} is no length")]
+    #[error("{0} is not a valid length")]
     NegativeLength(i32),
     /// A text longer than Kafka allows.
-    #[error("a text of {0} bytes is longer than 32767")]
+    #[error("a string of {0} bytes exceeds the limit of 32767")]
     TextTooLong(usize),
     /// More elements are announced than the rest of the input can hold.
-    #[error("{0} elements are announced, more than the input can hold")]
+    #[error("an array declares {0} elements, more than the input can hold")]
     CountBeyondInput(usize),
     /// An array with so many elements would take many times the memory of the input.
     #[error("an array of {0} elements takes too much memory")]
     CountBeyondMemory(usize),
     /// With so many more elements there would be more than the reader accepts.
-    #[error("{0} more elements are more than the message may have")]
+    #[error("{0} more elements exceed the limit for this message")]
     TooManyElements(usize),
     /// A text that is not UTF-8.
-    #[error("a text is not UTF-8")]
+    #[error("a string is not valid UTF-8")]
     NotUtf8,
     /// Null where the version does not allow it.
-    #[error("null where a value is needed")]
+    #[error("a non-nullable field is null")]
     UnexpectedNull,
     /// A tag that is not greater than the one before it.
     #[error("tag {0} is out of order or occurs twice")]
     TagOrder(u32),
     /// A known tagged field that does not fill the size announced for it.
-    #[error("tagged field {0} is shorter than announced")]
+    #[error("tagged field {0} is shorter than its declared size")]
     TagSize(u32),
     /// Bytes are left after the end of the message.
     #[error("{0} bytes are left after the message")]
@@ -50,7 +50,7 @@ pub enum DecodeError {
         version: i16,
     },
     /// An API key that is not known.
-    #[error("no API has the number {0}")]
+    #[error("unknown API key {0}")]
     UnknownApi(i16),
 }
 
@@ -66,7 +66,7 @@ pub enum EncodeError {
         version: i16,
     },
     /// A field is set that the version lacks and that must not be dropped.
-    #[error("field {field} is set, but version {version} lacks it")]
+    #[error("field {field} is set, but version {version} does not support it")]
     FieldAbsent {
         /// The field's name in the schema.
         field: &'static str,
@@ -82,18 +82,18 @@ pub enum EncodeError {
         version: i16,
     },
     /// A text, an array or a frame is longer than its length field can say.
-    #[error("a length of {0} does not fit")]
+    #[error("a length of {0} is too large to encode")]
     TooLong(usize),
     /// The message is larger than its writer allows.
-    #[error("it takes more than {0} bytes")]
+    #[error("the encoded size exceeds {0} bytes")]
     OverLimit(usize),
     /// Unknown tagged fields are set, but the version has no tagged fields.
-    #[error("tagged fields are set, but version {0} has none")]
+    #[error("tagged fields are set, but version {0} does not support them")]
     TagsAbsent(i16),
     /// An unknown tagged field has the number of a known one, or they are not in order.
     #[error("tag {0} is out of order or occurs twice")]
     TagOrder(u32),
     /// Records that follow from a file stand where all bytes are needed at once.
-    #[error("records that follow from a file cannot be part of one buffer")]
+    #[error("records that are sent from a file cannot be encoded into a single buffer")]
     Deferred,
 }

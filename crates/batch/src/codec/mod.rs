@@ -247,7 +247,7 @@ pub(crate) struct BeyondLimit;
 
 impl fmt::Display for BeyondLimit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("unpacks to more than is allowed")
+        f.write_str("the decompressed size exceeds the limit")
     }
 }
 

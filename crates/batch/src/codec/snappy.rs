@@ -73,7 +73,7 @@ impl Read for Unpacker<'_> {
             let Some(packed) = self.next_block()? else { return Ok(0) };
             let length = snap::raw::decompress_len(packed)?;
             if length as u64 > (packed.len() as u64).saturating_mul(HIGHEST_RATIO) {
-                return Err(invalid("a block claims more than it can hold"));
+                return Err(invalid("a block declares a larger size than it can hold"));
             }
             self.left = self.left.checked_sub(length as u64).ok_or_else(|| io::Error::other(BeyondLimit))?;
             self.block.clear();
@@ -89,7 +89,7 @@ impl Read for Unpacker<'_> {
 }
 
 fn cut() -> io::Error {
-    io::Error::new(io::ErrorKind::UnexpectedEof, "the stream is cut off")
+    io::Error::new(io::ErrorKind::UnexpectedEof, "the stream is truncated")
 }
 
 fn invalid(reason: &'static str) -> io::Error {

@@ -21,7 +21,7 @@ pub enum AdminError {
         message: Option<String>,
     },
     /// The time for the call is over. Whether it was carried out is not known.
-    #[error("{call} was not finished within {after:?}{}", last_failure(last.as_deref()))]
+    #[error("{call} timed out after {after:?}{}", last_failure(last.as_deref()))]
     TimedOut {
         /// The call.
         call: &'static str,
@@ -31,7 +31,7 @@ pub enum AdminError {
         last: Option<Box<AdminError>>,
     },
     /// The answer says nothing about it.
-    #[error("the answer to {0} says nothing about it")]
+    #[error("the {0} response has no result for it")]
     Unanswered(&'static str),
     /// Something was asked for that cannot be.
     #[error("{0}")]

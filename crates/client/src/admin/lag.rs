@@ -122,8 +122,7 @@ impl Admin {
                 }
                 OffsetTarget::Offset(offset) => offset,
                 OffsetTarget::ShiftBy(by) => {
-                    let nothing =
-                        || AdminError::Invalid("the group has committed nothing here to begin with".to_owned());
+                    let nothing = || AdminError::Invalid("the group has no committed offset to shift from".to_owned());
                     committed.ok_or_else(nothing)?.saturating_add(by)
                 }
                 OffsetTarget::Timestamp(_) => known(&times, key)?.unwrap_or(end),

@@ -29,7 +29,9 @@ pub fn propose_reassignment(
         let replicas = partitions.first().map_or(0, |(_, replicas)| replicas.len());
         if replicas > circle.len() {
             let count = circle.len();
-            return Err(AdminError::Invalid(format!("{topic} has {replicas} replicas and there are {count} brokers")));
+            return Err(AdminError::Invalid(format!(
+                "{topic} has {replicas} replicas, but there are only {count} brokers"
+            )));
         }
         let (start, shift) = (random() as usize, random() as usize);
         for (number, (key, _)) in partitions.into_iter().enumerate() {

@@ -167,7 +167,7 @@ impl Admin {
 }
 
 fn parts(principal: &str) -> Result<(&str, &str), AdminError> {
-    let invalid = || AdminError::Invalid(format!("`{principal}` is no principal: write it as User:alice"));
+    let invalid = || AdminError::Invalid(format!("`{principal}` is not a valid principal: use the form User:alice"));
     principal.split_once(':').ok_or_else(invalid)
 }
 

@@ -360,7 +360,7 @@ impl Shared {
 
     /// Forgets all nodes and begins again with the bootstrap addresses.
     fn rebootstrap(&self) {
-        tracing::info!(bootstrap = ?self.bootstrap, "no known broker can be reached: bootstrapping again");
+        tracing::info!(bootstrap = ?self.bootstrap, "no known broker is reachable; rebootstrapping");
         self.nodes.lock().clear();
         self.coordinators.lock().clear();
         self.metadata.send_modify(|metadata| Arc::make_mut(metadata).forget_nodes());

@@ -49,7 +49,7 @@ pub(super) async fn keep_fresh(shared: Arc<Shared>) {
                 }
                 Err(error) => {
                     failures += 1;
-                    tracing::debug!(%error, failures, "no metadata");
+                    tracing::debug!(%error, failures, "metadata refresh failed");
                     progress.failed(&broker, &error);
                     if progress.must_rebootstrap(&shared, &error) {
                         shared.rebootstrap();

@@ -45,7 +45,7 @@ impl AdminConfig {
             return self.client.check();
         }
         if !self.client.bootstrap_servers.is_empty() {
-            let both = "`bootstrap.servers` and `bootstrap.controllers` exclude each other";
+            let both = "`bootstrap.servers` and `bootstrap.controllers` cannot both be set";
             return Err(ConfigError::Conflict(both.to_owned()));
         }
         check_addresses("bootstrap.controllers", &self.bootstrap_controllers)?;

@@ -283,10 +283,10 @@ impl ConsumerConfig {
             return conflict("`max.poll.records` must be at least 1");
         }
         if self.client.request_timeout <= self.fetch_max_wait {
-            return conflict("`request.timeout.ms` must be more than `fetch.max.wait.ms`");
+            return conflict("`request.timeout.ms` must be greater than `fetch.max.wait.ms`");
         }
         if self.assignment_strategies.is_empty() {
-            return conflict("`partition.assignment.strategy` must name one at least");
+            return conflict("`partition.assignment.strategy` must list at least one strategy");
         }
         Ok(())
     }

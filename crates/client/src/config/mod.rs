@@ -26,7 +26,7 @@ pub enum ConfigError {
     #[error("`{0}` is not set")]
     Missing(&'static str),
     /// A text that is no value of its key.
-    #[error("`{key}` cannot be `{value}`: {expected} is expected")]
+    #[error("`{key}` cannot be `{value}`: expected {expected}")]
     Invalid {
         /// The key.
         key: String,
@@ -66,7 +66,7 @@ impl fmt::Display for KeyWarning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             KeyWarning::Unknown { key, nearest: Some(nearest) } => {
-                write!(f, "the key `{key}` is unknown: was `{nearest}` meant?")
+                write!(f, "the key `{key}` is unknown: did you mean `{nearest}`?")
             }
             KeyWarning::Unknown { key, nearest: None } => write!(f, "the key `{key}` is unknown"),
             KeyWarning::WithoutEffect(key) => write!(f, "the key `{key}` has no effect in this client"),
@@ -210,7 +210,7 @@ mod tests {
         let (config, warnings) = AdminConfig::from_properties(pairs).expect("valid");
         assert_eq!(config.client.bootstrap_servers, ["a:1", "b:2"]);
         assert_eq!(warnings.len(), 3);
-        assert_eq!(warnings[0].to_string(), "the key `retry.backof.ms` is unknown: was `retry.backoff.ms` meant?");
+        assert_eq!(warnings[0].to_string(), "the key `retry.backof.ms` is unknown: did you mean `retry.backoff.ms`?");
         assert_eq!(warnings[1], KeyWarning::WithoutEffect("ssl.protocol".to_owned()));
         assert_eq!(warnings[2].to_string(), "the key `zzzzz` is unknown");
     }

@@ -75,7 +75,7 @@ pub enum Partitioner {
 }
 
 impl Setting for Partitioner {
-    const EXPECTED: &str = "org.apache.kafka.clients.producer.RoundRobinPartitioner or nothing";
+    const EXPECTED: &str = "org.apache.kafka.clients.producer.RoundRobinPartitioner or an empty value";
     fn parse(text: &str) -> Option<Partitioner> {
         match text.rsplit('.').next() {
             Some("") | None => Some(Partitioner::ByKey),
@@ -171,13 +171,15 @@ impl ProducerConfig {
             return conflict("`transactional.id` needs `enable.idempotence=true`");
         }
         if self.idempotence && self.acks != Acks::All {
-            return conflict("`enable.idempotence=true` needs `acks=all`: set one of the two otherwise");
+            return conflict("`enable.idempotence=true` requires `acks=all`: change one of the two");
         }
         if self.idempotence && self.max_in_flight > MAX_IN_FLIGHT_IDEMPOTENT {
-            return conflict("`enable.idempotence=true` allows `max.in.flight.requests.per.connection` up to 5");
+            return conflict(
+                "`enable.idempotence=true` requires `max.in.flight.requests.per.connection` to be at most 5",
+            );
         }
         if self.idempotence && self.retries == 0 {
-            return conflict("`enable.idempotence=true` needs `retries` greater than 0");
+            return conflict("`enable.idempotence=true` requires `retries` greater than 0");
         }
         if self.max_in_flight == 0 {
             return conflict("`max.in.flight.requests.per.connection` must be at least 1");

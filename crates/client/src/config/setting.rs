@@ -12,7 +12,7 @@ pub(super) trait Setting: Sized {
 }
 
 impl Setting for String {
-    const EXPECTED: &str = "a text";
+    const EXPECTED: &str = "a string";
     fn parse(text: &str) -> Option<String> {
         Some(text.to_owned())
     }
@@ -49,7 +49,7 @@ impl From<&str> for Secret {
 
 /// The empty text is no secret.
 impl Setting for Option<Secret> {
-    const EXPECTED: &str = "a text";
+    const EXPECTED: &str = "a string";
     fn parse(text: &str) -> Option<Option<Secret>> {
         Some(Some(text).filter(|text| !text.is_empty()).map(Secret::from))
     }
@@ -57,14 +57,14 @@ impl Setting for Option<Secret> {
 
 /// The empty text is no text.
 impl Setting for Option<String> {
-    const EXPECTED: &str = "a text";
+    const EXPECTED: &str = "a string";
     fn parse(text: &str) -> Option<Option<String>> {
         Some(Some(text.to_owned()).filter(|text| !text.is_empty()))
     }
 }
 
 impl Setting for Vec<String> {
-    const EXPECTED: &str = "a list, separated by commas";
+    const EXPECTED: &str = "a comma-separated list";
     fn parse(text: &str) -> Option<Vec<String>> {
         Some(text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect())
     }
@@ -82,7 +82,7 @@ impl Setting for bool {
 }
 
 impl Setting for usize {
-    const EXPECTED: &str = "a number that is not negative";
+    const EXPECTED: &str = "a non-negative number";
     fn parse(text: &str) -> Option<usize> {
         text.parse().ok()
     }
@@ -96,7 +96,7 @@ impl Setting for i32 {
 }
 
 impl Setting for f64 {
-    const EXPECTED: &str = "a number that is not negative";
+    const EXPECTED: &str = "a non-negative number";
     fn parse(text: &str) -> Option<f64> {
         text.parse().ok().filter(|number: &f64| number.is_finite() && *number >= 0.0)
     }

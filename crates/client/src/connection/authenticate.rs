@@ -37,7 +37,9 @@ pub(super) async fn authenticate(
 ) -> Result<Option<Duration>, ConnectFailure> {
     let version = pick::<SaslHandshakeRequest>(versions)?;
     if version == 0 {
-        return Err(ConnectFailure::Authentication("the server is too old: it has no SaslAuthenticate".to_owned()));
+        return Err(ConnectFailure::Authentication(
+            "the server is too old: it does not support SaslAuthenticate".to_owned(),
+        ));
     }
     let request = SaslHandshakeRequest { mechanism: exchange.mechanism.name().into() };
     let answer = asker.ask(version, &request).await?;
@@ -47,11 +49,11 @@ pub(super) async fn authenticate(
             let enabled = answer.mechanisms.iter().map(|name| name.as_str()).collect::<Vec<_>>().join(", ");
             let mechanism = exchange.mechanism;
             return Err(ConnectFailure::Authentication(format!(
-                "the server does not enable {mechanism}, it enables {enabled}"
+                "{mechanism} is not enabled on the server; the enabled mechanisms are {enabled}"
             )));
         }
         ErrorCode::IllegalSaslState => {
-            return Err(ConnectFailure::Authentication("the port has no SASL".to_owned()));
+            return Err(ConnectFailure::Authentication("the listener does not use SASL".to_owned()));
         }
         code => return Err(ConnectFailure::Handshake(code)),
     }
@@ -76,7 +78,7 @@ pub(super) async fn authenticate(
 }
 
 fn pick<R: Request>(versions: &Versions) -> Result<i16, ConnectFailure> {
-    let missing = || ConnectFailure::Authentication(format!("the server does not serve {}", R::NAME));
+    let missing = || ConnectFailure::Authentication(format!("the server does not support {}", R::NAME));
     versions.pick::<R>(i16::MAX).ok_or_else(missing)
 }
 
@@ -103,13 +105,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Ask for Newcomer<'_, S> {
             .map_err(|error| ConnectFailure::Unreachable(error.to_string()))?;
         let frame = self.exchange(&bytes).await.map_err(|error| match error.kind() {
             io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => {
-                ConnectFailure::Unreachable("it closed the connection during the login".to_owned())
+                ConnectFailure::Unreachable("the server closed the connection during authentication".to_owned())
             }
             _ => ConnectFailure::Unreachable(error.to_string()),
         })?;
         match decode_response::<R::Response>(frame, R::API, version) {
             Ok((got, answer)) if got == correlation => Ok(answer),
-            _ => Err(ConnectFailure::NotKafka("an answer that cannot be read".to_owned())),
+            _ => Err(ConnectFailure::NotKafka("a malformed response".to_owned())),
         }
     }
 }
@@ -122,7 +124,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Newcomer<'_, S> {
         self.stream.read_exact(&mut prefix).await?;
         let length = frame_length(prefix).ok().filter(|length| *length <= MAX_ANSWER_BYTES);
         let length =
-            length.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "an answer of this length is none"))?;
+            length.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "a response with an invalid length"))?;
         let mut frame = BytesMut::zeroed(length);
         self.stream.read_exact(&mut frame).await?;
         Ok(frame.freeze())

@@ -105,9 +105,9 @@ impl Dialer {
         let found: Vec<SocketAddr> = match looked_up {
             Ok(Ok(found)) => found.collect(),
             Ok(Err(error)) => return Err(ConnectFailure::UnknownHost(error.to_string())),
-            Err(_) => return Err(ConnectFailure::UnknownHost(format!("no answer within {setup_timeout:?}"))),
+            Err(_) => return Err(ConnectFailure::UnknownHost(format!("no response within {setup_timeout:?}"))),
         };
-        let mut failure = ConnectFailure::UnknownHost("the name has no address".to_owned());
+        let mut failure = ConnectFailure::UnknownHost("the host name does not resolve".to_owned());
         for socket_address in found {
             match timeout(setup_timeout, TcpStream::connect(socket_address)).await {
                 Err(_) => failure = ConnectFailure::ConnectTimeout(setup_timeout),

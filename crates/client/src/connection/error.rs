@@ -75,18 +75,22 @@ impl fmt::Display for ConnectError {
         let address = &self.address;
         match &self.reason {
             ConnectFailure::UnknownHost(reason) => {
-                write!(f, "the host of {address} has no address ({reason}): check the name")
+                write!(f, "cannot resolve the host of {address} ({reason}): check the host name")
             }
             ConnectFailure::Refused => {
-                write!(f, "nothing listens at {address}: is the broker running, and is the port right?")
+                write!(
+                    f,
+                    "connection refused by {address}: check that the broker is running and that the port is correct"
+                )
             }
             ConnectFailure::Unreachable(reason) => write!(f, "{address} cannot be reached: {reason}"),
             ConnectFailure::ConnectTimeout(after) => {
-                write!(f, "{address} did not take the connection within {after:?}: is a firewall in between?")
+                write!(f, "connecting to {address} timed out after {after:?}: check for a firewall")
             }
             ConnectFailure::Silent(after) => write!(
                 f,
-                "{address} took the connection and said nothing for {after:?}: it may be overloaded, expect TLS, or not be Kafka"
+                "{address} accepted the connection but did not respond within {after:?}: it may be overloaded, expect \
+                 TLS, or not be Kafka"
             ),
             ConnectFailure::ClosedAtOnce => write!(
                 f,
@@ -100,23 +104,24 @@ impl fmt::Display for ConnectError {
             }
             ConnectFailure::NoTls => write!(
                 f,
-                "{address} does not speak TLS: is `security.protocol` right, and is the port that of a listener with TLS?"
+                "{address} does not use TLS: check `security.protocol`, and that the port belongs to a TLS listener"
             ),
             ConnectFailure::TlsHandshake(reason) => write!(f, "the TLS handshake with {address} failed: {reason}"),
-            ConnectFailure::Authentication(reason) => write!(f, "the authentication at {address} failed: {reason}"),
-            ConnectFailure::NoToken(reason) => write!(f, "cannot log in at {address}: {reason}"),
+            ConnectFailure::Authentication(reason) => write!(f, "authentication with {address} failed: {reason}"),
+            ConnectFailure::NoToken(reason) => write!(f, "cannot authenticate with {address}: {reason}"),
             ConnectFailure::Configuration(reason) => f.write_str(reason),
             ConnectFailure::NotKafka(seen) => {
-                write!(f, "{address} does not speak Kafka (it sent {seen}): is the port right?")
+                write!(f, "{address} does not use the Kafka protocol (it sent {seen}): check the port")
             }
             ConnectFailure::ControllerPort => write!(
                 f,
-                "{address} is a controller's port: use a broker's, or `bootstrap.controllers` for what controllers answer"
+                "{address} is a controller listener: use a broker's port, or `bootstrap.controllers` for requests \
+                 that controllers support"
             ),
             ConnectFailure::BrokerPort => {
-                write!(f, "{address} is a broker's port: use `bootstrap.servers` for it, or a controller's port")
+                write!(f, "{address} is a broker listener: use `bootstrap.servers` for it, or use a controller's port")
             }
-            ConnectFailure::Handshake(code) => write!(f, "{address} refused the first request with {code}"),
+            ConnectFailure::Handshake(code) => write!(f, "{address} rejected the first request with {code}"),
         }
     }
 }
@@ -130,7 +135,7 @@ pub enum RequestError {
     #[error(transparent)]
     Connect(#[from] ConnectError),
     /// The connection ended before the answer came; whether the request was carried out is not known.
-    #[error("{api} to {peer}: the connection ended before the answer ({reason})")]
+    #[error("{api} to {peer}: the connection closed before the response arrived ({reason})")]
     Disconnected {
         /// The request.
         api: ApiKey,
@@ -140,7 +145,7 @@ pub enum RequestError {
         reason: String,
     },
     /// No answer in time; whether the request was carried out is not known.
-    #[error("{api} to {peer} was not answered within {after:?}")]
+    #[error("{api} to {peer} timed out after {after:?}")]
     TimedOut {
         /// The request.
         api: ApiKey,
@@ -150,7 +155,7 @@ pub enum RequestError {
         after: Duration,
     },
     /// The server has no version of the request that this client has.
-    #[error("{peer} does not serve {api} in a version that this client speaks ({served}): use a newer server")]
+    #[error("{peer} does not support {api} in any version that this client supports ({served}): use a newer server")]
     Unsupported {
         /// The request.
         api: ApiKey,
@@ -170,7 +175,7 @@ pub enum RequestError {
         reason: String,
     },
     /// The answer is not what the protocol says.
-    #[error("the answer of {peer} to {api} cannot be read: {reason}")]
+    #[error("cannot decode the {api} response from {peer}: {reason}")]
     Malformed {
         /// The request.
         api: ApiKey,
@@ -180,10 +185,10 @@ pub enum RequestError {
         reason: String,
     },
     /// The cluster's metadata names no such node.
-    #[error("node {0} is not in the cluster's metadata: is it running?")]
+    #[error("node {0} is not in the cluster metadata: check that it is running")]
     UnknownNode(i32),
     /// Metadata was refused with this code.
-    #[error("the cluster's metadata was refused with {0}")]
+    #[error("the metadata request failed with {0}")]
     Metadata(ErrorCode),
     /// The client was closed.
     #[error("the client is closed")]

@@ -94,7 +94,7 @@ impl Inbox {
         };
         let length = frame_length(*prefix).map_err(|error| BadFrame(error.to_string()))?;
         if length > MAX_FRAME_BYTES {
-            return Err(BadFrame(format!("a frame of {length} bytes is announced")));
+            return Err(BadFrame(format!("a frame with a declared size of {length} bytes")));
         }
         if self.buffer.len() < LENGTH_SIZE + length {
             return Ok(None);

@@ -59,7 +59,11 @@ impl Login {
         let modules = match &config.sasl_jaas_config {
             Some(text) => LoginModule::parse(text.reveal()).map_err(|error| format!("`sasl.jaas.config`: {error}"))?,
             None if mechanism == Mechanism::OAuthBearer => Vec::new(),
-            None => return Err("`sasl.jaas.config` is not set: it names user and password".to_owned()),
+            None => {
+                return Err(
+                    "`sasl.jaas.config` is not set: set it to a login module with a username and password".to_owned()
+                );
+            }
         };
         let options = modules.into_iter().flat_map(|module| module.options).collect();
         let credential = match mechanism {
@@ -107,7 +111,8 @@ fn bearer(config: &ClientConfig, options: BTreeMap<String, String>) -> Result<Cr
         Some(SECURED) => false,
         Some(class) => {
             return Err(format!(
-                "`sasl.login.callback.handler.class` is {class}: Java classes cannot be run; {SECURED} and {UNSECURED} are understood"
+                "`sasl.login.callback.handler.class` is {class}: Java classes cannot be loaded; use {SECURED} or \
+                 {UNSECURED}"
             ));
         }
         None => config.sasl_token_endpoint.is_none() && options.keys().any(|name| name.starts_with("unsecuredLogin")),
@@ -131,7 +136,7 @@ fn bearer(config: &ClientConfig, options: BTreeMap<String, String>) -> Result<Cr
 
 fn grant(config: &ClientConfig, options: &BTreeMap<String, String>) -> Result<Grant, String> {
     let url = config.sasl_token_endpoint.as_ref();
-    let url = url.ok_or_else(|| format!("`{TOKENS}` is not set: it says where the client gets its tokens"))?;
+    let url = url.ok_or_else(|| format!("`{TOKENS}` is not set: set it to the identity provider's token endpoint"))?;
     let location = Location::parse(url).map_err(|error| format!("`{TOKENS}` is {}: {error}", shown(url)))?;
     let times = EndpointTimes { connect: config.sasl_login_connect_timeout, read: config.sasl_login_read_timeout };
     let of_module = |error: String| format!("`sasl.jaas.config`: {error}");
@@ -142,12 +147,12 @@ fn grant(config: &ClientConfig, options: &BTreeMap<String, String>) -> Result<Gr
         Location::Web(uri) => uri,
     };
     if location.is_open() {
-        tracing::warn!(from = %location, "whoever is on the way to it sees the client's secret and its tokens; use https");
+        tracing::warn!(from = %location, "the token endpoint is not encrypted, so the client secret and tokens can be intercepted; use https");
     }
     let option = |name: &str| options.get(name).map(|value| value.trim().to_owned()).filter(|value| !value.is_empty());
     let needed = |set: Option<String>, key: &str, name: &str| {
         set.or_else(|| option(name)).ok_or_else(|| {
-            format!("`sasl.oauthbearer.client.credentials.{key}` is not set, nor the option {name} of the login module")
+            format!("neither `sasl.oauthbearer.client.credentials.{key}` nor the login module option {name} is set")
         })
     };
     let secret = config.sasl_client_secret.as_ref().map(|secret| Secret::reveal(secret).to_owned());

@@ -155,8 +155,8 @@ impl Connection {
             api: R::API,
             peer: self.peer().to_string(),
             served: match self.0.versions.served(R::API) {
-                Some((first, last)) => format!("it has {first} to {last}"),
-                None => "it has none".to_owned(),
+                Some((first, last)) => format!("it supports versions {first} to {last}"),
+                None => "it supports no version".to_owned(),
             },
         })
     }
@@ -185,7 +185,7 @@ impl Connection {
     ) -> Result<R::Response, RequestError> {
         let (sender, receiver) = oneshot::channel();
         self.send(version, request, timeout, Reply::One(sender)).await?;
-        let frame = receiver.await.map_err(|_| self.disconnected(R::API, "the client ended"))??;
+        let frame = receiver.await.map_err(|_| self.disconnected(R::API, "the client shut down"))??;
         self.read::<R>(version, frame)
     }
 
@@ -210,7 +210,7 @@ impl Connection {
         reply: Reply,
     ) -> Result<(), RequestError> {
         let command = self.command(version, request, timeout, reply)?;
-        self.0.commands.try_send(command).map_err(|_| self.disconnected(R::API, "it takes no more requests"))
+        self.0.commands.try_send(command).map_err(|_| self.disconnected(R::API, "it accepts no more requests"))
     }
 
     fn command<R: Request>(

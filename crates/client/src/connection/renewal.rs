@@ -96,7 +96,7 @@ impl Renewal {
                     Event::Renewed(lifetime)
                 }
                 Err(failure) => {
-                    tracing::debug!(?failure, "a session cannot be renewed");
+                    tracing::debug!(?failure, "SASL re-authentication failed");
                     Event::Retire
                 }
             });

@@ -62,5 +62,5 @@ fn value<'a>(config: &'a ClientConfig, name: &str) -> Option<&'a str> {
 pub(super) fn server_name(address: &str) -> Result<ServerName<'static>, ConnectFailure> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
     ServerName::try_from(host.to_owned())
-        .map_err(|_| ConnectFailure::UnknownHost("it is no name that a certificate can have".to_owned()))
+        .map_err(|_| ConnectFailure::UnknownHost("the host name is not a valid TLS server name".to_owned()))
 }

@@ -83,7 +83,7 @@ pub(super) struct Task<S> {
 }
 
 /// What is said of such a connection.
-const EXPECTS_LOGIN: &str = "; it may expect a login: is `security.protocol` to be SASL_PLAINTEXT or SASL_SSL?";
+const EXPECTS_LOGIN: &str = "; the listener may require SASL: set `security.protocol` to SASL_PLAINTEXT or SASL_SSL";
 
 /// What a connection lives by.
 pub(super) struct Limits {
@@ -211,7 +211,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
         let mut received = false;
         while let Poll::Ready(read) = self.inbox.poll_fill(&mut self.stream, context) {
             if read.map_err(|error: io::Error| error.to_string())? == 0 {
-                return Err("the other side closed it".to_owned());
+                return Err("the server closed it".to_owned());
             }
             while let Some(frame) = self.inbox.next_frame().map_err(|error| error.0)? {
                 self.answer(frame)?;
@@ -225,12 +225,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
         self.is_unheard = false;
         let correlation = frame.first_chunk::<4>().map(|bytes| i32::from_be_bytes(*bytes));
         let Some(front) = self.waiting.pop_front() else {
-            return Err("it sent an answer that nobody had asked for".to_owned());
+            return Err("the server sent an unexpected response".to_owned());
         };
         self.in_flight.store(self.waiting.len(), Ordering::Relaxed);
         if correlation != Some(front.correlation) {
             self.waiting.push_front(front);
-            return Err("it sent an answer that is not the next one".to_owned());
+            return Err("the server sent a response out of order".to_owned());
         }
         front.reply.send(Ok(frame));
         Ok(())
@@ -261,7 +261,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
             Ending::Unused => "it was idle".to_owned(),
             Ending::Broken(reason) if self.is_unheard => format!("{reason}{EXPECTS_LOGIN}"),
             Ending::Broken(reason) => reason.clone(),
-            Ending::Late => "an answer before it is late".to_owned(),
+            Ending::Late => "an earlier request timed out".to_owned(),
         };
         let disconnected = |api| RequestError::Disconnected { api, peer: peer.clone(), reason: reason.clone() };
         for waiting in std::mem::take(&mut self.waiting).into_iter().chain(std::mem::take(&mut self.unsent)) {
@@ -402,7 +402,7 @@ mod tests {
         let correlation = next_correlation(&mut server).await;
         answer(&mut server, correlation + 1, 0).await;
         let got = asked.await.expect("no panic").expect_err("not its answer");
-        assert!(got.to_string().contains("not the next one"), "{got}");
+        assert!(got.to_string().contains("a response out of order"), "{got}");
     }
 
     #[tokio::test(start_paused = true)]

@@ -109,8 +109,9 @@ impl ClassicMember {
                 () = tokio::time::sleep_until(next) => {}
             }
             if self.membership.is_neglected() {
-                self.leave("it was not polled for max.poll.interval.ms").await;
-                self.membership.tell(Notice::Lost("it was not polled for `max.poll.interval.ms`".to_owned()));
+                self.leave("the consumer was not polled within max.poll.interval.ms").await;
+                self.membership
+                    .tell(Notice::Lost("the consumer was not polled within `max.poll.interval.ms`".to_owned()));
                 return Some(Stay::Left);
             }
             next = Instant::now() + self.membership.config.heartbeat_interval;

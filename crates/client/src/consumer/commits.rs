@@ -46,7 +46,7 @@ impl Commits {
         let (done, outcome) = oneshot::channel();
         let full = |_| CommitError::TimedOut {
             after: Duration::ZERO,
-            last: format!("{MAX_WAITING} commits are waiting already"),
+            last: format!("{MAX_WAITING} commits are already pending"),
         };
         self.0.try_send(Job { offsets, tenure, timeout, done }).map_err(full)?;
         Ok(PendingCommit(outcome))

@@ -14,13 +14,13 @@ pub enum ConsumerError {
     #[error("{0}")]
     WrongUse(String),
     /// `auto.offset.reset` is none, and nothing says where to begin.
-    #[error("{partition} has no committed offset and `auto.offset.reset` is none: seek to where to begin")]
+    #[error("{partition} has no committed offset and `auto.offset.reset` is none: seek to a start offset")]
     NoOffset {
         /// The partition.
         partition: TopicPartition,
     },
     /// `auto.offset.reset` is none, and the offset is not in the log any more, or not yet.
-    #[error("{partition} does not have offset {offset}, and `auto.offset.reset` is none: seek to where to go on")]
+    #[error("offset {offset} is out of range for {partition}, and `auto.offset.reset` is none: seek to a valid offset")]
     OffsetOutOfRange {
         /// The partition.
         partition: TopicPartition,
@@ -29,8 +29,9 @@ pub enum ConsumerError {
     },
     /// `auto.offset.reset` is none, and a new leader does not have all records that were read (KIP-320).
     #[error(
-        "{partition} was truncated: it was read up to offset {position}, and its leader has other records {}; seek to where to go on",
-        end.map_or("there".to_owned(), |end| format!("from offset {end} on"))
+        "{partition} was truncated: the consumer read up to offset {position}, but the leader's log diverges {}; seek \
+         to a valid offset",
+        end.map_or("there".to_owned(), |end| format!("from offset {end}"))
     )]
     Truncated {
         /// The partition.
@@ -41,7 +42,7 @@ pub enum ConsumerError {
         end: Option<Offset>,
     },
     /// A batch is damaged. Seeking beyond it goes on.
-    #[error("the batch of {partition} at offset {offset} is damaged: {reason}")]
+    #[error("the batch of {partition} at offset {offset} is corrupt: {reason}")]
     Corrupt {
         /// The partition.
         partition: TopicPartition,
@@ -67,7 +68,7 @@ pub enum ConsumerError {
         code: ErrorCode,
     },
     /// The group does not take this member.
-    #[error("the group {group} refused: {code}{}", words(message.as_deref()))]
+    #[error("the coordinator of group {group} returned an error: {code}{}", words(message.as_deref()))]
     Group {
         /// The group.
         group: String,
@@ -86,7 +87,7 @@ pub enum ConsumerError {
     #[error(transparent)]
     Request(#[from] RequestError),
     /// The time for the call is over.
-    #[error("{call} was not finished within {after:?}")]
+    #[error("{call} timed out after {after:?}")]
     TimedOut {
         /// The call.
         call: &'static str,
@@ -140,24 +141,25 @@ fn words(message: Option<&str>) -> String {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CommitError {
     /// The consumer has no group.
-    #[error("offsets are committed for a group: set `group.id`")]
+    #[error("committing offsets requires a group: set `group.id`")]
     NoGroup,
     /// The group has gone on without this member: its partitions belong to others now.
     #[error(
-        "the group has given the partitions to others ({0}): poll more often, or raise `max.poll.interval.ms` or lower `max.poll.records`"
+        "the group has reassigned the partitions to other members ({0}): poll more often, raise \
+         `max.poll.interval.ms` or lower `max.poll.records`"
     )]
     Fenced(ErrorCode),
     /// The group is dividing its partitions anew: poll, then commit what is still this member's.
     #[error("the group is rebalancing: poll, then commit again")]
     Rebalancing,
     /// The coordinator refused.
-    #[error("the coordinator refused the commit: {0}")]
+    #[error("the coordinator rejected the commit: {0}")]
     Refused(ErrorCode),
     /// The request has no answer.
     #[error(transparent)]
     Request(#[from] RequestError),
     /// The time for the commit is over.
-    #[error("not committed within {after:?}: {last}")]
+    #[error("the commit timed out after {after:?}: {last}")]
     TimedOut {
         /// The time it had.
         after: Duration,
@@ -165,7 +167,7 @@ pub enum CommitError {
         last: String,
     },
     /// The consumer was dropped before.
-    #[error("the consumer was dropped before the commit was answered")]
+    #[error("the consumer was dropped before the commit completed")]
     Dropped,
 }
 

@@ -123,7 +123,7 @@ impl Fetcher {
             reading.observe_topic(topic_id);
             if reading.is_ahead_of(leader_epoch) {
                 // A deposed leader would return OFFSET_OUT_OF_RANGE, and the reset would rewind the group.
-                tracing::debug!(%partition, leader, leader_epoch, "the metadata is older than the position");
+                tracing::debug!(%partition, leader, leader_epoch, "the leader epoch in the metadata is older than that of the fetch position");
                 self.cluster.refresh_stale();
                 continue;
             }
@@ -216,7 +216,7 @@ impl Fetcher {
         match outcome {
             Ok(connection) => broker.connection = Some(connection),
             Err(error) => {
-                tracing::debug!(node, %error, "a leader cannot be reached");
+                tracing::debug!(node, %error, "cannot reach a partition leader");
                 self.cluster.refresh();
             }
         }
@@ -319,7 +319,7 @@ impl Fetcher {
                 Some(ConsumerError::Partition { partition, code })
             }
             code => {
-                tracing::debug!(%partition, %code, "a partition could not be read");
+                tracing::debug!(%partition, %code, "fetch failed for a partition");
                 reading.preferred = None;
                 if !self.follow_leader(&partition, &answer, endpoints) {
                     reading.not_before = Some(Instant::now() + self.cluster.retry_pause(1));

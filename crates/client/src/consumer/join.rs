@@ -209,7 +209,7 @@ impl ClassicMember {
     }
 
     fn lost(&self, error: &RequestError) -> Refusal {
-        tracing::debug!(group = %self.membership.group, %error, "could not join");
+        tracing::debug!(group = %self.membership.group, %error, "could not join the group");
         self.membership.forget_coordinator();
         if error.is_retriable() {
             return Refusal::Later;

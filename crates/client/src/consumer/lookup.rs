@@ -154,7 +154,7 @@ impl Consumer {
                     reading.not_before = Some(pause);
                     if let Some(Err(error)) = failed {
                         let passes = error.code().is_none_or(types::ErrorCode::is_retriable);
-                        tracing::debug!(%partition, %error, "the end of a log could not be looked up");
+                        tracing::debug!(%partition, %error, "cannot look up a log end offset");
                         if !passes {
                             self.untold.add(error.into());
                         }
@@ -207,7 +207,7 @@ impl Consumer {
                     }
                 }
             }
-            Err(error) => tracing::warn!(%error, "offsets were not committed; the next time will tell"),
+            Err(error) => tracing::warn!(%error, "offset commit failed; retrying at the next commit"),
         }
     }
 }

@@ -256,7 +256,8 @@ impl Consumer {
     pub fn subscribe_pattern(&mut self, pattern: &str) -> Result<(), ConsumerError> {
         // Checked alone first: what is put around it must not close a group that it has left open.
         let regex = Regex::new(pattern).and_then(|_| Regex::new(&format!("^(?:{pattern})$")));
-        let regex = regex.map_err(|error| ConsumerError::WrongUse(format!("the pattern cannot be read: {error}")))?;
+        let regex =
+            regex.map_err(|error| ConsumerError::WrongUse(format!("the subscription pattern is invalid: {error}")))?;
         // A coordinator leaves nothing out.
         let internal = [types::CONSUMER_OFFSETS, types::TRANSACTION_STATE, types::SHARE_GROUP_STATE];
         let finds_too_much = self.config.exclude_internal_topics && internal.iter().any(|topic| regex.is_match(topic));
@@ -266,7 +267,7 @@ impl Consumer {
 
     fn subscribe_to(&mut self, subscribed: Subscribed, interest: Interest) -> Result<(), ConsumerError> {
         if self.group.is_none() {
-            let text = "subscribing needs `group.id`; `assign` reads partitions without a group";
+            let text = "subscribing requires `group.id`; use `assign` to read partitions without a group";
             return Err(ConsumerError::WrongUse(text.to_owned()));
         }
         if matches!(self.subscribed, Subscribed::Assigned) {
@@ -285,7 +286,7 @@ impl Consumer {
     /// Reads exactly these partitions, without sharing them. Where a group is configured, its offsets are used.
     pub fn assign(&mut self, partitions: impl IntoIterator<Item = TopicPartition>) -> Result<(), ConsumerError> {
         if self.is_subscribed() {
-            let text = "a consumer that has subscribed gets its partitions from the group: unsubscribe first";
+            let text = "cannot assign partitions to a consumer that has a subscription: unsubscribe first";
             return Err(ConsumerError::WrongUse(text.to_owned()));
         }
         let partitions: BTreeSet<TopicPartition> = partitions.into_iter().collect();

@@ -18,7 +18,7 @@ impl Consumer {
     /// Goes on at this offset.
     pub fn seek(&mut self, partition: &TopicPartition, offset: Offset) -> Result<(), ConsumerError> {
         if offset < 0 {
-            return Err(ConsumerError::WrongUse(format!("{offset} is no offset")));
+            return Err(ConsumerError::WrongUse(format!("{offset} is not a valid offset")));
         }
         self.move_to(partition, Position::At { offset, epoch: None })
     }

@@ -39,7 +39,7 @@ impl Consumer {
         records: &mut Vec<ConsumerRecord>,
     ) -> Poll<Result<(), ConsumerError>> {
         if matches!(self.subscribed, Subscribed::Nothing) {
-            let text = "nothing is read: subscribe to topics or assign partitions first";
+            let text = "the consumer has no subscription or assignment: subscribe to topics or assign partitions first";
             return Poll::Ready(Err(ConsumerError::WrongUse(text.to_owned())));
         }
         // One by one, what is at hand is given out without looking at everything else each time. A group must not wait for that.

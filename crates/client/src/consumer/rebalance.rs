@@ -110,7 +110,7 @@ impl Consumer {
     /// Offsets of partitions that go were committed, or could not be.
     fn given_up(&mut self, done: u64, outcome: Result<(), CommitError>) {
         if let Err(error) = outcome {
-            tracing::warn!(%error, "offsets were not committed before partitions went");
+            tracing::warn!(%error, "offset commit failed before partitions were revoked");
         }
         // The partitions may have been lost meanwhile, and others come.
         if !matches!(self.phase, Phase::GivingUp { turn, .. } if turn == done) {
@@ -189,7 +189,7 @@ impl Consumer {
                 self.give_up(leaving, Then::Settle(assigned, number));
             }
             Notice::Lost(reason) => {
-                tracing::info!(group = ?self.config.group_id, reason, "lost the membership: joining again");
+                tracing::info!(group = ?self.config.group_id, reason, "lost group membership; rejoining");
                 let joins_already = matches!(self.phase, Phase::Joining);
                 self.lose();
                 match joins_already {

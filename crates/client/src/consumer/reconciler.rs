@@ -152,7 +152,7 @@ impl Reconciler {
                 () = tokio::time::sleep_until(next), if beat.is_none() => {
                     if self.membership.is_neglected() {
                         self.leave().await;
-                        let reason = "it was not polled for `max.poll.interval.ms`";
+                        let reason = "the consumer was not polled within `max.poll.interval.ms`";
                         self.membership.tell(Notice::Lost(reason.to_owned()));
                         return Some(());
                     }

@@ -60,7 +60,7 @@ impl Consumer {
                 Some(Ok(Some(end))) if end.offset >= offset => reading.valid_in = doubt.leader_epoch,
                 Some(Ok(end)) => self.truncated(doubt, offset, end),
                 Some(Err(error)) if error.code().is_some_and(|code| !code.is_retriable()) => {
-                    tracing::debug!(partition = %doubt.partition, %error, "the leader does not say where an epoch ended");
+                    tracing::debug!(partition = %doubt.partition, %error, "the leader did not return the end offset of an epoch");
                     reading.valid_in = doubt.leader_epoch;
                 }
                 _ => reading.not_before = Some(pause),
@@ -79,7 +79,7 @@ impl Consumer {
             self.untold.add(ConsumerError::Truncated { partition, position, end });
             return;
         };
-        tracing::warn!(partition = %doubt.partition, position, ?end, "records that were read are not in the log any more");
+        tracing::warn!(partition = %doubt.partition, position, ?end, "log truncation detected: consumed records are no longer in the log");
         reading.serial = self.serial;
         reading.valid_in = doubt.leader_epoch;
         reading.position = match end {

@@ -79,7 +79,7 @@ impl Completion {
 /// What becomes of a record: a future that ends when the record has been written or has failed. It may be dropped, which
 /// changes nothing for the record.
 #[derive(Debug)]
-#[must_use = "a record that fails is told here only"]
+#[must_use = "a failed record is reported only through this value"]
 pub struct Delivery {
     completion: Arc<Completion>,
     index: i32,

@@ -10,7 +10,7 @@ use crate::connection::RequestError;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SendError {
     /// The topic is not known, or is refused; the cluster was asked until `max.block.ms` was over.
-    #[error("the topic {topic} cannot be written to: {code}{}", if after.is_zero() { String::new() } else { format!(" (asked for {after:?})") })]
+    #[error("the topic {topic} cannot be written to: {code}{}", if after.is_zero() { String::new() } else { format!(" (retried for {after:?})") })]
     Topic {
         /// The topic.
         topic: String,
@@ -20,7 +20,7 @@ pub enum SendError {
         after: Duration,
     },
     /// No metadata could be had.
-    #[error("nothing is known of the topic {topic}: {error}")]
+    #[error("no metadata for topic {topic}: {error}")]
     Metadata {
         /// The topic.
         topic: String,
@@ -31,7 +31,7 @@ pub enum SendError {
     #[error("{0} does not exist")]
     NoPartition(TopicPartition),
     /// The record is longer than is allowed.
-    #[error("the record has {size} bytes, more than the {limit} of `{key}`")]
+    #[error("the record has {size} bytes, which exceeds the limit of {limit} set by `{key}`")]
     TooLarge {
         /// Its bytes with everything around it.
         size: usize,
@@ -41,10 +41,10 @@ pub enum SendError {
         key: &'static str,
     },
     /// `buffer.memory` was full for `max.block.ms`.
-    #[error("no room in `buffer.memory` within {0:?}: the brokers take records more slowly than they come")]
+    #[error("`buffer.memory` stayed full for {0:?}: records are produced faster than the brokers accept them")]
     BufferFull(Duration),
     /// `delivery.timeout.ms` is over.
-    #[error("not delivered to {partition} within {after:?}{}", last_failure(last.as_deref()))]
+    #[error("delivery to {partition} timed out after {after:?}{}", last_failure(last.as_deref()))]
     TimedOut {
         /// The partition.
         partition: TopicPartition,
@@ -54,7 +54,7 @@ pub enum SendError {
         last: Option<Box<SendError>>,
     },
     /// The broker refused.
-    #[error("{partition} refused: {code}{}", words(message.as_deref()))]
+    #[error("{partition} rejected the batch: {code}{}", words(message.as_deref()))]
     Refused {
         /// The partition.
         partition: TopicPartition,
@@ -72,7 +72,7 @@ pub enum SendError {
         error: RequestError,
     },
     /// The batch could not be made.
-    #[error("the batch for {partition} could not be made: {reason}")]
+    #[error("cannot build the batch for {partition}: {reason}")]
     Batch {
         /// The partition.
         partition: TopicPartition,
@@ -116,7 +116,7 @@ fn last_failure(last: Option<&SendError>) -> String {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransactionError {
     /// The call does not fit what the producer is doing.
-    #[error("{call} is not possible now: {state}")]
+    #[error("{call} is not allowed in the current state: {state}")]
     WrongState {
         /// The call.
         call: &'static str,
@@ -124,10 +124,10 @@ pub enum TransactionError {
         state: &'static str,
     },
     /// Something of the transaction failed: it has to be aborted, then the next one may begin.
-    #[error("the transaction has to be aborted: {0}")]
+    #[error("the transaction must be aborted: {0}")]
     Abortable(String),
     /// The producer is of no more use: another one with its `transactional.id` is running, or it may not do what it does.
-    #[error("the producer cannot go on: {code}: close it{}", words(message.as_deref()))]
+    #[error("the producer had a fatal error: {code}: close it{}", words(message.as_deref()))]
     Fatal {
         /// Kafka's code.
         code: ErrorCode,
@@ -135,7 +135,7 @@ pub enum TransactionError {
         message: Option<String>,
     },
     /// The coordinator could not be asked in time; the call may be made again.
-    #[error("{call} was not finished within {after:?}: {last}")]
+    #[error("{call} timed out after {after:?}: {last}")]
     TimedOut {
         /// The call.
         call: &'static str,

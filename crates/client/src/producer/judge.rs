@@ -98,7 +98,7 @@ impl Sender {
     fn again(&mut self, place: usize, serial: u64, answer: BatchAnswer, attempts: u32) {
         let pause = self.shared.cluster.retry_pause(attempts);
         let partition = self.windows[place].queue.partition.clone();
-        tracing::debug!(%partition, code = %answer.code, attempts, "a batch is sent again");
+        tracing::debug!(%partition, code = %answer.code, attempts, "retrying a batch");
         if let Some(batch) = self.windows[place].find(serial) {
             batch.state = BatchState::Retry(Instant::now() + pause);
             batch.last_error = Some(SendError::Refused { partition, code: answer.code, message: answer.message });
@@ -144,9 +144,9 @@ impl Sender {
         let partition = self.windows[place].queue.partition.clone();
         let parts = self.cut(&whole).unwrap_or_default();
         if parts.is_empty() {
-            return self.abandon(place, serial, "it is too large for the broker and cannot be cut");
+            return self.abandon(place, serial, "the batch is too large for the broker and cannot be split");
         }
-        tracing::debug!(%partition, records = whole.count, "a batch is too large for the broker: cut in two");
+        tracing::debug!(%partition, records = whole.count, "splitting a batch that is too large for the broker");
         let mut ends: Vec<(i32, Arc<Completion>)> = Vec::new();
         let mut sequence = whole.base_sequence;
         for (place_in_window, (count, builder)) in (at..).zip(parts) {
@@ -156,7 +156,7 @@ impl Sender {
             let base_sequence = if identity == Identity::NONE { batch::NO_SEQUENCE } else { sequence };
             let built = builder.producer(identity.id, identity.epoch, base_sequence).build();
             let Ok(bytes) = built else {
-                self.abandon(place, serial, "it cannot be built");
+                self.abandon(place, serial, "the batch cannot be built");
                 continue;
             };
             let part = SentBatch {

@@ -175,7 +175,7 @@ impl Sender {
                     let missing = RequestError::Malformed {
                         api: wire::ApiKey::Produce,
                         peer: request.connection.peer().to_string(),
-                        reason: format!("it says nothing about {partition}"),
+                        reason: format!("the response has no result for {partition}"),
                     };
                     self.judge(place, serial, BatchAnswer::of_failure(&missing));
                 }

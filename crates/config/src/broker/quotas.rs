@@ -4,21 +4,21 @@ use crate::key::row::*;
 
 pub(crate) const KEYS: &[Key] = rows! { Broker;
     "quota.window.num" Int = Is("11"), AtLeast(1), Low, ReadOnly, Yes;
-        "How many windows the rates of clients are averaged over."
+        "The number of sample windows for client quotas."
     "quota.window.size.seconds" Int = Is("1"), AtLeast(1), Low, ReadOnly, Yes;
-        "How long each of those windows is, in seconds."
+        "The length of each sample window for client quotas, in seconds."
     "replication.quota.window.num" Int = Is("11"), AtLeast(1), Low, ReadOnly, THROTTLES;
-        "How many windows the rates of replication are averaged over."
+        "The number of sample windows for replication quotas."
     "replication.quota.window.size.seconds" Int = Is("1"), AtLeast(1), Low, ReadOnly, THROTTLES;
-        "How long each of those windows is, in seconds."
+        "The length of each sample window for replication quotas, in seconds."
     "alter.log.dirs.replication.quota.window.num" Int = Is("11"), AtLeast(1), Low, ReadOnly, EVEN;
-        "How many windows the rates of moves between directories are averaged over."
+        "The number of sample windows for the quota on moves between log directories."
     "alter.log.dirs.replication.quota.window.size.seconds" Int = Is("1"), AtLeast(1), Low, ReadOnly, EVEN;
-        "How long each of those windows is, in seconds."
+        "The length of each sample window for the quota on moves between log directories, in seconds."
     "controller.quota.window.num" Int = Is("11"), AtLeast(1), Low, ReadOnly, Yes;
-        "How many windows the rates of changes to topics are averaged over."
+        "The number of sample windows for controller mutation quotas."
     "controller.quota.window.size.seconds" Int = Is("1"), AtLeast(1), Low, ReadOnly, Yes;
-        "How long each of those windows is, in seconds."
+        "The length of each sample window for controller mutation quotas, in seconds."
     "client.quota.callback.class" Class = Null, Any, Low, ReadOnly, JVM;
-        "A class that decides the quotas of clients."
+        "The class that determines client quotas."
 };

@@ -4,27 +4,28 @@ use crate::key::row::*;
 
 pub(crate) const KEYS: &[Key] = rows! { Broker;
     "replica.lag.time.max.ms" Long = Is("30000"), Any, High, ReadOnly, Yes;
-        "A follower that has not caught up for this long is no longer in sync, in milliseconds."
+        "The leader removes a follower from the ISR if it has not caught up for this long, in milliseconds."
     "replica.fetch.max.bytes" Int = Is("1048576"), AtLeast(0), Medium, ReadOnly, Yes;
-        "The most bytes of one partition a follower asks for at a time."
+        "The maximum number of bytes per partition that a follower requests in one fetch."
     "replica.fetch.response.max.bytes" Int = Is("10485760"), AtLeast(0), Medium, ReadOnly, Yes;
-        "The most bytes a follower asks for in one fetch."
+        "The maximum total number of bytes that a follower requests in one fetch."
     "replica.fetch.min.bytes" Int = Is("1"), Any, High, ReadOnly, Yes;
-        "The fewest bytes for which a leader answers a follower's fetch at once."
+        "The minimum number of bytes for which the leader responds to a follower's fetch without waiting."
     "replica.fetch.wait.max.ms" Int = Is("500"), Any, High, ReadOnly, Yes;
-        "How long a leader may hold a follower's fetch when there is little to send, in milliseconds."
+        "The maximum time that the leader delays a follower's fetch while it waits for data, in milliseconds."
     "replica.fetch.backoff.ms" Int = Is("1000"), AtLeast(0), Medium, ReadOnly, Yes;
-        "How long a follower pauses after a failed fetch, in milliseconds."
+        "The backoff after a follower's fetch fails, in milliseconds."
     "replica.high.watermark.checkpoint.interval.ms" Long = Is("5000"), Any, High, ReadOnly, Yes;
-        "How often high watermarks are written down, in milliseconds."
+        "How often high watermarks are checkpointed, in milliseconds."
     "replica.selector.class" Str = Null, Any, Medium, ReadOnly, FOLLOWER_READS;
-        "The rule by which consumers are sent to a nearby replica."
+        "The class that selects a consumer's preferred read replica."
     "replica.socket.receive.buffer.bytes" Int = Is("65536"), Any, High, ReadOnly, Yes;
-        "The kernel's receive buffer of a connection to another node, in bytes. Unless it is set, the kernel sizes it."
+        "The socket receive buffer of connections to other nodes, in bytes. If not set, the operating system sizes it."
     "replica.socket.timeout.ms" Int = Is("30000"), Any, High, ReadOnly, Yes;
-        "How long a follower waits for an answer, in milliseconds."
+        "How long a follower waits for a response, in milliseconds."
     "num.replica.fetchers" Int = Is("1"), AtLeast(1), High, ClusterWide, Yes;
-        "How many connections copy from each leader."
+        "The number of fetcher connections to each leader."
     "num.replica.alter.log.dirs.threads" Int = Null, Any, High, ReadOnly, Yes;
-        "How many partitions move between log directories at a time; unset: as many as there are directories."
+        "The number of partitions moved between log directories concurrently. If not set, the number of log \
+         directories is used."
 };

@@ -4,22 +4,24 @@ use crate::key::row::*;
 
 pub(crate) const KEYS: &[Key] = rows! { Broker;
     "authorizer.class.name" Str = Is(""), Any, Low, ReadOnly, Yes;
-        "The authorizer that decides who may do what. Empty: everybody may do everything."
+        "The authorizer class. If empty, all requests are allowed."
     "super.users" Str = Is(""), Any, Medium, ReadOnly, Yes;
-        "Principals that may do everything, as `User:name`, separated by semicolons. The authorizer's own key."
+        "Principals that are allowed all operations, as a semicolon-separated list of `User:name`. Read by the \
+         authorizer."
     "allow.everyone.if.no.acl.found" Bool = Is("false"), Any, Medium, ReadOnly, Yes;
-        "Whether what has no access control entry is open to everybody. The authorizer's own key."
+        "Whether all principals can access a resource that has no ACLs. Read by the authorizer."
     "principal.builder.class" Class = Is("org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder"),
         Any, Medium, PerBroker, Yes;
-        "The class that makes a principal of a connection's identity. With another than Kafka's own the node does not start."
+        "The class that builds the principal of a connection. The node does not start with a class other than Kafka's \
+         default."
     "security.providers" Str = Null, Any, Low, ReadOnly, JVM;
-        "Further security providers of the JVM."
+        "Additional JVM security providers."
     "delegation.token.secret.key" Password = Null, Any, Medium, ReadOnly, Yes;
-        "The secret with which delegation tokens are signed; the same on every node."
+        "The secret used to sign delegation tokens. It must be the same on every node."
     "delegation.token.max.lifetime.ms" Long = Is("604800000"), AtLeast(1), Medium, ReadOnly, Yes;
-        "The longest life of a delegation token, in milliseconds."
+        "The maximum lifetime of a delegation token, in milliseconds."
     "delegation.token.expiry.time.ms" Long = Is("86400000"), AtLeast(1), Medium, ReadOnly, Yes;
-        "How long a delegation token is valid until it is renewed, in milliseconds."
+        "How long a delegation token is valid before it must be renewed, in milliseconds."
     "delegation.token.expiry.check.interval.ms" Long = Is("3600000"), AtLeast(1), Low, ReadOnly, Yes;
         "How often expired delegation tokens are removed, in milliseconds."
 };

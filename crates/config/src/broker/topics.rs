@@ -4,46 +4,46 @@ use crate::key::row::*;
 
 pub(crate) const KEYS: &[Key] = rows! { Broker;
     "auto.create.topics.enable" Bool = Is("true"), Any, High, ReadOnly, Yes;
-        "Whether a topic that a client asks for is created when it does not exist."
+        "Whether a topic that does not exist is created automatically when a client requests it."
     "delete.topic.enable" Bool = Is("true"), Any, High, ReadOnly, Yes;
-        "Whether topics can be deleted at all."
+        "Whether topics can be deleted."
     "num.partitions" Int = Is("1"), AtLeast(1), Medium, ReadOnly, Yes;
-        "How many partitions a new topic gets when its creator does not say."
+        "The default number of partitions of a new topic."
     "default.replication.factor" Int = Is("1"), Any, Medium, ReadOnly, Yes;
-        "How many replicas a new topic's partitions get when its creator does not say."
+        "The default replication factor of a new topic."
     "min.insync.replicas" Int = Is("1"), AtLeast(1), High, ClusterWide, Yes;
-        "How many replicas must be in sync for a write with acks=all to be accepted."
+        "The minimum number of in-sync replicas required to accept a write with acks=all."
     "compression.type" Str = Is("producer"), OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]),
         High, ClusterWide, Yes;
-        "How records are compressed on disk; `producer` keeps what the producer chose."
+        "The compression codec of stored records. `producer` retains the producer's codec."
     "compression.gzip.level" Int = Is("-1"), BetweenOr(1, 9, -1), Medium, ClusterWide, Yes;
-        "The level used when this broker compresses with gzip; -1 is the library's own default."
+        "The gzip compression level that the broker uses. -1 uses the library's default."
     "compression.lz4.level" Int = Is("9"), Between(1, 17), Medium, ClusterWide, Yes;
-        "The level used when this broker compresses with lz4."
+        "The lz4 compression level that the broker uses."
     "compression.zstd.level" Int = Is("3"), Between(-131072, 22), Medium, ClusterWide, Yes;
-        "The level used when this broker compresses with zstd."
+        "The zstd compression level that the broker uses."
     "message.max.bytes" Int = Is("1048588"), AtLeast(0), High, ClusterWide, Yes;
-        "The largest record batch accepted, in bytes, as it is after compression."
+        "The maximum size of a record batch after compression, in bytes."
     "fetch.max.bytes" Int = Is("57671680"), AtLeast(1024), Medium, ReadOnly, Yes;
-        "The most bytes one fetch returns, whatever the client asks for."
+        "The maximum number of bytes that one fetch returns, even if the client requests more."
     "max.incremental.fetch.session.cache.slots" Int = Is("1000"), AtLeast(0), Medium, ReadOnly, Yes;
-        "How many incremental fetch sessions are remembered."
+        "The maximum number of cached incremental fetch sessions."
     "max.request.partition.size.limit" Int = Is("2000"), AtLeast(1), Medium, ReadOnly, Yes;
-        "The most partitions one DescribeTopicPartitions request returns."
+        "The maximum number of partitions in one DescribeTopicPartitions response."
     "unclean.leader.election.enable" Bool = Is("false"), Any, High, ClusterWide, Yes;
-        "Whether a replica that is not in sync may lead when no other is left, at the price of lost records."
+        "Whether a replica outside the ISR can be elected leader as a last resort. This can lose records."
     "unclean.leader.election.interval.ms" Long = Is("300000"), AtLeast(1), Internal, ReadOnly, ONE_ELECTION_INTERVAL;
-        "How often the controller looks for partitions to give such a leader, in milliseconds."
+        "How often the controller checks for partitions that need an unclean leader election, in milliseconds."
     "auto.leader.rebalance.enable" Bool = Is("true"), Any, High, ReadOnly, Yes;
-        "Whether the controller hands leadership back to preferred replicas by itself."
+        "Whether the controller automatically moves leadership back to preferred replicas."
     "leader.imbalance.check.interval.seconds" Long = Is("300"), AtLeast(1), High, ReadOnly, Yes;
-        "How often it looks for leaders to hand back, in seconds."
+        "How often the controller checks for partitions that are not led by their preferred replica, in seconds."
     "delete.records.purgatory.purge.interval.requests" Int = Is("1"), Any, Medium, ReadOnly, EVENTS;
-        "How many requests pass before finished DeleteRecords waits are cleared away."
+        "The purge interval of the DeleteRecords purgatory, in requests."
     "fetch.purgatory.purge.interval.requests" Int = Is("1000"), Any, Medium, ReadOnly, EVENTS;
-        "How many requests pass before finished fetch waits are cleared away."
+        "The purge interval of the fetch purgatory, in requests."
     "producer.purgatory.purge.interval.requests" Int = Is("1000"), Any, Medium, ReadOnly, EVENTS;
-        "How many requests pass before finished produce waits are cleared away."
+        "The purge interval of the produce purgatory, in requests."
     "share.fetch.purgatory.purge.interval.requests" Int = Is("1000"), Any, Medium, ReadOnly, EVENTS;
-        "How many requests pass before finished share fetch waits are cleared away."
+        "The purge interval of the share fetch purgatory, in requests."
 };

@@ -4,35 +4,36 @@ use crate::key::row::*;
 
 pub(crate) const KEYS: &[Key] = rows! { Broker;
     "producer.id.expiration.ms" Int = Is("86400000"), AtLeast(1), Low, ClusterWide, Yes;
-        "How long an idle producer is remembered by its partitions, in milliseconds."
+        "How long a partition retains the state of an idle producer id, in milliseconds."
     "producer.id.expiration.check.interval.ms" Int = Is("600000"), AtLeast(1), Internal, ReadOnly, Yes;
-        "How often idle producers are looked for, in milliseconds."
+        "How often the broker checks for expired producer ids, in milliseconds."
     "add.partitions.to.txn.retry.backoff.ms" Int = Is("20"), AtLeast(1), High, ReadOnly, WAITS;
-        "The pause before a partition is added to a transaction again, in milliseconds."
+        "The backoff before adding a partition to a transaction is retried, in milliseconds."
     "add.partitions.to.txn.retry.backoff.max.ms" Int = Is("100"), AtLeast(0), High, ReadOnly, WAITS;
-        "How long adding a partition to a transaction is tried in all, in milliseconds."
+        "The maximum total time for retrying to add a partition to a transaction, in milliseconds."
     "transaction.max.timeout.ms" Int = Is("900000"), AtLeast(1), High, ReadOnly, Yes;
-        "The longest transaction timeout a producer may ask for, in milliseconds."
+        "The maximum transaction timeout that a producer can request, in milliseconds."
     "transaction.abort.timed.out.transaction.cleanup.interval.ms" Int = Is("10000"), AtLeast(1),
         Low, ReadOnly, DEADLINES;
-        "How often transactions past their timeout are looked for and aborted, in milliseconds."
+        "How often the coordinator aborts transactions that have timed out, in milliseconds."
     "transaction.remove.expired.transaction.cleanup.interval.ms" Int = Is("3600000"), AtLeast(1),
         Low, ReadOnly, Yes;
-        "How often unused transactional ids are looked for and removed, in milliseconds."
+        "How often the coordinator removes expired transactional ids, in milliseconds."
     "transactional.id.expiration.ms" Int = Is("604800000"), AtLeast(1), High, ReadOnly, Yes;
-        "How long an unused transactional id is remembered, in milliseconds."
+        "The time after which an unused transactional id expires, in milliseconds."
     "transaction.partition.verification.enable" Bool = Is("true"), Any, Low, ClusterWide, Yes;
-        "Whether a partition asks the coordinator that a transaction is really open before it accepts its records."
+        "Whether the broker verifies with the coordinator that a partition is in an open transaction before it \
+         accepts transactional records."
     "transaction.two.phase.commit.enable" Bool = Is("false"), Any, Low, ReadOnly, UNSTABLE;
-        "Whether producers may take part in a commit that an outside coordinator decides."
+        "Whether producers can participate in a two-phase commit with an external coordinator."
     "transaction.state.log.load.buffer.size" Int = Is("5242880"), AtLeast(1), High, ReadOnly, FIXED;
-        "How many bytes of the transaction topic are read at a time when a coordinator starts."
+        "The read size for loading the transaction state topic into a coordinator, in bytes."
     "transaction.state.log.min.isr" Int = Is("2"), AtLeast(1), High, ReadOnly, Yes;
-        "How many in-sync replicas the transaction topic needs for a write."
+        "The `min.insync.replicas` of the transaction state topic."
     "transaction.state.log.num.partitions" Int = Is("50"), AtLeast(1), High, ReadOnly, Yes;
-        "How many partitions the transaction topic is created with. It must not change afterwards."
+        "The number of partitions of the transaction state topic. Do not change it after the topic is created."
     "transaction.state.log.replication.factor" Short = Is("3"), AtLeast(1), High, ReadOnly, Yes;
-        "How many replicas the transaction topic is created with."
+        "The replication factor that the transaction state topic is created with."
     "transaction.state.log.segment.bytes" Int = Is("104857600"), AtLeast(1), High, ReadOnly, Yes;
-        "The segment size the transaction topic is created with, in bytes."
+        "The segment size that the transaction state topic is created with, in bytes."
 };

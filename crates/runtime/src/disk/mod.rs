@@ -140,7 +140,7 @@ impl Disk {
         }
         let file = self.open(path, Open::Read)?;
         let length = usize::try_from(file.len()?).ok().filter(|&length| length <= limit);
-        let mut bytes = vec![0; length.ok_or_else(|| io::Error::other(format!("it has more than {limit} bytes")))?];
+        let mut bytes = vec![0; length.ok_or_else(|| io::Error::other(format!("it is larger than {limit} bytes")))?];
         file.read_exact_at(&mut bytes, 0)?;
         Ok(bytes)
     }

@@ -27,9 +27,7 @@ pub enum AclHost {
 
 /// A host with a slash that is no range of addresses.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "Invalid CIDR notation '{0}': a range is an address and a number of its bits, such as 10.0.0.0/8 or 2001:db8::/32"
-)]
+#[error("Invalid CIDR notation '{0}': expected an address and a prefix length, such as 10.0.0.0/8 or 2001:db8::/32")]
 pub struct MalformedRange(String);
 
 impl AclHost {

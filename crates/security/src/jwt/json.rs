@@ -66,7 +66,7 @@ impl<'de> Visitor<'de> for Reader {
         let mut object = Map::new();
         while let Some((name, Unambiguous(value))) = entries.next_entry::<String, Unambiguous>()? {
             if object.insert(name, value).is_some() {
-                return Err(A::Error::custom("a name stands twice in an object"));
+                return Err(A::Error::custom("duplicate key in a JSON object"));
             }
         }
         Ok(Value::Object(object))

@@ -43,7 +43,7 @@ pub struct KeySet(Vec<Key>);
 
 /// The answer of an identity provider holds no keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("it is no JWK Set with a key that signatures can be checked with")]
+#[error("it is not a JWK Set with a usable signature verification key")]
 pub struct MalformedKeys;
 
 #[derive(PartialEq, Eq)]

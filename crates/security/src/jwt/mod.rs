@@ -39,31 +39,31 @@ pub enum TokenError {
     #[error("the token is longer than {MAX_TOKEN_BYTES} bytes")]
     TooLong,
     /// It has not three parts in Base64, or they hold no JSON, or a name stands in an object twice.
-    #[error("the token cannot be read as a JWT")]
+    #[error("the token is not a valid JWT")]
     Malformed,
     /// It demands that something is understood that is not (`crit`).
-    #[error("the token demands extensions that are not served")]
+    #[error("the token requires unsupported critical extensions")]
     Extensions,
     /// It is not signed, or by an algorithm with which whoever can check could sign too.
     #[error("the token's algorithm is not accepted")]
     Algorithm,
     /// The identity provider has no such key.
-    #[error("the identity provider has no key that the token could be signed with")]
+    #[error("the identity provider has no key that matches the token")]
     UnknownKey,
     /// It does not say with which of several keys it is signed.
-    #[error("the token does not say which of the identity provider's keys has signed it")]
+    #[error("the token does not identify which of the identity provider's keys signed it")]
     WhichKey,
     /// Somebody else has signed it, or changed it.
-    #[error("the token's signature is wrong")]
+    #[error("the token's signature is invalid")]
     Signature,
     /// A claim is missing, or is not what it should be.
-    #[error("the token's claim `{0}` is missing or has another form")]
+    #[error("the token's claim `{0}` is missing or malformed")]
     Claim(String),
     /// Somebody else has issued it.
-    #[error("the token comes from another issuer")]
+    #[error("the token's issuer is not the expected issuer")]
     Issuer,
     /// It is meant for somebody else.
-    #[error("the token is for another audience")]
+    #[error("the token's audience is not an expected audience")]
     Audience,
     /// Its time is over.
     #[error("the token has expired")]

@@ -16,7 +16,7 @@ const DEFAULT_LIFETIME_SECONDS: u32 = 3_600;
 
 /// An option of the login module does not fit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the option {0} has a value that does not fit")]
+#[error("the option {0} has an invalid value")]
 pub struct UnsecuredOption(pub String);
 
 /// Which unsigned tokens are accepted.

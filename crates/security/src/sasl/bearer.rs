@@ -30,7 +30,9 @@ struct ClientFirst<'a> {
 
 /// An extension cannot be sent.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the extension `{0}` cannot be sent: names are letters other than `auth`, values printable ASCII")]
+#[error(
+    "the extension `{0}` is invalid: a name must consist of letters and must not be `auth`, and a value must be printable ASCII"
+)]
 pub struct MalformedExtension(pub String);
 
 /// The token in a client's first message, if it is one.
@@ -43,7 +45,7 @@ pub(super) fn respond(
     message: &[u8],
     judge: impl FnOnce(&str) -> Result<Accepted, TokenError>,
 ) -> Result<Step, Refused> {
-    let first = client_first(message).ok_or(Refused::quietly("the first message cannot be read"))?;
+    let first = client_first(message).ok_or(Refused::quietly("the first message is malformed"))?;
     match judge(first.token) {
         Ok(Accepted { subject, .. }) if !["", &subject].contains(&first.authorization_id.as_str()) => {
             Err(OTHER_AUTHORIZATION_ID)

@@ -63,24 +63,25 @@ pub enum StoreError {
     #[error("it cannot be read as {0}")]
     Malformed(&'static str),
     /// The password does not open it.
-    #[error("the password does not open it, or it is damaged")]
+    #[error("the password is wrong, or the store is corrupt")]
     Password,
     /// Its password is hashed so often, or with so much memory, that opening it would stop everything else.
-    #[error("opening it takes too much time or memory: protect it with fewer rounds")]
+    #[error("decrypting it takes too much time or memory: encrypt it with fewer key derivation rounds")]
     Effort,
     /// It is protected in a way that is not known here.
     #[error(
-        "it is protected in a way that is not supported, or damaged: protect a key anew with `openssl pkcs8 -topk8 -v2 aes-256-cbc`"
+        "its encryption is not supported, or it is corrupt: re-encrypt the key with `openssl pkcs8 -topk8 -v2 \
+         aes-256-cbc`"
     )]
     Protection,
     /// It is protected, and there is no password.
     #[error("it needs a password")]
     NoPassword,
     /// There is no private key with a certificate in it.
-    #[error("it holds no private key with a certificate")]
+    #[error("it contains no private key with a certificate")]
     NoKey,
     /// There is no trusted certificate in it.
-    #[error("it holds no trusted certificate")]
+    #[error("it contains no trusted certificate")]
     NoCertificate,
 }
 

@@ -18,7 +18,7 @@ impl Sender {
                 let link = match outcome {
                     Ok(connection) => Link::Up(connection),
                     Err(error) => {
-                        tracing::debug!(node, %error, "a leader cannot be reached");
+                        tracing::debug!(node, %error, "cannot reach a partition leader");
                         self.remember_failure(node, &error);
                         self.shared.cluster.refresh();
                         Link::Down

@@ -53,7 +53,7 @@ impl Sender {
         if let Some(transactions) = &self.shared.transactions
             && window.oldest().is_some_and(|at| at <= begun_by)
         {
-            transactions.failed(None, "records were not delivered in time");
+            transactions.failed(None, "records expired before they were delivered");
         }
         for serial in late {
             if let Some(batch) = window.remove(serial) {

@@ -49,16 +49,16 @@ pub enum ScramHash {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScramError {
     /// A message does not have the form that RFC 5802 asks for.
-    #[error("the server's SCRAM message cannot be read")]
+    #[error("the server's SCRAM message is malformed")]
     Malformed,
     /// The server asks for too few or too many rounds.
-    #[error("the server asks for {0} iterations; between {MIN_ITERATIONS} and {limit} are accepted", limit = client::MOST_ITERATIONS)]
+    #[error("the server requires {0} iterations; between {MIN_ITERATIONS} and {limit} are accepted", limit = client::MOST_ITERATIONS)]
     Iterations(u32),
     /// The server did not take up the client's nonce.
-    #[error("the server's nonce does not begin with the client's")]
+    #[error("the server's nonce does not begin with the client's nonce")]
     Nonce,
     /// The server does not know the password's keys: it is not the one it says it is.
-    #[error("the server's signature is wrong: it does not know the credential")]
+    #[error("the server's signature is invalid: the server does not have the credential")]
     Signature,
 }
 

@@ -60,7 +60,7 @@ impl ScramServer {
                 Ok(Step::Challenge(challenge))
             }
             State::Final(exchange) => self.finish(*exchange, message),
-            State::Over => Err(Refused::quietly("the exchange is over")),
+            State::Over => Err(Refused::quietly("the exchange has already ended")),
         }
     }
 
@@ -69,7 +69,7 @@ impl ScramServer {
         message: &[u8],
         credential: impl FnOnce(ScramHash, ScramName<'_>) -> Option<ScramCredential>,
     ) -> Result<Exchange, Refused> {
-        let first = client_first(message).ok_or(Refused::quietly("the first message cannot be read"))?;
+        let first = client_first(message).ok_or(Refused::quietly("the first message is malformed"))?;
         if !first.authorization_id.is_empty() && first.authorization_id != first.user {
             return Err(OTHER_AUTHORIZATION_ID);
         }
@@ -92,14 +92,14 @@ impl ScramServer {
     }
 
     fn finish(&self, exchange: Exchange, message: &[u8]) -> Result<Step, Refused> {
-        let last = client_final(message).ok_or(Refused::quietly("the final message cannot be read"))?;
+        let last = client_final(message).ok_or(Refused::quietly("the final message is malformed"))?;
         // The whole nonce counts, not only the server's part of it (CVE-2024-56128).
         if !same_secret(last.nonce.as_bytes(), exchange.nonce.as_bytes()) {
-            return Err(Refused::quietly("the final message has another nonce"));
+            return Err(Refused::quietly("the nonce in the final message does not match"));
         }
         // Java's client repeats an empty header whatever it sent.
         if last.channel_binding != exchange.gs2_header.as_bytes() && last.channel_binding != b"n,," {
-            return Err(Refused::quietly("the final message repeats another header"));
+            return Err(Refused::quietly("the GS2 header in the final message does not match"));
         }
         let credential = exchange.credential;
         let signed = format!("{},{},{}", exchange.client_first_bare, exchange.server_first, last.without_proof);
@@ -108,7 +108,11 @@ impl ScramServer {
         // All of this is done for a user that does not exist, too: no proof fits him, and he takes as long as a wrong password.
         if last.proof.len() != signature.len() || !same_secret(&self.hash.digest(&client_key), &credential.stored_key) {
             let is_of_nobody = credential.is_of_nobody();
-            return Err(Refused::quietly(if is_of_nobody { "there is no such user" } else { "the proof is wrong" }));
+            return Err(Refused::quietly(if is_of_nobody {
+                "the user does not exist"
+            } else {
+                "the client proof is invalid"
+            }));
         }
         let signature = self.hash.hmac(&credential.server_key, signed.as_bytes());
         let token = format!("v={}", encode(&signature)).into_bytes();
