@@ -245,7 +245,7 @@ mod tests {
     fn what_is_no_value_is_refused_with_the_key() {
         let refused = |key, value| AdminConfig::from_properties([("bootstrap.servers", "a:1"), (key, value)]);
         let error = refused("request.timeout.ms", "soon").expect_err("no number");
-        assert_eq!(error.to_string(), "`request.timeout.ms` cannot be `soon`: a number of milliseconds is expected");
+        assert_eq!(error.to_string(), "`request.timeout.ms` cannot be `soon`: expected a number of milliseconds");
         assert!(matches!(refused("security.protocol", "SASL_SSL"), Err(ConfigError::Conflict(_))));
         assert!(matches!(refused("security.protocol", "TLS"), Err(ConfigError::Invalid { .. })));
         assert!(refused("security.protocol", "plaintext").is_ok());
