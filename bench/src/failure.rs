@@ -30,6 +30,7 @@ macro_rules! from_errors {
 }
 
 from_errors!(std::io::Error, wire::DecodeError, wire::EncodeError, batch::BatchError);
+from_errors!(records::RecordError, metadata::InvalidRecord);
 from_errors!(rcgen::Error, tls::NamesError, tls::TlsError, tls::rustls::Error);
 
 /// Says what was being done when something failed.

@@ -1,5 +1,7 @@
 //! What the machine itself takes for the system calls of a load, with plain appends to a file. Measured in the leg that it is compared with.
 
+pub mod produce_server;
+
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -8,6 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::machine;
+use crate::pages::{self, Ballast};
 
 /// Appends by which the disk is measured.
 const SYNCS: usize = 2_000;
@@ -22,7 +25,20 @@ pub fn sync_us(path: &Path, bytes: usize) -> io::Result<f64> {
     median_us(|| append(&mut file, &piece))
 }
 
-/// The same behind a socket: one thread receives, appends, syncs and answers.
+/// The rate at which one thread appends pieces of this size to a file, with `fdatasync` after each.
+pub fn synced_bytes_per_second(path: &Path, bytes: usize, duration: Duration, ballast: &Ballast) -> io::Result<f64> {
+    let (mut file, piece) = (File::create(path)?, vec![0x5a; bytes]);
+    fs::remove_file(path)?;
+    let (begin, mut written) = (Instant::now(), 0);
+    while begin.elapsed() < duration && written < pages::MOST {
+        ballast.make_room_for(bytes as u64)?;
+        append(&mut file, &piece)?;
+        written += bytes as u64;
+    }
+    Ok(written as f64 / begin.elapsed().as_secs_f64())
+}
+
+/// The same as [`sync_us`] behind a socket: one thread receives, appends, syncs and answers.
 pub fn syncing_server_us(path: &Path, bytes: usize) -> io::Result<f64> {
     let (mut file, piece) = (File::create(path.with_extension("served"))?, vec![0x5a; bytes]);
     let (mut client, mut socket) = connected()?;

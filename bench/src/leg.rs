@@ -104,6 +104,8 @@ pub struct Measurement {
     pub bare_server_us: f64,
     /// How often one thread can append to as many files as the load has partitions.
     pub bare_appends_per_second: f64,
+    /// The rate of a thread that makes only the system calls of the load, in the unit of its throughput per second.
+    pub bare_rate: f64,
 }
 
 /// How long a group takes until every partition has exactly one member again.

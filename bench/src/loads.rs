@@ -4,6 +4,7 @@ pub mod cluster;
 pub mod compaction;
 pub mod connections;
 pub mod consume;
+pub mod defaults;
 pub mod durable;
 pub mod encrypted;
 pub mod flood;

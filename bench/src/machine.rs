@@ -41,7 +41,7 @@ fn machine_seconds(columns: &[usize]) -> Result<f64, Failure> {
 pub fn resident_bytes(pid: u32) -> Result<u64, Failure> {
     let path = format!("/proc/{pid}/status");
     let text = fs::read_to_string(&path).within(&path)?;
-    kilobytes(&text, "VmRSS:").map(|kb| kb * 1024).ok_or_else(|| Failure::new(format!("{path} says no VmRSS")))
+    kilobytes(&text, "VmRSS:").map(|kb| kb * 1024).ok_or_else(|| Failure::new(format!("{path} has no VmRSS")))
 }
 
 /// Memory that could be used without swapping; 0 where the kernel does not say.
@@ -94,10 +94,16 @@ pub fn pin_this_thread(cpu: usize) -> Result<(), Failure> {
 pub fn describe(directory: &Path) -> String {
     let cpuinfo = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let meminfo = fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let model = cpuinfo
-        .lines()
-        .find_map(|line| line.strip_prefix("model name"))
-        .map_or("unknown CPU", |rest| rest.trim_start_matches([' ', '\t', ':']));
+    let field = |name: &str| {
+        let mut fields = cpuinfo.lines().filter_map(|line| line.split_once(':'));
+        fields.find(|(key, _)| key.trim() == name).map(|(_, value)| value.trim())
+    };
+    let mut model = field("model name").unwrap_or("unknown CPU").to_owned();
+    // A virtual machine may give only the product line as the name.
+    if let (Some(family), Some(number), Some(megahertz)) = (field("cpu family"), field("model"), field("cpu MHz")) {
+        model +=
+            &format!(", family {family}, model {number}, {} MHz", megahertz.split('.').next().unwrap_or(megahertz));
+    }
     let memory = kilobytes(&meminfo, "MemTotal:").unwrap_or(0) as f64 / f64::from(1 << 20);
     let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let file_system = file_system(directory).unwrap_or_else(|| "unknown file system".to_owned());

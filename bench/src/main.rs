@@ -14,6 +14,7 @@
 )]
 
 mod authorizer;
+mod controller;
 mod failure;
 mod floors;
 mod jars;
@@ -49,10 +50,12 @@ struct CommandLine {
 enum Verb {
     /// Measures and prints the ratios.
     Run(Box<run::Options>),
-    /// Says what rows there are, what each does, and what it must reach.
+    /// Lists the benchmarks with their figures and targets.
     List,
-    /// Measures what a decision of the authorizer costs, with 1, 100 and 10,000 access control entries.
+    /// Measures the cost of an authorization decision with 1, 100 and 10,000 ACLs.
     Authorizer,
+    /// Measures the controller alone in a large simulated cluster.
+    Controller(controller::Options),
     /// Fetches Apache Kafka from Maven Central (about 127 MB).
     KafkaJars {
         /// Where the jars go.
@@ -79,6 +82,7 @@ fn perform(verb: Verb) -> Result<(), Failure> {
             Ok(())
         }
         Verb::Authorizer => authorizer::run(),
+        Verb::Controller(options) => controller::run(&options),
         Verb::KafkaJars { into } => jars::fetch(&into),
     }
 }

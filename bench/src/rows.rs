@@ -10,8 +10,8 @@ use crate::loads::compaction::Content;
 use crate::loads::consume::Readers;
 use crate::loads::produce::Shape;
 use crate::loads::{
-    cluster, compaction, connections, consume, durable, encrypted, flood, latency, partitions, produce, rebalance,
-    start, topics, transactions,
+    cluster, compaction, connections, consume, defaults, durable, encrypted, flood, latency, partitions, produce,
+    rebalance, start, topics, transactions,
 };
 use crate::raw::member::Protocol;
 
@@ -32,11 +32,14 @@ pub struct Row {
 }
 
 /// One number of a row.
+#[derive(Clone, Copy)]
 pub struct Figure {
     /// What it is.
     pub name: &'static str,
     /// Its unit.
     pub unit: &'static str,
+    /// It describes the machine and not a broker, so it has no ratio.
+    pub is_baseline: bool,
     /// Which way is good.
     pub better: Better,
     /// What the project promises.
@@ -54,6 +57,8 @@ pub enum Must {
     Times(f64),
     /// No more than this, whatever Kafka does.
     AtMost(f64),
+    /// No less than this, whatever Kafka does.
+    AtLeast(f64),
 }
 
 /// Which of two numbers is the better one.
@@ -68,6 +73,8 @@ pub enum Better {
 /// What a row does; `Encrypted` does another load in the clear and then through TLS.
 enum Load {
     Produce(Shape),
+    ProduceBesideFloor(Shape),
+    Defaults(Shape),
     Consume { batch_bytes: usize, readers: Readers },
     EndToEnd { records_per_second: u64, value_bytes: usize },
     Polling { records_per_second: u64, value_bytes: usize },
@@ -95,7 +102,7 @@ impl Row {
     /// The rows that are named, in the table's order; all where none is.
     pub fn select(names: &[String]) -> Result<Vec<&'static Row>, Failure> {
         if let Some(unknown) = names.iter().find(|name| !Row::all().any(|row| row.is_selected_by(name))) {
-            return Err(Failure::new(format!("there is no row '{unknown}'; `bench list` says which there are")));
+            return Err(Failure::new(format!("unknown benchmark '{unknown}'; `bench list` shows the names")));
         }
         Ok(Row::all().filter(|row| names.is_empty() || names.iter().any(|name| row.is_selected_by(name))).collect())
     }
@@ -119,6 +126,7 @@ impl Row {
         matches!(
             self.load,
             Load::Produce(_)
+                | Load::ProduceBesideFloor(_)
                 | Load::Consume { readers: Readers::Cached(1), .. }
                 | Load::EndToEnd { .. }
                 | Load::Polling { .. }
@@ -132,7 +140,7 @@ impl Row {
     pub fn warm_up_duration(&self, share: Duration) -> Duration {
         match self.load {
             Load::EndToEnd { .. } | Load::Polling { .. } => share / 3,
-            Load::Encrypted(_) => share / 2,
+            Load::Encrypted(_) | Load::ProduceBesideFloor(_) => share / 2,
             _ => share,
         }
     }
@@ -142,6 +150,8 @@ impl Load {
     fn measure(&self, leg: &Leg<'_>) -> Result<Measurement, Failure> {
         match self {
             Load::Produce(shape) => produce::run(leg, shape),
+            Load::ProduceBesideFloor(shape) => produce::run_beside_floor(leg, shape),
+            Load::Defaults(shape) => defaults::run(leg, shape),
             Load::Consume { batch_bytes, readers } => consume::run(leg, *batch_bytes, *readers),
             Load::EndToEnd { records_per_second, value_bytes } => {
                 latency::run_beside_floor(leg, *records_per_second, *value_bytes)

@@ -38,13 +38,16 @@ pub struct Options {
     /// Only these rows, separated by commas; all without it. `cluster` selects the rows on three nodes.
     #[arg(long, value_delimiter = ',')]
     rows: Vec<String>,
-    /// How often each server has its turn in each row [default: 5, with --quick 2; fewer in rows that take minutes].
+    /// Timed runs of each broker in each row [default: 5, with --quick 2; fewer in rows that take minutes].
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: Option<u32>,
-    /// How long one leg lasts [default: 5, with --quick 2].
+    /// Timed runs of each broker in the rows that take minutes, which include all rows on three nodes.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    slow_rounds: Option<u32>,
+    /// How long one timed run lasts [default: 5, with --quick 2].
     #[arg(long)]
     seconds: Option<f64>,
-    /// Short legs after a short warm-up: for a first look, not for publication.
+    /// Short timed runs after a short warm-up: for a first look, not for publication.
     #[arg(long)]
     quick: bool,
     /// The Vltava binary to measure; without this, the `dist` profile is built.
@@ -59,7 +62,7 @@ pub struct Options {
     /// Measures Vltava without Kafka: figures, no ratios.
     #[arg(long)]
     alone: bool,
-    /// Measures one program against itself: what the ratios say then is the noise of the machine.
+    /// Measures one program against itself: the ratios then show the noise of the machine.
     #[arg(long, conflicts_with = "alone")]
     twice: Option<Which>,
     /// Keeps the broker on CPU 0 and the client on CPU 1.
@@ -89,7 +92,8 @@ impl Options {
     }
 
     fn rounds_of(&self, row: &Row) -> u32 {
-        self.rounds.unwrap_or(self.rounds().min(row.most_rounds))
+        let slow_rounds = self.slow_rounds.filter(|_| row.most_rounds < ROUNDS);
+        slow_rounds.or(self.rounds).unwrap_or(self.rounds().min(row.most_rounds))
     }
 
     fn leg_duration(&self) -> Result<Duration, Failure> {
@@ -249,7 +253,7 @@ impl Run {
         if noise > NOISE_LIMIT {
             let label = &self.contestants[index].label;
             self.warn(format!(
-                "{}, {label}: before a leg, others took {:.0} % of the machine",
+                "{}, {label}: before a timed run, other processes took {:.0} % of the machine",
                 row.name,
                 noise * 100.0
             ));
@@ -259,7 +263,7 @@ impl Run {
     fn warn_of_host(&mut self, row: &Row, index: usize, measurement: &Measurement) {
         if measurement.is_disturbed() {
             let (label, stolen) = (&self.contestants[index].label, measurement.stolen_share * 100.0);
-            self.warn(format!("{}, {label}: during a leg, the host took {stolen:.0} % of the machine", row.name));
+            self.warn(format!("{}, {label}: during a timed run, the host took {stolen:.0} % of the machine", row.name));
         }
     }
 
@@ -300,14 +304,18 @@ impl Run {
             Some((subject, rest)) => (subject.label.clone(), rest.first().map(|contestant| contestant.label.clone())),
             None => (String::new(), None),
         };
-        let mut facts = vec![format!("Machine: {}.", machine::describe(self.scratch.directory()))];
+        let arguments = std::env::args().skip(1).collect::<Vec<_>>().join(" ");
+        let mut facts = vec![
+            format!("Command: `bench {arguments}`."),
+            format!("Machine: {}. The brokers and the clients share it.", machine::describe(self.scratch.directory())),
+        ];
         facts.extend(self.contestants.iter().map(|it| format!("{}: {}.", it.label, it.program.description())));
         facts.push(format!(
-            "Up to {} rounds (each row says how many) of {} s legs in turn, after {} s of warm-up{}{}.",
+            "Up to {} rounds of {} s for each broker in turn, after {} s of warm-up{}{}.",
             options.rounds(),
             duration.as_secs_f64(),
             options.warm_up().as_secs(),
-            if options.pin { "; broker pinned to one CPU, client to another" } else { "; nothing pinned" },
+            if options.pin { "; broker pinned to one CPU, client to another" } else { "" },
             if options.quick { "; a quick look, not for publication" } else { "" },
         ));
         Report { reference: references, subject, facts, warnings: self.warnings.clone(), rows }
@@ -315,6 +323,7 @@ impl Run {
 }
 
 fn publish(report: &Report, options: &Options) -> Result<(), Failure> {
+    eprint!("\n{}\n", markdown::targets(report));
     let Some(path) = &options.report else {
         print!("{}", markdown::page(report, None));
         return Ok(());

@@ -1,8 +1,10 @@
-//! The loads on three nodes. Each uses a new topic with one partition, three replicas and `min.insync.replicas=2`, and
+//! The loads on three nodes. Most use a new topic with one partition, three replicas and `min.insync.replicas=2`, and
 //! produces with `acks=all`.
 
+mod catch_up;
 pub mod failover;
 mod latency;
+mod many_partitions;
 pub mod producers;
 
 use std::time::Duration;
@@ -38,6 +40,18 @@ pub enum Load {
     },
     /// Ends a node while two producers write.
     Failover(Fault),
+    /// Restarts every node while two producers write.
+    RollingRestart,
+    /// Adds a replica to a partition.
+    CatchUp {
+        /// The size of the partition.
+        bytes: u64,
+    },
+    /// Idles with many partitions, then kills a node.
+    ManyPartitions {
+        /// Their number.
+        partitions: u32,
+    },
 }
 
 /// One timed run of a load against a cluster.
@@ -59,11 +73,14 @@ impl Load {
     pub fn measure(self, leg: &mut Leg<'_>) -> Result<Measurement, Failure> {
         match self {
             Load::Idle => idle(leg.cluster),
-            Load::Produce(shape) => leg.with_topic(NODE_IDS, |leg| throughput(leg, &shape)),
+            Load::Produce(shape) => leg.with_topic(&NODE_IDS, |leg| throughput(leg, &shape)),
             Load::Latency { records_per_second } => {
-                leg.with_topic(NODE_IDS, |leg| latency::run(leg, records_per_second))
+                leg.with_topic(&NODE_IDS, |leg| latency::run(leg, records_per_second))
             }
             Load::Failover(fault) => failover::run(leg, fault),
+            Load::RollingRestart => failover::rolling_restart(leg),
+            Load::CatchUp { bytes } => catch_up::run(leg, bytes),
+            Load::ManyPartitions { partitions } => many_partitions::run(leg, partitions),
         }
     }
 }
@@ -72,11 +89,11 @@ impl Leg<'_> {
     /// Creates the topic with `replicas[0]` as its leader, runs the load, and deletes the topic.
     fn with_topic(
         &mut self,
-        replicas: [i32; 3],
+        replicas: &[i32],
         load: impl FnOnce(&mut Self) -> Result<Measurement, Failure>,
     ) -> Result<Measurement, Failure> {
         let mut leader = self.cluster.connect(replicas[0])?;
-        topics::create_replicated(&mut leader, &self.topic, &replicas, &TOPIC_SETTINGS)
+        topics::create_placed(&mut leader, &self.topic, &[replicas], &TOPIC_SETTINGS)
             .within(format!("creating {}", self.topic))?;
         self.await_full_isr()?;
         let result = load(self);
@@ -99,7 +116,7 @@ impl Leg<'_> {
         NODE_IDS.into_iter().try_for_each(|id| {
             let mut connection = self.cluster.connect(id)?;
             wait_until("the ISR has all replicas", || {
-                Ok(requests::partition(&mut connection, &self.topic)?.is_some_and(|it| it.isr.len() == NODE_IDS.len()))
+                Ok(requests::partition(&mut connection, &self.topic)?.is_some_and(|it| it.isr.len() == it.replicas))
             })
         })
     }

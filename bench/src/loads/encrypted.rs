@@ -6,7 +6,7 @@ use crate::pages;
 
 /// Measures the load through TLS, and beside it what it costs in the clear.
 pub fn run(leg: &Leg<'_>, load: impl Fn(&Leg<'_>) -> Result<Measurement, Failure>) -> Result<Measurement, Failure> {
-    let clear = load(leg).within("in the clear")?;
+    let clear = load(leg).within("in plaintext")?;
     pages::back(leg.scratch.directory(), clear.written_bytes)?;
     let encrypted = load(&Leg { door: Door::Tls, ..*leg }).within("through TLS")?;
     Ok(Measurement { clear_cpu_seconds: clear.broker_cpu_seconds, clear_bytes: clear.bytes, ..encrypted })

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::now_ms;
 use crate::failure::{Failure, Within};
+use crate::floors::produce_server;
 use crate::leg::{Leg, Measurement};
 use crate::raw::connection::Connection;
 use crate::raw::produce::{Acks, ProduceFrames, batch};
@@ -72,6 +73,21 @@ pub fn run(leg: &Leg<'_>, shape: &Shape) -> Result<Measurement, Failure> {
             ..Measurement::of(usage)
         })
     })
+}
+
+/// The same, followed by the same requests to a bare server, whose rate is in records.
+pub fn run_beside_floor(leg: &Leg<'_>, shape: &Shape) -> Result<Measurement, Failure> {
+    let measurement = run(leg, shape)?;
+    let mut load = Load::prepare("bare", shape)?;
+    let batch_bytes = load.request_bytes as usize / shape.partitions as usize;
+    let address = produce_server::start(leg.scratch.directory(), "bare", shape.partitions, batch_bytes)?;
+    let mut connection = Connection::open(address)?;
+    load.prime(&mut connection)?;
+    pages::back(leg.scratch.directory(), pages::LEAST)?;
+    let begin = Instant::now();
+    let sent = load.run(&mut connection, Limit { duration: leg.duration, bytes: pages::LEAST })?;
+    let records = sent.records_per_partition * shape.partitions as u64;
+    Ok(Measurement { bare_rate: records as f64 / begin.elapsed().as_secs_f64(), ..measurement })
 }
 
 /// Frames that are ready, so that nothing is encoded while the clock runs.
@@ -149,5 +165,21 @@ impl Load {
             records_per_partition: answered * self.records_per_batch,
             bytes: answered * self.request_bytes,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bare_server_responds_to_every_pipelined_request() {
+        let shape = Shape { value_bytes: 100, batch_bytes: 0, partitions: 3, depth: 5 };
+        let mut load = Load::prepare("bare", &shape).unwrap();
+        let directory = std::env::temp_dir().join(format!("bench-bare-{}", std::process::id()));
+        std::fs::create_dir_all(&directory).unwrap();
+        let address = produce_server::start(&directory, "bare", 3, load.request_bytes as usize / 3).unwrap();
+        std::fs::remove_dir(directory).unwrap();
+        assert_eq!(load.prime(&mut Connection::open(address).unwrap()).unwrap().requests, 10);
     }
 }

@@ -147,7 +147,7 @@ fn settled(what: &str, mut ask: impl FnMut() -> Result<i16, Failure>) -> Result<
         match ErrorCode::from_code(ask().within(what)?) {
             ErrorCode::None => return Ok(()),
             code if code.is_retriable() && Instant::now() < deadline => thread::sleep(PAUSE),
-            code => return Err(Failure::new(format!("{what} is answered with {code}"))),
+            code => return Err(Failure::new(format!("{what} failed with {code}"))),
         }
     }
 }

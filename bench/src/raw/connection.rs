@@ -80,7 +80,7 @@ impl Connection {
         let response = self.answer::<ApiVersionsRequest>(GREETING_VERSION)?;
         match types::ErrorCode::from_code(response.error_code) {
             types::ErrorCode::None => Ok(()),
-            code => Err(Failure::new(format!("ApiVersions is answered with {code}"))),
+            code => Err(Failure::new(format!("ApiVersions failed with {code}"))),
         }
     }
 
@@ -101,7 +101,7 @@ impl Connection {
         let (correlation_id, response) = decode_response(frame, R::API, version).within(R::API)?;
         if correlation_id != self.next_correlation_id {
             let asked = self.next_correlation_id;
-            return Err(Failure::new(format!("{} {asked} is answered by {correlation_id}", R::API)));
+            return Err(Failure::new(format!("{} {asked} got the response to {correlation_id}", R::API)));
         }
         Ok(response)
     }
@@ -132,7 +132,7 @@ impl Connection {
                 self.start += size;
                 Ok(&self.buffer[from..self.start])
             }
-            _ => Err(Failure::new("no whole answer is there")),
+            _ => Err(Failure::new("no complete response is buffered")),
         }
     }
 
@@ -167,7 +167,7 @@ impl Connection {
     /// Waits for bytes.
     fn receive(&mut self) -> Result<(), Failure> {
         // On a blocking socket, "would block" is how an expired patience shows.
-        if self.try_receive()? { Ok(()) } else { Err(Failure::new("the server has not answered for a minute")) }
+        if self.try_receive()? { Ok(()) } else { Err(Failure::new("the server has not responded for a minute")) }
     }
 
     /// Bytes of the frame at the start of the buffer, as soon as its length is known.
@@ -177,7 +177,7 @@ impl Connection {
         };
         let length = frame_length(*prefix)?;
         if length > LARGEST_FRAME {
-            return Err(Failure::new(format!("an answer of {length} bytes is announced")));
+            return Err(Failure::new(format!("a response of {length} bytes is too large")));
         }
         Ok(Some(length + LENGTH_SIZE))
     }

@@ -13,7 +13,7 @@ impl<'a> Cursor<'a> {
 
     /// The next bytes.
     pub fn take(&mut self, length: usize) -> Result<&'a [u8], Failure> {
-        let (taken, rest) = self.0.split_at_checked(length).ok_or_else(|| Failure::new("an answer is cut off"))?;
+        let (taken, rest) = self.0.split_at_checked(length).ok_or_else(|| Failure::new("a response is truncated"))?;
         self.0 = rest;
         Ok(taken)
     }
@@ -49,7 +49,7 @@ impl<'a> Cursor<'a> {
     pub fn finish(&self) -> Result<(), Failure> {
         match self.0.len() {
             0 => Ok(()),
-            left => Err(Failure::new(format!("an answer has {left} bytes too many"))),
+            left => Err(Failure::new(format!("a response has {left} bytes too many"))),
         }
     }
 }

@@ -80,7 +80,7 @@ fn parse(frame: &[u8], correlation_id: i32) -> Result<Fetched<'_>, Failure> {
     let mut cursor = Cursor::new(frame);
     let answered = cursor.int32()?;
     if answered != correlation_id {
-        return Err(Failure::new(format!("fetch {correlation_id} is answered by {answered}")));
+        return Err(Failure::new(format!("fetch {correlation_id} got the response to {answered}")));
     }
     let _throttle_time = cursor.int32()?;
     succeeded(cursor.int16()?)?;
@@ -89,7 +89,7 @@ fn parse(frame: &[u8], correlation_id: i32) -> Result<Fetched<'_>, Failure> {
     cursor.skip_text()?;
     let partitions = cursor.int32()?;
     if (topics, partitions) != (1, 1) {
-        return Err(Failure::new(format!("Fetch answers for {topics} topics, {partitions} partitions")));
+        return Err(Failure::new(format!("the Fetch response has {topics} topics, {partitions} partitions")));
     }
     let _index = cursor.int32()?;
     succeeded(cursor.int16()?)?;
@@ -107,7 +107,7 @@ fn parse(frame: &[u8], correlation_id: i32) -> Result<Fetched<'_>, Failure> {
 fn succeeded(code: i16) -> Result<(), Failure> {
     match ErrorCode::from_code(code) {
         ErrorCode::None => Ok(()),
-        code => Err(Failure::new(format!("Fetch is answered with {code}"))),
+        code => Err(Failure::new(format!("Fetch failed with {code}"))),
     }
 }
 

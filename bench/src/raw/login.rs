@@ -32,6 +32,6 @@ pub fn log_in(connection: &mut Connection) -> Result<(), Failure> {
 fn succeeded(code: i16) -> Result<(), Failure> {
     match ErrorCode::from_code(code) {
         ErrorCode::None => Ok(()),
-        code => Err(Failure::new(format!("the login is answered with {code}"))),
+        code => Err(Failure::new(format!("authentication failed with {code}"))),
     }
 }

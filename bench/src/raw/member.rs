@@ -156,7 +156,7 @@ fn find_coordinator(connection: &mut Connection, group: &str) -> Result<(), Fail
         match ErrorCode::from_code(code) {
             ErrorCode::None => return Ok(()),
             code if code.is_retriable() => std::thread::sleep(PAUSE),
-            code => return Err(Failure::new(format!("FindCoordinator is answered with {code}"))),
+            code => return Err(Failure::new(format!("FindCoordinator failed with {code}"))),
         }
     }
     Err(Failure::new("there is no coordinator"))

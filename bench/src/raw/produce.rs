@@ -13,9 +13,10 @@ use super::connection::{CLIENT_ID, Connection};
 use super::cursor::Cursor;
 use crate::failure::Failure;
 
-const VERSION: i16 = 8;
+/// The version of the requests.
+pub const VERSION: i16 = 8;
 /// Behind the length: key, version, then the correlation id.
-const CORRELATION_ID_AT: usize = 8;
+pub const CORRELATION_ID_AT: usize = 8;
 /// Frames are laid side by side for one write up to this size: larger ones gain nothing by it and would leave the CPU's cache.
 const WRITE_SIZE: usize = 256 * 1024;
 /// The server may take so long for one request.
@@ -223,23 +224,23 @@ fn check_answer(frame: &[u8], correlation_id: i32, partitions: i32) -> Result<()
     let mut cursor = Cursor::new(frame);
     let answered = cursor.int32()?;
     if answered != correlation_id {
-        return Err(Failure::new(format!("request {correlation_id} is answered by {answered}")));
+        return Err(Failure::new(format!("request {correlation_id} got the response to {answered}")));
     }
     let topics = cursor.int32()?;
     cursor.skip_text()?;
     let count = cursor.int32()?;
     if (topics, count) != (1, partitions) {
-        return Err(Failure::new(format!("Produce answers for {topics} topics, {count} partitions")));
+        return Err(Failure::new(format!("the Produce response has {topics} topics, {count} partitions")));
     }
     for _ in 0..partitions {
         let index = cursor.int32()?;
         let code = ErrorCode::from_code(cursor.int16()?);
         if code != ErrorCode::None {
-            return Err(Failure::new(format!("partition {index} answers Produce with {code}")));
+            return Err(Failure::new(format!("partition {index} rejected Produce with {code}")));
         }
         let _base_offset_and_append_time_and_log_start = cursor.take(24)?;
         if cursor.int32()? > 0 {
-            return Err(Failure::new(format!("partition {index} refuses single records")));
+            return Err(Failure::new(format!("partition {index} rejected single records")));
         }
         cursor.skip_text()?;
     }

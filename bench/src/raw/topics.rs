@@ -44,17 +44,21 @@ pub fn order(
     submit(connection, topic)
 }
 
-/// Creates a topic with one partition on these replicas and waits until it can be read. `connection` must go to the
-/// first replica, which becomes the leader.
-pub fn create_replicated(
+/// Creates a topic with these replicas for each partition, and waits until it can be read. `connection` must go to the
+/// first replica of all partitions, which becomes their leader.
+pub fn create_placed(
     connection: &mut Connection,
     name: &str,
-    replicas: &[i32],
+    placement: &[impl AsRef<[i32]>],
     settings: &[(&str, &str)],
 ) -> Result<(), Failure> {
-    let assignments = vec![create_topics_request::Assignment { broker_ids: replicas.to_vec(), ..Default::default() }];
-    submit(connection, create_topics_request::Topic { assignments, ..topic(name, settings) })?;
-    await_leaders(connection, name, 1)
+    let assignments = (0..).zip(placement).map(|(partition_index, replicas)| create_topics_request::Assignment {
+        partition_index,
+        broker_ids: replicas.as_ref().to_vec(),
+        ..Default::default()
+    });
+    submit(connection, create_topics_request::Topic { assignments: assignments.collect(), ..topic(name, settings) })?;
+    await_leaders(connection, name, placement.len() as i32)
 }
 
 fn topic(name: &str, settings: &[(&str, &str)]) -> create_topics_request::Topic {
@@ -84,7 +88,7 @@ fn submit(connection: &mut Connection, topic: create_topics_request::Topic) -> R
     .within("CreateTopics")?;
     // A first try that timed out may have succeeded.
     if !matches!(code, ErrorCode::None | ErrorCode::TopicAlreadyExists) {
-        return Err(Failure::new(format!("CreateTopics is answered with {code}")));
+        return Err(Failure::new(format!("CreateTopics failed with {code}")));
     }
     Ok(())
 }
@@ -103,7 +107,7 @@ pub fn set(connection: &mut Connection, topic: &str, name: &str, value: &str) ->
     let response = connection.call(ALTER_VERSION, &request)?;
     match response.responses.first().map(|answer| ErrorCode::from_code(answer.error_code)) {
         Some(ErrorCode::None) => Ok(()),
-        code => Err(Failure::new(format!("setting {name} of {topic} is answered with {code:?}"))),
+        code => Err(Failure::new(format!("setting {name} of {topic} failed with {code:?}"))),
     }
 }
 
@@ -120,7 +124,7 @@ pub fn request_deletion(connection: &mut Connection, names: &[String]) -> Result
     let response = connection.call(DELETE_VERSION, &request)?;
     let codes = response.responses.iter().map(|topic| ErrorCode::from_code(topic.error_code));
     if let Some(code) = codes.into_iter().find(|code| *code != ErrorCode::None) {
-        return Err(Failure::new(format!("DeleteTopics is answered with {code}")));
+        return Err(Failure::new(format!("DeleteTopics failed with {code}")));
     }
     Ok(())
 }
@@ -153,7 +157,7 @@ pub fn await_leaders(connection: &mut Connection, name: &str, partitions: i32) -
     .within("the first Fetch")?;
     match code {
         ErrorCode::None => Ok(()),
-        code => Err(Failure::new(format!("the first Fetch is answered with {code}"))),
+        code => Err(Failure::new(format!("the first Fetch failed with {code}"))),
     }
 }
 

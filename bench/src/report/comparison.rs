@@ -55,11 +55,12 @@ impl Comparison {
         let value = |outcome: &Result<Measurement, Failure>| outcome.as_ref().ok().map(figure.of);
         let references: Vec<_> = rounds.iter().map(|round| round.reference.as_ref().and_then(value)).collect();
         let subjects: Vec<_> = rounds.iter().map(|round| value(&round.subject)).collect();
-        let ratios = references.iter().zip(&subjects).filter_map(|(a, b)| better_by(figure.better, (*a)?, (*b)?));
+        let ratio = |a, b| better_by(figure.better, a, b).filter(|_| !figure.is_baseline);
+        let ratios = references.iter().zip(&subjects).filter_map(|(a, b)| ratio((*a)?, (*b)?));
         let median_ratio = Spread::of(ratios).map(|ratios| ratios.median);
         let reference = Spread::of(references.iter().copied().flatten());
         let subject = Spread::of(subjects.iter().copied().flatten());
-        let ratio_of_medians = reference.zip(subject).and_then(|(a, b)| better_by(figure.better, a.median, b.median));
+        let ratio_of_medians = reference.zip(subject).and_then(|(a, b)| ratio(a.median, b.median));
         let failed = rounds.iter().any(|round| round.subject.is_err() || matches!(round.reference, Some(Err(_))));
         let disturbed = rounds.iter().filter(|round| round.is_disturbed()).count();
         let verdict = match judge(figure.must, ratio_of_medians.zip(median_ratio), subject) {
@@ -101,6 +102,7 @@ fn judge(must: Must, ratios: Option<(f64, f64)>, subject: Option<Spread>) -> Ver
     let is_met = match (must, ratios, subject) {
         (Must::Times(least), Some((a, b)), _) => a.min(b) >= least,
         (Must::AtMost(most), _, Some(subject)) => subject.median <= most,
+        (Must::AtLeast(least), _, Some(subject)) => subject.median >= least,
         _ => return Verdict::Open,
     };
     if is_met { Verdict::Pass } else { Verdict::Below }
@@ -110,8 +112,14 @@ fn judge(must: Must, ratios: Option<(f64, f64)>, subject: Option<Spread>) -> Ver
 mod tests {
     use super::*;
 
-    const SECONDS: Figure =
-        Figure { name: "time", unit: "s", better: Better::Lower, must: Must::Times(3.0), of: |leg| leg.seconds };
+    const SECONDS: Figure = Figure {
+        name: "time",
+        unit: "s",
+        is_baseline: false,
+        better: Better::Lower,
+        must: Must::Times(3.0),
+        of: |leg| leg.seconds,
+    };
 
     fn leg(seconds: f64) -> Result<Measurement, Failure> {
         Ok(Measurement { seconds, ..Measurement::default() })

@@ -1,4 +1,6 @@
-//! The report as a page of Markdown: facts, one table, what the rows mean, warnings and failed legs.
+//! The report as a page of Markdown: facts, settings, tables of figures, what the rows mean, warnings and failed runs.
+//!
+//! The page has no targets. [`targets`] compares the figures with those.
 
 use std::fmt::Write;
 
@@ -9,31 +11,87 @@ use crate::rows::{Figure, Must, Row};
 
 /// The whole page; `plot` is the file name of the plot beside it.
 pub fn page(report: &Report, plot: Option<&str>) -> String {
-    let mut page = String::from("# Benchmarks\n\n");
+    let mut page = String::from("# Benchmarks\n\nAll figures on this page come from one run.\n\n");
     for fact in &report.facts {
         put(&mut page, format_args!("- {fact}\n"));
     }
-    page.push('\n');
     page.push_str(HOW_TO_READ);
     if let Some(plot) = plot {
-        put(&mut page, format_args!("\n![How many times better]({plot})\n"));
+        put(&mut page, format_args!("\n![The ratio of each benchmark's first figure]({plot})\n"));
     }
-    page.push('\n');
-    page.push_str(&table(report));
-    page.push_str("\n## What each row does\n\n");
+    if let Some(reference) = &report.reference {
+        section(&mut page, &format!("Where {reference} is ahead"), &losses(report));
+    }
+    for (heading, on_three_nodes) in [(ONE_NODE, false), (THREE_NODES, true)] {
+        let rows: Vec<_> = report.rows.iter().filter(|it| it.row.cluster_load().is_some() == on_three_nodes).collect();
+        if !rows.is_empty() {
+            page.push_str(heading);
+            page.push_str(&table(report, &rows));
+        }
+    }
+    page.push_str("\n## The benchmarks\n\n| Benchmark | Load | Rounds |\n|---|---|--:|\n");
     for RowResult { row, rounds } in &report.rows {
-        put(&mut page, format_args!("- **{}**: {}. Rounds: {}.\n", row.name, row.what, rounds.len()));
+        put(&mut page, format_args!("| {} | {} | {} |\n", row.name, row.what, rounds.len()));
     }
-    section(&mut page, "Failed legs", &failures(report));
+    section(&mut page, "Failed runs", &failures(report));
     section(&mut page, "Warnings", &report.warnings);
     page
 }
 
-const HOW_TO_READ: &str = "\
-Each figure is a median over the rounds, lowest and highest in brackets. A ratio says how many times better the second program \
-is, whichever way is better: the ratio of the medians, then the median of the ratios of neighbouring legs. The verdict takes the \
-smaller one. Ratios count, absolute figures belong to this machine. What every leg wrote was read back and checked: count, checksum, dense \
-offsets. `bench/README.md` has the method.\n";
+const HOW_TO_READ: &str = "
+Each figure is the median of the rounds, with the lowest and highest in brackets. A ratio above 1 means that the second broker is
+better. It is the smaller of the ratio of the medians and the median of each round's ratio. Absolute figures depend on the
+machine. All records are read back and verified. [The method](../bench/README.md) has the details.
+";
+
+const ONE_NODE: &str = "
+## One node
+
+**Vltava runs with `vltava.durability=kafka`, so that neither broker waits for an fsync.** The `default` and `durable` benchmarks
+use Vltava's default instead, which [fsyncs](durability.md) before it acknowledges `acks=all` on a single replica. Both brokers
+have `log.segment.delete.delay.ms=1000`, `group.initial.rebalance.delay.ms=3`, `group.consumer.assignment.interval.ms=0`, no
+automatic topic creation, and internal topics with one replica. All other settings are the defaults.
+
+";
+
+const THREE_NODES: &str = "
+## Three nodes
+
+Three combined nodes have the default settings, Vltava's durability included, except for `log.segment.delete.delay.ms=1000`.
+Topics have `min.insync.replicas=2`. A killed process closes its sockets, and Vltava reacts to that. After a power loss, both
+brokers wait for `broker.session.timeout.ms`.
+
+";
+
+/// The figures that have a target, and whether they reach it.
+pub fn targets(report: &Report) -> String {
+    let mut table =
+        String::from("| Benchmark | Figure | Value | Ratio | Target | Verdict |\n|---|---|--:|--:|--:|---|\n");
+    for (row, figure, comparison) in comparisons(&report.rows).filter(|(_, figure, _)| figure.must != Must::Nothing) {
+        let (value, ratio) = (spread(comparison.subject), ratio(comparison.claimed()));
+        let (target, verdict) = (promise(figure.must), verdict(comparison.verdict));
+        put(
+            &mut table,
+            format_args!("| {} | {} | {value} | {ratio} | {target} | {verdict} |\n", row.name, figure.name),
+        );
+    }
+    table
+}
+
+fn comparisons<'r>(
+    rows: impl IntoIterator<Item = &'r RowResult>,
+) -> impl Iterator<Item = (&'static Row, &'static Figure, Comparison)> {
+    rows.into_iter()
+        .flat_map(|it| it.row.figures.iter().map(|figure| (it.row, figure, Comparison::of(figure, &it.rounds))))
+}
+
+fn losses(report: &Report) -> Vec<String> {
+    let loss = |(row, figure, comparison): (&Row, &Figure, Comparison)| {
+        let times = comparison.claimed().filter(|&times| times < 1.0)?;
+        Some(format!("{}, {}: {}", row.name, figure.name, ratio(Some(times))))
+    };
+    comparisons(&report.rows).filter_map(loss).collect()
+}
 
 /// Every row, what it does, and what it must reach.
 pub fn row_list() -> String {
@@ -45,6 +103,7 @@ pub fn row_list() -> String {
                 Must::Nothing => String::new(),
                 Must::Times(times) => format!(", must be {} times better than Kafka", number(*times)),
                 Must::AtMost(most) => format!(", must be at most {}", number(*most)),
+                Must::AtLeast(least) => format!(", must be at least {}", number(*least)),
             };
             put(&mut list, format_args!("    {name} in {unit}{goal}\n"));
         }
@@ -58,32 +117,13 @@ pub fn figures(row: &Row, measurement: &Measurement) -> String {
     row.figures.iter().map(figure).collect::<Vec<_>>().join(", ")
 }
 
-fn table(report: &Report) -> String {
-    let reference = report.reference.as_deref().unwrap_or("–");
-    let subject = &report.subject;
-    let mut table = format!(
-        "| row | figure | {reference} | {subject} | ratio of medians | median ratio | must | verdict |\n\
-         |---|---|--:|--:|--:|--:|--:|---|\n"
-    );
-    for RowResult { row, rounds } in &report.rows {
-        for figure in row.figures {
-            let comparison = Comparison::of(figure, rounds);
-            put(
-                &mut table,
-                format_args!(
-                    "| {} | {}, {} | {} | {} | {} | {} | {} | {} |\n",
-                    row.name,
-                    figure.name,
-                    figure.unit,
-                    spread(comparison.reference),
-                    spread(comparison.subject),
-                    ratio(comparison.ratio_of_medians),
-                    ratio(comparison.median_ratio),
-                    promise(figure.must),
-                    verdict(comparison.verdict),
-                ),
-            );
-        }
+fn table(report: &Report, rows: &[&RowResult]) -> String {
+    let (reference, subject) = (report.reference.as_deref().unwrap_or("–"), &report.subject);
+    let mut table = format!("| Benchmark | Figure | {reference} | {subject} | Ratio |\n|---|---|--:|--:|--:|\n");
+    for (row, Figure { name, unit, .. }, comparison) in comparisons(rows.iter().copied()) {
+        let (reference, subject) = (spread(comparison.reference), spread(comparison.subject));
+        let ratio = ratio(comparison.claimed());
+        put(&mut table, format_args!("| {} | {name}, {unit} | {reference} | {subject} | {ratio} |\n", row.name));
     }
     table
 }
@@ -117,10 +157,13 @@ fn section(page: &mut String, title: &str, items: &[String]) {
 }
 
 fn spread(spread: Option<Spread>) -> String {
-    spread.map_or_else(
-        || "–".to_owned(),
-        |Spread { median, lowest, highest }| format!("{} ({}–{})", number(median), number(lowest), number(highest)),
-    )
+    match spread {
+        None => "–".to_owned(),
+        Some(Spread { median, lowest, highest }) if lowest == highest => number(median),
+        Some(Spread { median, lowest, highest }) => {
+            format!("{} ({}–{})", number(median), number(lowest), number(highest))
+        }
+    }
 }
 
 fn ratio(ratio: Option<f64>) -> String {
@@ -132,6 +175,7 @@ fn promise(must: Must) -> String {
         Must::Nothing => "–".to_owned(),
         Must::Times(times) => ratio(Some(times)),
         Must::AtMost(most) => format!("≤ {}", number(most)),
+        Must::AtLeast(least) => format!("≥ {}", number(least)),
     }
 }
 
@@ -201,9 +245,27 @@ mod tests {
         };
         let page = page(&report, Some("plot.svg"));
         assert!(page.contains("- produce-1mb, round 2, Vltava: a batch is corrupt\n"), "{page}");
-        assert!(page.contains("| produce-1mb | throughput, MB/s | 1.00 (1.00–1.00) |"), "{page}");
-        assert!(page.contains("| FAILED |") && !page.contains("PASS"), "{page}");
+        assert!(page.contains("| produce-1mb | throughput, MB/s | 1.00 | 1.00 |"), "{page}");
+        let targets = targets(&report);
+        assert!(targets.contains("| FAILED |") && !targets.contains("PASS"), "{targets}");
         assert!(page.contains("(plot.svg)") && !page.contains("## Warnings"), "{page}");
+    }
+
+    #[test]
+    fn page_lists_losses_and_has_no_verdict() {
+        let leg = |bytes| Ok(Measurement { seconds: 1.0, bytes, ..Measurement::default() });
+        let rounds = vec![Round { reference: Some(leg(4_000_000)), subject: leg(1_000_000) }];
+        let report = Report {
+            reference: Some("Kafka".to_owned()),
+            subject: "Vltava".to_owned(),
+            facts: Vec::new(),
+            warnings: Vec::new(),
+            rows: vec![RowResult { row: Row::all().next().unwrap(), rounds }],
+        };
+        let page = page(&report, None);
+        assert!(page.contains("## Where Kafka is ahead\n\n- produce-1mb, throughput: 0.250x\n"), "{page}");
+        assert!(page.contains("vltava.durability=kafka") && !page.contains("below"), "{page}");
+        assert!(targets(&report).contains("| 0.250x | 1.50x | below |"));
     }
 
     #[test]

@@ -1,12 +1,12 @@
-//! The ratios as bars on a logarithmic scale, in a few lines of SVG. A tick marks what the row must reach.
+//! The ratios as bars on a logarithmic scale, in a few lines of SVG.
 
 use std::fmt::Write;
 
 use super::markdown::number;
-use super::{Comparison, Report, RowResult, Verdict};
-use crate::rows::{Figure, Must};
+use super::{Comparison, Report, RowResult};
+use crate::rows::Figure;
 
-const LABEL_WIDTH: f64 = 190.0;
+const LABEL_WIDTH: f64 = 320.0;
 const BAR_WIDTH: f64 = 470.0;
 const WIDTH: f64 = LABEL_WIDTH + BAR_WIDTH + 100.0;
 const TOP: f64 = 44.0;
@@ -15,7 +15,6 @@ const BAR: f64 = 14.0;
 
 const GOOD: &str = "#2a7f62";
 const POOR: &str = "#b5542f";
-const OPEN: &str = "#5b7a99";
 const TEXT: &str = "#222";
 const GRID: &str = "#ccc";
 
@@ -23,15 +22,13 @@ struct Bar<'a> {
     name: &'a str,
     figure: &'a Figure,
     ratio: f64,
-    verdict: Verdict,
 }
 
 /// The first figure of every row that has a ratio; `None` where none has.
 pub fn bars(report: &Report) -> Option<String> {
     let bars: Vec<Bar<'_>> = report.rows.iter().filter_map(bar).collect();
     let reference = report.reference.as_ref().filter(|_| !bars.is_empty())?;
-    let goals = bars.iter().filter_map(|bar| times(bar.figure.must));
-    let largest = bars.iter().map(|bar| bar.ratio).chain(goals).fold(10.0, f64::max);
+    let largest = bars.iter().map(|bar| bar.ratio).fold(10.0, f64::max);
     let smallest = bars.iter().map(|bar| bar.ratio).fold(1.0, f64::min);
     let scale = Scale { low: smallest.log10().floor(), high: largest.log10().ceil() };
     let height = TOP + LINE * bars.len() as f64 + 16.0;
@@ -52,7 +49,7 @@ pub fn bars(report: &Report) -> Option<String> {
 fn bar(RowResult { row, rounds }: &RowResult) -> Option<Bar<'static>> {
     let figure = row.figures.first()?;
     let comparison = Comparison::of(figure, rounds);
-    Some(Bar { name: row.name, figure, ratio: comparison.claimed()?, verdict: comparison.verdict })
+    Some(Bar { name: row.name, figure, ratio: comparison.claimed()? })
 }
 
 /// Powers of ten between which the bars lie.
@@ -87,11 +84,7 @@ fn grid(svg: &mut String, scale: &Scale, height: f64) {
 
 fn draw(svg: &mut String, bar: &Bar<'_>, top: f64, scale: &Scale) {
     let (one, end) = (scale.x(1.0), scale.x(bar.ratio));
-    let colour = match bar.verdict {
-        Verdict::Pass => GOOD,
-        Verdict::Below | Verdict::Failed => POOR,
-        Verdict::Open | Verdict::Disturbed => OPEN,
-    };
+    let colour = if bar.ratio < 1.0 { POOR } else { GOOD };
     let (left, width) = (one.min(end), (end - one).abs().max(1.0));
     let baseline = top + BAR - 2.0;
     let name = escaped(&format!("{}, {}", bar.name, bar.figure.name));
@@ -106,24 +99,6 @@ fn draw(svg: &mut String, bar: &Bar<'_>, top: f64, scale: &Scale) {
             number(bar.ratio),
         ),
     );
-    if let Some(must) = times(bar.figure.must) {
-        let x = scale.x(must);
-        put(
-            svg,
-            format_args!(
-                "<line x1=\"{x:.1}\" y1=\"{:.1}\" x2=\"{x:.1}\" y2=\"{:.1}\" stroke=\"{TEXT}\" stroke-width=\"2\"/>\n",
-                top - 3.0,
-                top + BAR + 3.0,
-            ),
-        );
-    }
-}
-
-fn times(must: Must) -> Option<f64> {
-    match must {
-        Must::Times(times) => Some(times),
-        Must::Nothing | Must::AtMost(_) => None,
-    }
 }
 
 fn escaped(text: &str) -> String {

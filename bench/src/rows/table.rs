@@ -2,7 +2,7 @@
 
 pub mod cluster;
 
-use super::Must::{AtMost, Nothing, Times};
+use super::Must::{AtLeast, AtMost, Nothing, Times};
 use super::{Better, Figure, Load, Must, Row};
 use crate::leg::Measurement;
 use crate::loads::compaction::Content;
@@ -19,7 +19,7 @@ const LARGE_BATCH: usize = 1_000_000;
 const USUAL_BATCH: usize = 16_384;
 
 /// What no server can answer sooner than.
-const LATENESS: Figure = lower("p99 until the sender is let run", "µs", Nothing, |leg| leg.lateness.p99_us);
+const LATENESS: Figure = baseline("p99 scheduling delay of the sender", "µs", |leg| leg.lateness.p99_us);
 
 /// The rows on one node, in the order in which they are run and reported.
 pub const ROWS: &[Row] = &[
@@ -41,7 +41,7 @@ pub const ROWS: &[Row] = &[
             higher("throughput", "MB/s", Times(4.0), megabytes_per_second),
             lower("broker CPU", "s/GB", Times(6.0), broker_cpu_per_gigabyte),
             lower("broker and kernel CPU", "s/GB", Nothing, system_cpu_per_gigabyte),
-            lower("memory then", "MB", Times(6.0), megabytes_of_memory),
+            lower("memory", "MB", Times(6.0), megabytes_of_memory),
         ],
         most_rounds: ANY,
         load: Load::Produce(Shape { value_bytes: 1024, batch_bytes: USUAL_BATCH, partitions: 1, depth: 5 }),
@@ -51,10 +51,11 @@ pub const ROWS: &[Row] = &[
         what: "Produce, one 100 B record a request, 5 requests in flight, one connection, acks=1",
         figures: &[
             higher("throughput", "requests/s", Times(6.0), requests_per_second),
+            OF_BARE_SERVER,
             lower("broker CPU", "µs/request", Nothing, broker_cpu_per_request),
         ],
         most_rounds: ANY,
-        load: Load::Produce(Shape { value_bytes: 100, batch_bytes: 0, partitions: 1, depth: 5 }),
+        load: Load::ProduceBesideFloor(Shape { value_bytes: 100, batch_bytes: 0, partitions: 1, depth: 5 }),
     },
     Row {
         name: "record-depth-64",
@@ -71,10 +72,26 @@ pub const ROWS: &[Row] = &[
         what: "Produce, one 100 B record for each of 100 partitions a request, 5 in flight, one connection, acks=1",
         figures: &[
             higher("throughput", "records/s", Times(4.0), records_per_second),
+            OF_BARE_SERVER,
             lower("broker CPU", "µs/record", Nothing, broker_cpu_per_record),
         ],
         most_rounds: ANY,
-        load: Load::Produce(Shape { value_bytes: 100, batch_bytes: 0, partitions: 100, depth: 5 }),
+        load: Load::ProduceBesideFloor(Shape { value_bytes: 100, batch_bytes: 0, partitions: 100, depth: 5 }),
+    },
+    Row {
+        name: "default-1mb",
+        what: "The load of produce-1mb with acks=all and default durability: Vltava fsyncs before it acknowledges, and Kafka \
+               does not. The disk's rate is that of one thread that appends five batches and calls fdatasync",
+        figures: &default_durability(AtLeast(0.7)),
+        most_rounds: ANY,
+        load: Load::Defaults(Shape { value_bytes: 1024, batch_bytes: LARGE_BATCH, partitions: 1, depth: 5 }),
+    },
+    Row {
+        name: "default-16kb",
+        what: "The load of default-1mb with 16 KB batches, which is the Java producer's default",
+        figures: &default_durability(Nothing),
+        most_rounds: ANY,
+        load: Load::Defaults(Shape { value_bytes: 1024, batch_bytes: USUAL_BATCH, partitions: 1, depth: 5 }),
     },
     Row {
         name: "consume-16kb",
@@ -92,7 +109,7 @@ pub const ROWS: &[Row] = &[
     },
     Row {
         name: "tls-produce",
-        what: "The load of produce-16kb in the clear, and then through TLS",
+        what: "The load of produce-16kb in plaintext, and then over TLS",
         figures: &encrypted(Nothing),
         most_rounds: ANY,
         load: Load::Encrypted(&Load::Produce(Shape {
@@ -104,17 +121,17 @@ pub const ROWS: &[Row] = &[
     },
     Row {
         name: "tls-consume",
-        what: "The load of consume-16kb in the clear, and then through TLS",
+        what: "The load of consume-16kb in plaintext, and then over TLS",
         figures: &encrypted(AtMost(0.5)),
         most_rounds: ANY,
         load: Load::Encrypted(&Load::Consume { batch_bytes: USUAL_BATCH, readers: Readers::Cached(1) }),
     },
     Row {
         name: "end-to-end",
-        what: "2,000 records of 1 KiB a second, open loop: from the intended moment of sending to a waiting consumer",
+        what: "2,000 records of 1 KiB a second, open loop: from the scheduled send time to a waiting consumer",
         figures: &[
             lower("p50", "µs", Nothing, |leg| leg.latency.p50_us),
-            lower("p50 of a bare relay", "µs", Nothing, |leg| leg.bare_server_us),
+            baseline("p50 of a bare relay", "µs", |leg| leg.bare_server_us),
             lower("p50 relative to the relay", "times", AtMost(1.25), |leg| leg.latency.p50_us / leg.bare_server_us),
             lower("p99", "µs", Nothing, |leg| leg.latency.p99_us),
             lower("p99.9", "µs", Times(5.0), |leg| leg.latency.p999_us),
@@ -125,7 +142,7 @@ pub const ROWS: &[Row] = &[
     },
     Row {
         name: "end-to-end-polling",
-        what: "The same where Vltava waits awake (vltava.idle.poll.us=1000), which is not its default; Kafka as before",
+        what: "The load of end-to-end with busy polling in Vltava (vltava.idle.poll.us=1000), which is off by default",
         figures: &[
             lower("p50", "µs", Times(3.0), |leg| leg.latency.p50_us),
             lower("p99", "µs", Nothing, |leg| leg.latency.p99_us),
@@ -137,7 +154,7 @@ pub const ROWS: &[Row] = &[
     },
     Row {
         name: "start",
-        what: "Start in an empty, formatted directory: from exec to the first answer to ApiVersions",
+        what: "Start in an empty, formatted directory: from exec to the first ApiVersions response",
         figures: &[
             lower("time", "ms", Times(50.0), |leg| leg.start_seconds * 1e3),
             lower("CPU", "ms", Nothing, |leg| leg.broker_cpu_seconds * 1e3),
@@ -154,14 +171,14 @@ pub const ROWS: &[Row] = &[
     },
     Row {
         name: "connections-5000",
-        what: "5,000 connections opened one after the other, then one request on each at once, again and again, then none",
+        what: "5,000 connections are opened in sequence, then each sends one request at a time, then all are idle",
         figures: &[
-            lower("all open", "ms", Times(100.0), |leg| leg.opened_seconds * 1e3),
-            lower("the same at a bare port", "ms", Nothing, |leg| leg.bare_opened_seconds * 1e3),
+            lower("time to open all", "ms", Times(100.0), |leg| leg.opened_seconds * 1e3),
+            baseline("time to open them at a bare port", "ms", |leg| leg.bare_opened_seconds * 1e3),
             higher("throughput", "requests/s", Times(2.0), requests_per_second),
-            lower("all answered for the first time", "ms", Nothing, |leg| leg.answered_seconds * 1e3),
+            lower("first response on all", "ms", Nothing, |leg| leg.answered_seconds * 1e3),
             lower("broker CPU", "µs/request", Nothing, broker_cpu_per_request),
-            lower("memory then", "MB", Nothing, megabytes_of_memory),
+            lower("memory", "MB", Nothing, megabytes_of_memory),
             IDLE_CPU,
         ],
         most_rounds: 2,
@@ -169,7 +186,7 @@ pub const ROWS: &[Row] = &[
     },
     Row {
         name: "consume-ten",
-        what: "Ten readers beside each other, each with fetches of 1 MB, one in flight, of 1 MB batches that were just written",
+        what: "Ten concurrent consumers, each with fetches of 1 MB, one in flight, of 1 MB batches that were just written",
         figures: &[
             higher("throughput", "MB/s", Times(1.1), megabytes_per_second),
             lower("broker CPU", "s/GB", Nothing, broker_cpu_per_gigabyte),
@@ -189,7 +206,7 @@ pub const ROWS: &[Row] = &[
     },
     Row {
         name: "end-to-end-busy",
-        what: "7,000 records of 1 KiB a second, some 70 % of what Kafka can do with two processors, as in end-to-end",
+        what: "The load of end-to-end at 7,000 records a second",
         figures: &[
             lower("p99", "µs", Times(20.0), |leg| leg.latency.p99_us),
             LATENESS,
@@ -212,18 +229,18 @@ pub const ROWS: &[Row] = &[
     },
     Row {
         name: "flood",
-        what: "500 records of 1 KiB a second by a client that has logged in, as in end-to-end: alone, and then beside 1,000 strangers who \
-               say nothing, dawdle, leave handshakes of TLS half done, and send frames that are too long or never end",
+        what: "The load of end-to-end at 500 records a second by an authenticated client, beside 1,000 unauthenticated connections \
+               that stay silent, send slowly, abandon TLS handshakes, or send oversized or incomplete frames",
         figures: &[
-            lower("p99 beside them, of that alone", "times", AtMost(2.0), |leg| {
+            lower("p99 relative to no flood", "times", AtMost(2.0), |leg| {
                 leg.latency.p99_us / leg.latency_alone.p99_us
             }),
-            lower("p50 beside them, of that alone", "times", AtMost(2.0), |leg| {
+            lower("p50 relative to no flood", "times", AtMost(2.0), |leg| {
                 leg.latency.p50_us / leg.latency_alone.p50_us
             }),
-            lower("memory then, of what the server may take", "times", AtMost(1.0), share_of_allowed_memory),
-            lower("p99 beside them", "µs", Nothing, |leg| leg.latency.p99_us),
-            lower("memory then", "MB", Nothing, megabytes_of_memory),
+            lower("memory relative to its limit", "times", AtMost(1.0), share_of_allowed_memory),
+            lower("p99", "µs", Nothing, |leg| leg.latency.p99_us),
+            lower("memory", "MB", Nothing, megabytes_of_memory),
         ],
         most_rounds: 3,
         load: Load::Flood { records_per_second: 500, value_bytes: 1024 },
@@ -231,14 +248,14 @@ pub const ROWS: &[Row] = &[
     Row {
         name: "partitions-9990",
         what: "A topic of 9,990 partitions on a server of its own: one 100 B record for each of 100 partitions a request, 5 in \
-               flight, to all in turn; then a stop, one more record for each, and a kill",
+               flight, to all in turn; then a clean restart, one more record for each, and kill -9",
         figures: &[
             higher("throughput", "records/s", Times(20.0), records_per_second),
-            higher("bare appends to as many files", "writes/s", Nothing, |leg| leg.bare_appends_per_second),
-            lower("all usable after the creation", "s", Times(20.0), |leg| leg.usable_seconds),
-            lower("memory then", "MB", Times(8.0), megabytes_of_memory),
-            lower("start until all are served", "s", Times(20.0), |leg| leg.restart_seconds),
-            lower("the same after a kill", "s", Times(20.0), |leg| leg.recovery_seconds),
+            baseline("bare appends to as many files", "writes/s", |leg| leg.bare_appends_per_second),
+            lower("creation until all are readable", "s", Times(20.0), |leg| leg.usable_seconds),
+            lower("memory", "MB", Times(8.0), megabytes_of_memory),
+            lower("clean start until all are readable", "s", Times(20.0), |leg| leg.restart_seconds),
+            lower("start after kill -9 until all are readable", "s", Times(20.0), |leg| leg.recovery_seconds),
             IDLE_CPU,
         ],
         most_rounds: 1,
@@ -260,7 +277,7 @@ pub const ROWS: &[Row] = &[
     },
     Row {
         name: "rebalance-consumer",
-        what: "The same by the consumer protocol (KIP-848)",
+        what: "The load of rebalance-classic with the consumer protocol (KIP-848)",
         figures: REBALANCE_CONSUMER,
         most_rounds: 2,
         load: Load::Rebalance { members: 50, protocol: Protocol::Consumer },
@@ -274,14 +291,14 @@ pub const ROWS: &[Row] = &[
     },
     Row {
         name: "transactions-32",
-        what: "The same by 32 producers, each with a partition of its own",
+        what: "The load of transactions-1 by 32 producers, each with its own partition",
         figures: TRANSACTIONS,
         most_rounds: ANY,
         load: Load::Transactions { producers: 32 },
     },
     Row {
         name: "durable-16",
-        what: "16 KB batches from 16 connections, one in flight on each, acks=all, synced before the answer; Kafka with \
+        what: "16 KB batches from 16 connections, one in flight on each, acks=all, with an fsync before each response: Vltava by default, Kafka with \
                log.flush.interval.messages=1",
         figures: &[
             higher("throughput", "MB/s", Times(10.0), megabytes_per_second),
@@ -293,11 +310,11 @@ pub const ROWS: &[Row] = &[
     },
     Row {
         name: "durable-1",
-        what: "The same from one connection; a sync is a 16 KB append with fdatasync by the harness itself, in the same leg, and a bare \
-               server one thread that does only that behind a socket",
+        what: "The load of durable-16 from one connection. One fsync is the time of a 16 KB append with fdatasync, and the bare \
+               server is one thread that does only that behind a socket",
         figures: &[
-            lower("acknowledgement p50", "syncs", AtMost(1.5), |leg| leg.latency.p50_us / leg.sync_us),
-            lower("the same of a bare server", "syncs", Nothing, |leg| leg.bare_server_us / leg.sync_us),
+            lower("acknowledgement p50", "fsyncs", AtMost(1.5), |leg| leg.latency.p50_us / leg.sync_us),
+            baseline("p50 of a bare server", "fsyncs", |leg| leg.bare_server_us / leg.sync_us),
             lower("acknowledgement p50", "µs", Nothing, |leg| leg.latency.p50_us),
         ],
         most_rounds: 3,
@@ -305,7 +322,7 @@ pub const ROWS: &[Row] = &[
     },
     Row {
         name: "compaction-1kb",
-        what: "1.2 GB of 1 KiB records, 200,000 keys six times each, from the order to compact until the cleaner is through",
+        what: "1.2 GB of 1 KiB records, 200,000 keys six times each, from enabling compaction until the cleaner has finished",
         figures: &[higher("throughput", "MB/s", Times(1.5), megabytes_per_second)],
         most_rounds: 3,
         load: Load::Compaction(Content { value_bytes: 1024, keys: 200_000, versions: 6 }),
@@ -320,7 +337,12 @@ pub const ROWS: &[Row] = &[
 ];
 
 /// Nothing that can be measured: at most one tick of the kernel's clock while `meter` watches.
-const IDLE_CPU: Figure = lower("CPU without requests", "ms/s", AtMost(2.0), |leg| leg.idle_cpu_seconds * 1e3);
+const IDLE_CPU: Figure = lower("idle CPU", "ms/s", AtMost(2.0), |leg| leg.idle_cpu_seconds * 1e3);
+
+const OF_BARE_SERVER: Figure = Figure {
+    must: AtLeast(0.7),
+    ..baseline("throughput relative to a bare server", "times", |leg| records_per_second(leg) / leg.bare_rate)
+};
 
 const CONSUME: &[Figure] = &[
     higher("throughput", "MB/s", Times(1.0), megabytes_per_second),
@@ -339,10 +361,17 @@ const TRANSACTIONS: &[Figure] = &[
 /// What is read or written for the CPU time that it takes, and how much of this time is due to TLS.
 const fn encrypted(on_top: Must) -> [Figure; 3] {
     [
-        higher("for a second of the broker's CPU", "MB", Times(2.0), megabytes_per_cpu_second),
-        lower("broker CPU on top of that in the clear", "s/GB", on_top, cpu_of_encryption_per_gigabyte),
+        higher("data per second of broker CPU", "MB", Times(2.0), megabytes_per_cpu_second),
+        lower("broker CPU added by TLS", "s/GB", on_top, cpu_of_encryption_per_gigabyte),
         higher("throughput", "MB/s", Nothing, megabytes_per_second),
     ]
+}
+
+const fn default_durability(of_disk: Must) -> [Figure; 2] {
+    let relative = baseline("throughput relative to the disk's fsync rate", "times", |leg| {
+        leg.bytes as f64 / leg.seconds / leg.bare_rate
+    });
+    [higher("throughput", "MB/s", Nothing, megabytes_per_second), Figure { must: of_disk, ..relative }]
 }
 
 const fn rebalance(times: f64) -> [Figure; 3] {
@@ -354,11 +383,15 @@ const fn rebalance(times: f64) -> [Figure; 3] {
 }
 
 const fn higher(name: &'static str, unit: &'static str, must: Must, of: fn(&Measurement) -> f64) -> Figure {
-    Figure { name, unit, better: Better::Higher, must, of }
+    Figure { name, unit, is_baseline: false, better: Better::Higher, must, of }
 }
 
 const fn lower(name: &'static str, unit: &'static str, must: Must, of: fn(&Measurement) -> f64) -> Figure {
-    Figure { name, unit, better: Better::Lower, must, of }
+    Figure { name, unit, is_baseline: false, better: Better::Lower, must, of }
+}
+
+const fn baseline(name: &'static str, unit: &'static str, of: fn(&Measurement) -> f64) -> Figure {
+    Figure { is_baseline: true, ..lower(name, unit, Nothing, of) }
 }
 
 fn megabytes_per_second(leg: &Measurement) -> f64 {

@@ -3,7 +3,7 @@
 
 use std::collections::HashSet;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::Leg;
 use super::producers::Client;
@@ -51,32 +51,59 @@ pub fn run(leg: &mut Leg<'_>, fault: Fault) -> Result<Measurement, Failure> {
     let controller = requests::active_controller(&mut leg.cluster.connect(NODE_IDS[0])?)?;
     let (replicas, victim) = fault.victim.placement(controller);
     let witness = replicas[2];
-    leg.with_topic(replicas, |leg| {
-        let producers = leg.producers.ok_or_else(|| Failure::new("the producer programs are not prepared"))?;
-        let start =
-            |client| producers.start(client, &leg.cluster.bootstrap_servers(), &leg.topic, leg.scratch.directory());
-        let mut running = [start(Client::Librdkafka)?, start(Client::Java)?];
-        running.iter_mut().try_for_each(|producer| producer.await_ready())?;
-        running.iter_mut().try_for_each(|producer| producer.measure())?;
-        thread::sleep(MARGIN);
-        if requests::active_controller(&mut leg.cluster.connect(witness)?)? != controller {
-            return Err(Failure::new("the active controller changed before the fault"));
-        }
-
-        leg.cluster.end(victim, fault.ending)?;
-        let measured = await_recovery(leg, witness, victim).and_then(|leader| {
-            thread::sleep(MARGIN);
-            let [librdkafka, java] = running.map(|producer| producer.finish());
-            let (librdkafka, java) = (librdkafka?, java?);
-            let values = verify::values(&mut leg.cluster.connect(leader)?, &leg.topic).within("verification")?;
-            check_present(&values, Client::Librdkafka, librdkafka.records)?;
-            check_present(&values, Client::Java, java.records)?;
-            let longest_waits = LongestWaits { librdkafka: librdkafka.longest_wait, java: java.longest_wait };
-            Ok(Measurement { records: librdkafka.records + java.records, longest_waits, ..Measurement::default() })
+    leg.with_topic(&replicas, |leg| {
+        let mut is_ended = false;
+        let measured = under_load(leg, |leg| {
+            if requests::active_controller(&mut leg.cluster.connect(witness)?)? != controller {
+                return Err(Failure::new("the active controller changed before the fault"));
+            }
+            leg.cluster.end(victim, fault.ending)?;
+            is_ended = true;
+            await_recovery(leg, witness, victim)
         });
-        let restarted = leg.cluster.restart(victim).and_then(|()| leg.await_full_isr());
+        let restarted = if is_ended { leg.cluster.restart(victim).and_then(|()| leg.await_full_isr()) } else { Ok(()) };
         measured.and_then(|measurement| restarted.map(|()| measurement))
     })
+}
+
+/// Restarts one node after the other. The next one stops when every node reports a full ISR again.
+pub fn rolling_restart(leg: &mut Leg<'_>) -> Result<Measurement, Failure> {
+    leg.with_topic(&NODE_IDS, |leg| {
+        let mut took = Duration::ZERO;
+        let measurement = under_load(leg, |leg| {
+            let begin = Instant::now();
+            for id in NODE_IDS {
+                leg.cluster.end(id, Ending::Clean)?;
+                leg.cluster.restart(id)?;
+                leg.await_full_isr()?;
+            }
+            took = begin.elapsed();
+            await_recovery(leg, NODE_IDS[0], types::NO_NODE)
+        })?;
+        Ok(Measurement { restart_seconds: took.as_secs_f64(), ..measurement })
+    })
+}
+
+/// Runs both producers through a disturbance, which returns the leader after it.
+fn under_load(
+    leg: &mut Leg<'_>,
+    disturb: impl FnOnce(&mut Leg<'_>) -> Result<i32, Failure>,
+) -> Result<Measurement, Failure> {
+    let producers = leg.producers.ok_or_else(|| Failure::new("the producer programs are not prepared"))?;
+    let start = |client| producers.start(client, &leg.cluster.bootstrap_servers(), &leg.topic, leg.scratch.directory());
+    let mut running = [start(Client::Librdkafka)?, start(Client::Java)?];
+    running.iter_mut().try_for_each(|producer| producer.await_ready())?;
+    running.iter_mut().try_for_each(|producer| producer.measure())?;
+    thread::sleep(MARGIN);
+    let leader = disturb(leg)?;
+    thread::sleep(MARGIN);
+    let [librdkafka, java] = running.map(|producer| producer.finish());
+    let (librdkafka, java) = (librdkafka?, java?);
+    let values = verify::values(&mut leg.cluster.connect(leader)?, &leg.topic).within("verification")?;
+    check_present(&values, Client::Librdkafka, librdkafka.records)?;
+    check_present(&values, Client::Java, java.records)?;
+    let longest_waits = LongestWaits { librdkafka: librdkafka.longest_wait, java: java.longest_wait };
+    Ok(Measurement { records: librdkafka.records + java.records, longest_waits, ..Measurement::default() })
 }
 
 /// Waits until the partition has a leader and an ISR without the victim. Returns the leader.

@@ -72,7 +72,7 @@ fn join(
                 group.is_called(seat, member_id);
             }
             code if code.is_retriable() => thread::sleep(PAUSE),
-            code => return Err(Failure::new(format!("JoinGroup is answered with {code}"))),
+            code => return Err(Failure::new(format!("JoinGroup failed with {code}"))),
         }
     }
 }
@@ -100,7 +100,7 @@ fn sync(connection: &mut Connection, group: &Group, joined: &JoinGroupResponse) 
             Ok(Some(bytes.map_or(0, |bytes| u32::from_be_bytes(*bytes) as usize)))
         }
         ErrorCode::RebalanceInProgress | ErrorCode::IllegalGeneration => Ok(None),
-        code => Err(Failure::new(format!("SyncGroup is answered with {code}"))),
+        code => Err(Failure::new(format!("SyncGroup failed with {code}"))),
     }
 }
 
@@ -125,7 +125,7 @@ fn beat_until_news(
         match ErrorCode::from_code(answer.error_code) {
             ErrorCode::None => {}
             ErrorCode::RebalanceInProgress | ErrorCode::IllegalGeneration => return Ok(()),
-            code => return Err(Failure::new(format!("Heartbeat is answered with {code}"))),
+            code => return Err(Failure::new(format!("Heartbeat failed with {code}"))),
         }
     }
     Ok(())

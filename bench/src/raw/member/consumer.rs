@@ -46,7 +46,7 @@ pub(super) fn serve(
                 std::thread::sleep(PAUSE);
                 continue;
             }
-            code => return Err(Failure::new(format!("ConsumerGroupHeartbeat is answered with {code}"))),
+            code => return Err(Failure::new(format!("ConsumerGroupHeartbeat failed with {code}"))),
         }
         epoch = answer.member_epoch;
         has_news = false;

@@ -19,7 +19,7 @@ pub const ROWS: &[Row] = &[
         "Three nodes that were just started and get no request for five seconds",
         &[
             lower("memory of the largest node", "MB", Times(15.0), megabytes_of_memory),
-            lower("CPU of a node", "ms/s", Nothing, |leg| leg.idle_cpu_seconds * 1e3),
+            lower("idle CPU of a node", "ms/s", Nothing, |leg| leg.idle_cpu_seconds * 1e3),
         ],
         cluster::Load::Idle,
     ),
@@ -66,6 +66,28 @@ pub const ROWS: &[Row] = &[
         AFTER_SIGTERM,
         fault(Victim::Controller, Ending::Clean),
     ),
+    once(row(
+        "cluster-rolling-restart",
+        "Each node in turn gets SIGTERM and is started again, until it is back in the ISR, while the same producers write",
+        &[lower("time for all three", "s", Times(5.0), |leg| leg.restart_seconds), AFTER_SIGTERM[0], AFTER_SIGTERM[1]],
+        cluster::Load::RollingRestart,
+    )),
+    row(
+        "cluster-catch-up",
+        "A reassignment adds a replica to a partition of 2 GB, until that replica is in the ISR",
+        &[higher("throughput", "MB/s", Times(1.2), megabytes_per_second)],
+        cluster::Load::CatchUp { bytes: 2_000_000_000 },
+    ),
+    once(row(
+        "cluster-10000",
+        "10,002 partitions with three replicas and one record each: idle, then kill -9 of a broker that leads a third of them",
+        &[
+            lower("memory of the largest node", "MB", Times(8.0), megabytes_of_memory),
+            lower("idle CPU of a node", "ms/s", Times(10.0), |leg| leg.idle_cpu_seconds * 1e3),
+            lower("kill until all have leaders", "ms", Times(5.0), |leg| leg.recovery_seconds * 1e3),
+        ],
+        cluster::Load::ManyPartitions { partitions: 10_000 },
+    )),
 ];
 
 const AFTER_KILL: &[Figure] = &longest_waits(10.0);
@@ -73,6 +95,11 @@ const AFTER_SIGTERM: &[Figure] = &longest_waits(1.0);
 
 const fn row(name: &'static str, what: &'static str, figures: &'static [Figure], load: cluster::Load) -> Row {
     Row { name, what, figures, most_rounds: ROUNDS, load: Load::Cluster(load) }
+}
+
+/// A row that takes Apache Kafka minutes.
+const fn once(row: Row) -> Row {
+    Row { most_rounds: 1, ..row }
 }
 
 const fn produce(batch_bytes: usize) -> cluster::Load {

@@ -1,0 +1,75 @@
+//! A server that makes the system calls of a Produce load and nothing else: one read for the requests that have arrived,
+//! one write for each partition, and one write for all responses. It does not decode, validate or index anything.
+
+use std::fs::{self, File};
+use std::io::{self, IoSlice, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::path::Path;
+use std::thread;
+
+use wire::ApiKey;
+use wire::frame::{LENGTH_SIZE, response_frame};
+use wire::produce_response::{PartitionResponse, ProduceResponse, Response};
+
+use crate::failure::{Failure, Within};
+use crate::raw::produce::{CORRELATION_ID_AT, VERSION};
+
+const BUFFER_BYTES: usize = 1 << 20;
+/// A partition's index and the length of its records precede its batch.
+const BATCH_PREFIX_BYTES: usize = 8;
+
+/// Starts a thread that serves one connection. Each request must have one batch of `batch_bytes` for each partition.
+pub fn start(directory: &Path, topic: &str, partitions: i32, batch_bytes: usize) -> Result<SocketAddr, Failure> {
+    let partition_responses = (0..partitions).map(|index| PartitionResponse { index, ..Default::default() }).collect();
+    let responses = vec![Response { name: topic.into(), partition_responses, ..Default::default() }];
+    let response = ProduceResponse { responses, ..Default::default() };
+    let response = response_frame(0, ApiKey::Produce, VERSION, &response)?.into_bytes()?;
+    let files = (0..partitions).map(|_| unnamed_file(directory)).collect::<io::Result<Vec<_>>>();
+    let files = files.within("creating the bare server's files")?;
+    let listener = TcpListener::bind("127.0.0.1:0").within("binding the bare server")?;
+    let address = listener.local_addr().within("binding the bare server")?;
+    // After an error the socket closes, which fails the client.
+    thread::spawn(move || serve(listener.accept()?.0, &files, batch_bytes, &response));
+    Ok(address)
+}
+
+fn unnamed_file(directory: &Path) -> io::Result<File> {
+    let path = directory.join("bare-partition");
+    let file = File::create(&path)?;
+    fs::remove_file(path).map(|()| file)
+}
+
+fn serve(mut socket: TcpStream, files: &[File], batch_bytes: usize, response: &[u8]) -> io::Result<()> {
+    socket.set_nodelay(true)?;
+    let (mut buffer, mut filled, mut responses) = (vec![0; BUFFER_BYTES], 0, Vec::new());
+    loop {
+        match socket.read(&mut buffer[filled..])? {
+            0 => return Ok(()),
+            read => filled += read,
+        }
+        let Some(length) = buffer[..filled].first_chunk() else { continue };
+        let frame_bytes = LENGTH_SIZE + u32::from_be_bytes(*length) as usize;
+        let frames = buffer[..filled].chunks_exact(frame_bytes);
+        if frames.len() == 0 {
+            continue;
+        }
+        let mut batches = Vec::with_capacity(frames.len());
+        for (behind, mut file) in files.iter().rev().enumerate() {
+            let end = frame_bytes - behind * (BATCH_PREFIX_BYTES + batch_bytes);
+            batches.clear();
+            batches.extend(frames.clone().map(|frame| IoSlice::new(&frame[end - batch_bytes..end])));
+            if file.write_vectored(&batches)? < batches.len() * batch_bytes {
+                return Err(io::ErrorKind::WriteZero.into());
+            }
+        }
+        responses.clear();
+        for frame in frames {
+            responses.extend_from_slice(&response[..LENGTH_SIZE]);
+            responses.extend_from_slice(&frame[CORRELATION_ID_AT..][..size_of::<i32>()]);
+            responses.extend_from_slice(&response[LENGTH_SIZE + size_of::<i32>()..]);
+        }
+        socket.write_all(&responses)?;
+        buffer.copy_within(filled - filled % frame_bytes..filled, 0);
+        filled %= frame_bytes;
+    }
+}
