@@ -13,6 +13,9 @@ use crate::memory::Work;
 use crate::metrics::Conversion;
 use crate::tasks;
 
+/// Validating a batch of this size costs about as much as checking the role a second time.
+const SMALL_BATCH_BYTES: usize = 1024;
+
 /// What the topic's configuration says about appends.
 #[derive(Clone, Debug)]
 pub(crate) struct TopicRules {
@@ -91,8 +94,11 @@ impl Partition {
         guard: Option<VerificationGuard>,
     ) -> Result<QueuedBatch, AppendError> {
         let needs_isr = from.acks == -1;
-        // Checked before the validation, which can take long, and again under the write gate.
-        self.term_to_append(None, needs_isr).inspect_err(|_| self.note_rejected(records))?;
+        // The role is checked under the write gate. An earlier check only spares a long validation, and goes before its errors.
+        let check_role = || self.term_to_append(None, needs_isr).inspect_err(|_| self.note_rejected(records));
+        if records.len() > SMALL_BATCH_BYTES {
+            check_role()?;
+        }
         let rules = self.rules.load();
         // Others are packed anew only where their producer has counted wrongly: for those nobody looks at the clock.
         let began = rules.produce.compression.is_some().then(|| self.context.clock.monotonic());
@@ -101,10 +107,12 @@ impl Partition {
             validate_produce(records, &rules, from.now_ms)
         };
         let batch = match validate(work.usual().unpacked()) {
+            Ok(batch) => batch,
             Err(BatchError::UnpacksTooLarge { limit }) if limit == work.usual().unpacked() => {
+                check_role()?;
                 work.in_turn(|| validate(work.large().unpacked()))?
             }
-            validated => validated?,
+            Err(error) => return check_role().and(Err(error.into())),
         };
         let conversion = began.filter(|_| batch.is_repacked()).map(|began| Conversion {
             took: self.context.clock.monotonic().saturating_sub(began),

@@ -28,10 +28,6 @@ impl Topic {
         self.partitions.load().get(usize::try_from(number).ok()?)?.clone()
     }
 
-    pub(crate) fn partition_exists(&self, number: i32) -> bool {
-        usize::try_from(number).is_ok_and(|index| self.partitions.load().get(index).is_some_and(Option::is_some))
-    }
-
     /// Is `flush.ms` or `flush.messages` set for it?
     pub(crate) fn has_flush_rule(&self) -> bool {
         let options = self.partitions.load().iter().flatten().next().map(|partition| partition.log().options());

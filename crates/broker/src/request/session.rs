@@ -136,11 +136,14 @@ impl Session {
         }
     }
 
-    /// A request has queued records on this partition. It must wait for [`Session::settled`] before it looks at the result.
-    pub(crate) fn has_queued_on(&self, partition: &Arc<Partition>) {
+    /// A request has queued records on these partitions. It must wait for [`Session::settled`] before it looks at the result.
+    pub(crate) fn has_queued_on<'p>(&self, partitions: impl Iterator<Item = &'p Arc<Partition>>) {
         let mut queued = self.queued.lock();
-        if queued.last().is_none_or(|last| !Arc::ptr_eq(last, partition)) {
-            queued.push(partition.clone());
+        // A pipelined request usually names the same partitions in the same order as the first one.
+        for (index, partition) in partitions.enumerate() {
+            if queued.get(index).is_none_or(|known| !Arc::ptr_eq(known, partition)) {
+                queued.push(partition.clone());
+            }
         }
     }
 

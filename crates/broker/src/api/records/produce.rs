@@ -83,7 +83,7 @@ pub(crate) async fn handle(mut context: Context, request: ProduceRequest) -> Out
         // The connection has settled its other requests long ago, so this one writes what it has queued.
         queue.placed.iter().for_each(|placed| placed.on.write_queued(context.session.readers()));
     } else if !queue.placed.is_empty() {
-        queue.placed.iter().for_each(|placed| context.session.has_queued_on(&placed.on));
+        context.session.has_queued_on(queue.placed.iter().map(|placed| &placed.on));
         context.session.settled().await;
     }
     // Readers were woken on this thread and run as soon as it is free: all that is left to do here would only keep them waiting.
@@ -136,11 +136,17 @@ impl Queue {
             counts.produce_requests.add(topic.partition_data.len() as u64);
             for data in topic.partition_data {
                 let guard = verified.guard((topic_index, answers.len()));
-                keep_order(context, &door, &data, guard.is_err());
-                let answer = match (&door, guard) {
-                    (Err(code), _) => Some(refused(data.index, *code)),
-                    (Ok(_), Err(code)) => Some(refused(data.index, code)),
-                    (Ok(topic), Ok(guard)) => queue.place(context, topic, answers.len(), data, from, guard),
+                let on = door.as_ref().ok().and_then(|topic| topic.partition(data.index));
+                keep_order(context, on.as_deref(), &data, guard.is_err());
+                let answer = match (&door, guard, on) {
+                    (Err(code), ..) => Some(refused(data.index, *code)),
+                    (Ok(_), Err(code), _) => Some(refused(data.index, code)),
+                    (Ok(topic), _, None) => {
+                        Some(refused(data.index, context.node.why_missing(topic.name(), data.index)))
+                    }
+                    (Ok(topic), Ok(guard), Some(on)) => {
+                        queue.place(context, topic, on, answers.len(), data, from, guard)
+                    }
                 };
                 if answer.is_some() {
                     counts.failed_produce.add(1);
@@ -164,14 +170,12 @@ impl Queue {
         &mut self,
         context: &Context,
         topic: &Topic,
+        on: Arc<Partition>,
         partition: usize,
         data: PartitionData,
         from: &ProduceFrom,
         guard: Option<VerificationGuard>,
     ) -> Option<PartitionResponse> {
-        let Some(on) = topic.partition(data.index) else {
-            return Some(refused(data.index, context.node.why_missing(topic.name(), data.index)));
-        };
         let records = match data.records {
             Some(Records::Bytes(records)) => records,
             _ => bytes::Bytes::new(),
@@ -256,19 +260,18 @@ impl Queue {
 
 /// A log accepts any sequence number from a producer that it does not know. So if this broker rejects a producer's first
 /// batch, for example because its metadata is behind, the log must learn of that before the second batch arrives.
-fn keep_order(context: &Context, door: &Door, data: &PartitionData, is_unverified: bool) {
+fn keep_order(context: &Context, partition: Option<&Partition>, data: &PartitionData, is_unverified: bool) {
     let Some(Records::Bytes(records)) = &data.records else { return };
     let rejected = context.session.rejected_batches();
-    match door.as_ref().ok().map(|topic| topic.partition_exists(data.index)) {
-        Some(true) if !is_unverified && rejected.is_empty() => {}
-        Some(true) => {
-            let Some(partition) = door.as_ref().ok().and_then(|topic| topic.partition(data.index)) else { return };
-            rejected.pass_to(&partition, records, context.node.clock.monotonic());
+    match partition {
+        Some(_) if !is_unverified && rejected.is_empty() => {}
+        Some(partition) => {
+            rejected.pass_to(partition, records, context.node.clock.monotonic());
             if is_unverified {
                 partition.note_rejected(records);
             }
         }
-        _ => rejected.note(data.index, records, context.node.clock.monotonic()),
+        None => rejected.note(data.index, records, context.node.clock.monotonic()),
     }
 }
 
