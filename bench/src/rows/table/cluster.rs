@@ -69,7 +69,7 @@ pub const ROWS: &[Row] = &[
     once(row(
         "cluster-rolling-restart",
         "Each node in turn gets SIGTERM and is started again, until it is back in the ISR, while the same producers write",
-        &[lower("time for all three", "s", Times(5.0), |leg| leg.restart_seconds), AFTER_SIGTERM[0], AFTER_SIGTERM[1]],
+        ROLLING_RESTART,
         cluster::Load::RollingRestart,
     )),
     row(
@@ -81,15 +81,18 @@ pub const ROWS: &[Row] = &[
     once(row(
         "cluster-10000",
         "10,002 partitions with three replicas and one record each: idle, then kill -9 of a broker that leads a third of them",
-        &[
-            lower("memory of the largest node", "MB", Times(8.0), megabytes_of_memory),
-            lower("idle CPU of a node", "ms/s", Times(10.0), |leg| leg.idle_cpu_seconds * 1e3),
-            lower("kill until all have leaders", "ms", Times(5.0), |leg| leg.recovery_seconds * 1e3),
-        ],
+        MANY_PARTITIONS,
         cluster::Load::ManyPartitions { partitions: 10_000 },
     )),
 ];
 
+const ROLLING_RESTART: &[Figure] =
+    &[lower("time for all three", "s", Times(5.0), |leg| leg.restart_seconds), AFTER_SIGTERM[0], AFTER_SIGTERM[1]];
+const MANY_PARTITIONS: &[Figure] = &[
+    lower("memory of the largest node", "MB", Times(8.0), megabytes_of_memory),
+    lower("idle CPU of a node", "ms/s", Times(10.0), |leg| leg.idle_cpu_seconds * 1e3),
+    lower("kill until all have leaders", "ms", Times(5.0), |leg| leg.recovery_seconds * 1e3),
+];
 const AFTER_KILL: &[Figure] = &longest_waits(10.0);
 const AFTER_SIGTERM: &[Figure] = &longest_waits(1.0);
 
