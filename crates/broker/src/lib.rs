@@ -45,4 +45,4 @@ mod tasks;
 
 pub use format::{DirectoryUse, Format, FormatError, Formatted};
 pub use format_scram::scram_user;
-pub use lifecycle::{DirectoryPreview, Preview, Server, ServerOptions, StartError, preview};
+pub use lifecycle::{DirectoryPreview, Preview, Server, ServerOptions, StartError, preview, preview_beside};

@@ -27,7 +27,7 @@ use crate::memory::Memory;
 use crate::metrics::Metrics;
 use crate::moves::Moves;
 use crate::partition::{Partition, Partitions};
-use crate::peers::{BrokerClient, LostBrokers};
+use crate::peers::{BrokerClient, LostBrokers, Peers};
 use crate::producer_ids::ProducerIds;
 use crate::quotas::{Connections, Quotas};
 use crate::tasks::{self, Watched};
@@ -69,6 +69,7 @@ pub(crate) struct Node {
     pub(crate) controller: Arc<ControllerLink>,
     pub(crate) liveness: Arc<Liveness>,
     pub(crate) lost_brokers: LostBrokers,
+    pub(crate) peers: Peers,
     pub(crate) directories: Arc<Directories>,
     /// Absent on a node that is only a controller.
     pub(crate) broker: Option<Broker>,

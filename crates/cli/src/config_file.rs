@@ -13,19 +13,43 @@ use crate::login_file;
 pub(crate) fn load(file: Option<&Path>, set: &[String]) -> Result<(Settings, Vec<Warning>), Failure> {
     let (mut pairs, mut warnings) = match file {
         None => (Settings::zero_configuration_properties(), Vec::new()),
-        Some(path) => {
-            let bytes = Disk::os().read(path).map_err(|error| {
-                Failure::new(format!("cannot read {}: {error}; check the path and its permissions", path.display()))
-            })?;
-            Properties::parse(&path.display().to_string(), &bytes)?.configuration()
-        }
+        Some(path) => read(path)?,
     };
-    for each in set {
-        let (key, value) =
-            each.split_once('=').ok_or_else(|| Failure::new(format!("--set {each}: expected KEY=VALUE")))?;
-        pairs.retain(|(name, _)| name != key.trim());
-        pairs.push((key.trim().to_owned(), value.trim().to_owned()));
+    for (key, value) in arguments("--set", set)? {
+        pairs.retain(|(name, _)| *name != key);
+        pairs.push((key, value));
     }
+    let (settings, more) = check(pairs, &mut warnings)?;
+    // What a node without a file sets for itself is nobody's mistake.
+    let is_users =
+        |key: &str| file.is_some() || set.iter().any(|each| each.split('=').next().map(str::trim) == Some(key));
+    warnings.extend(more.into_iter().filter(|warning| is_users(warning.key())));
+    Ok((settings, warnings))
+}
+
+/// Keys and their values, in the order in which they were given.
+type Pairs = Vec<(String, String)>;
+
+/// The keys of a `server.properties` file, and warnings about its lines.
+pub(crate) fn read(path: &Path) -> Result<(Pairs, Vec<Warning>), Failure> {
+    let bytes = Disk::os().read(path).map_err(|error| {
+        Failure::new(format!("cannot read {}: {error}; check the path and its permissions", path.display()))
+    })?;
+    Ok(Properties::parse(&path.display().to_string(), &bytes)?.configuration())
+}
+
+/// Splits the `KEY=VALUE` arguments of a flag.
+pub(crate) fn arguments(flag: &str, arguments: &[String]) -> Result<Pairs, Failure> {
+    let split = |each: &String| match each.split_once('=') {
+        Some((key, value)) => Ok((key.trim().to_owned(), value.trim().to_owned())),
+        None => Err(Failure::new(format!("{flag} {each}: expected KEY=VALUE"))),
+    };
+    arguments.iter().map(split).collect()
+}
+
+/// Resolves variables and JAAS files and validates the keys. Warnings about variables are added to `warnings`, and
+/// those about keys are returned.
+pub(crate) fn check(mut pairs: Pairs, warnings: &mut Vec<Warning>) -> Result<(Settings, Vec<Warning>), Failure> {
     let written = pairs.clone();
     warnings.extend(look_up(&mut pairs)?);
     let (settings, more) = Settings::from_properties(&pairs).map_err(|errors| {
@@ -40,11 +64,7 @@ pub(crate) fn load(file: Option<&Path>, set: &[String]) -> Result<(Settings, Vec
             Settings::from_properties(&pairs).map_err(Failure::all)?.0
         }
     };
-    // What a node without a file sets for itself is nobody's mistake.
-    let is_users =
-        |key: &str| file.is_some() || set.iter().any(|each| each.split('=').next().map(str::trim) == Some(key));
-    warnings.extend(more.into_iter().filter(|warning| is_users(warning.key())));
-    Ok((settings, warnings))
+    Ok((settings, more))
 }
 
 /// Replaces `${provider:path:key}` in the configuration of this program itself.

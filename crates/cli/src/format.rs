@@ -5,12 +5,13 @@ use std::process::ExitCode;
 
 use broker::{DirectoryUse, Formatted};
 use clap::Args;
+use config::Warning;
 use runtime::{Clock, Disk};
 use serde_json::{Value, json};
 
 use crate::config_file;
 use crate::exit::Failure;
-use crate::output::Report;
+use crate::output::{Report, terminal};
 
 /// Format empty log directories for a cluster.
 #[derive(Debug, Args)]
@@ -88,7 +89,9 @@ impl Format {
 impl How {
     /// Formats the directories, and says which.
     pub(crate) fn run(self) -> Result<Formatted, Failure> {
-        let (settings, _) = config_file::load(Some(&self.config), &[])?;
+        let (settings, warnings) = config_file::load(Some(&self.config), &[])?;
+        let doubts = warnings.iter().filter(|warning| matches!(warning, Warning::Doubtful { .. }));
+        doubts.for_each(|warning| terminal::warn(&warning.to_string()));
         let user = |text: &String| {
             broker::scram_user(text, &config_file::ask).map_err(|reason| Failure::new(format!("--add-scram: {reason}")))
         };

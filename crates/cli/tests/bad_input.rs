@@ -58,16 +58,69 @@ fn a_host_that_is_not_here_is_not_taken_for_a_port_that_is_taken() {
 }
 
 #[test]
-fn an_advertised_name_without_an_address_is_refused_unless_only_clients_know_it() {
+fn advertised_name_that_does_not_resolve_is_a_warning_unless_it_must_be_verified() {
     let directory = tempfile::tempdir().expect("a directory");
     let advertised = "advertised.listeners=PLAINTEXT://no-such-host.invalid:9092";
     let serve = ["serve", "--set", LISTENERS, "--set", advertised, "--set", "vltava.metrics.listener="];
     let run = |more: &[&str]| vltava(&[&serve, more].concat(), directory.path());
     let told = ["no-such-host.invalid", "correct advertised.listeners", "vltava.advertised.listeners.verify=false"];
-    refused(&run(&["--check"]), &told);
-    refused(&run(&[]), &told);
+    refused(&run(&["--set", "vltava.advertised.listeners.verify=true"]), &told);
     assert!(!directory.path().join("vltava-data").exists());
-    assert!(run(&["--check", "--set", told[2]]).status.success());
+    warned(&run(&["--check"]), &told[..2]);
+    let silenced = run(&["--check", "--set", told[2]]);
+    assert!(silenced.status.success() && silenced.stderr.is_empty(), "{silenced:?}");
+}
+
+fn warned(output: &Output, names: &[&str]) {
+    let words = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && names.iter().all(|name| words.contains(name)), "{names:?}: {words}");
+}
+
+#[test]
+fn default_metrics_port_that_is_in_use_is_a_warning() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let default = format!("vltava.metrics.listener={}", taken.local_addr().expect("an address"));
+    let check = ["serve", "--check", "--set", LISTENERS];
+    let of_image = vltava(&[&check[..], &["--from-env", "--default", &default]].concat(), directory.path());
+    warned(&of_image, &["default metrics port", "is in use"]);
+    // If this fails, another process has the port, which has the same effect.
+    let _built_in = TcpListener::bind("127.0.0.1:9644");
+    warned(&vltava(&check, directory.path()), &["default metrics port 9644 is in use"]);
+}
+
+#[test]
+fn doubtful_lines_are_named_by_format_and_by_the_check() {
+    for (line, parts) in [
+        (r"log.dirs=C:\tmp\kafka-logs", ["log.dirs", "backslashes"]),
+        ("log.dirs=data # the records", ["log.dirs", "a line of its own"]),
+        ("log.dirs=~/kafka-data", ["log.dirs", "~ is not expanded"]),
+    ] {
+        let directory = tempfile::tempdir().expect("a directory");
+        properties(directory.path(), &[LISTENERS, VOTERS, line]);
+        warned(&vltava(&["format", "-t", "c", "-c", "server.properties"], directory.path()), &parts);
+        let check = vltava(&["serve", "server.properties", "--check"], directory.path());
+        warned(&check, &parts);
+        warned(&check, &["cannot hold 3 replicas", "offsets.topic.replication.factor=1"]);
+    }
+}
+
+#[test]
+fn check_beside_a_running_broker_checks_everything_else() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let taken = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port"));
+    let [first, second] = [0, 1].map(|index| taken[index].local_addr().expect("an address").to_string());
+    let listeners = format!("listeners=PLAINTEXT://{first},CONTROLLER://{second}");
+    properties(directory.path(), &[&listeners, VOTERS]);
+    let check = || vltava(&["serve", "server.properties", "--check"], directory.path());
+    refused(&check(), &[&first, &second, "vltava format"]);
+    assert!(!String::from_utf8_lossy(&check().stderr).contains("all other checks passed"));
+
+    let mut running = testkit::BrokerProcess::prepare(Path::new(env!("CARGO_BIN_EXE_vltava")), &[]);
+    running.format();
+    tokio::runtime::Runtime::new().expect("a runtime").block_on(running.start());
+    let output = vltava(&["serve", &running.configuration().display().to_string(), "--check"], directory.path());
+    refused(&output, &[&running.address().port().to_string(), "in use by another process", "all other checks passed"]);
 }
 
 /// Standard output that cannot be written is no reason to end in a panic, which has the exit code 101.
@@ -218,7 +271,14 @@ fn values_may_stand_elsewhere_and_are_not_shown() {
         let (key, name) = class.split_once('=').expect("two parts");
         format!("config.providers.{key}={CLASS}.{name}ConfigProvider")
     });
-    let values = ["config.providers=env,dir", "num.partitions=${env:PARTITIONS}", "broker.rack=${dir:.:rack}"];
+    let values = [
+        "offsets.topic.replication.factor=1",
+        "transaction.state.log.replication.factor=1",
+        "transaction.state.log.min.isr=1",
+        "config.providers=env,dir",
+        "num.partitions=${env:PARTITIONS}",
+        "broker.rack=${dir:.:rack}",
+    ];
     properties(directory.path(), &[&[LISTENERS, VOTERS, &classes[0], &classes[1]], &values[..]].concat());
     let run = |verb: &[&str], partitions: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_vltava"));

@@ -3,6 +3,8 @@
 
 #[path = "first_start/cluster.rs"]
 mod cluster;
+#[path = "first_start/containers.rs"]
+mod containers;
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};

@@ -62,7 +62,7 @@ fn check_quorum(settings: &Settings, errors: &mut Vec<ConfigError>) {
 
 fn check_directories(settings: &Settings, errors: &mut Vec<ConfigError>) {
     let key = if settings.explicit("log.dirs").is_some() { "log.dirs" } else { "log.dir" };
-    let directories = settings.log_dirs();
+    let directories = settings.get_list(key);
     let text = directories.join(",");
     if directories.iter().any(String::is_empty) || directories.is_empty() {
         errors.push(ConfigError::conflict(key, text.as_str(), "a directory name must not be empty"));

@@ -4,17 +4,36 @@ use std::collections::BTreeMap;
 
 use crate::error::ConfigError;
 use crate::group_options::GroupOptions;
-use crate::key::{Key, Kind, Scope, Update};
+use crate::key::{Acted, Key, Kind, Scope, Update};
 use crate::settings::base_key;
 use crate::table::find;
 use crate::topic_options::TopicOptions;
-use crate::value::parse;
+use crate::value::{Value, parse};
 
 /// Whether a value is one the key allows.
 pub fn validate(scope: Scope, name: &str, value: &str) -> Result<(), ConfigError> {
     let key = row(scope, name)?;
     parse(key, value).map_err(|error| error.renamed(name))?;
     Ok(())
+}
+
+/// Rejects a new value that asks for a feature which is not supported. A key's default asks for nothing.
+pub fn check_supported(scope: Scope, name: &str, value: &str) -> Result<(), ConfigError> {
+    let Ok(key) = row(scope, name) else { return Ok(()) };
+    let Acted::NotYet(reason) = key.acted_on else { return Ok(()) };
+    let parsed = parse(key, value).map_err(|error| error.renamed(name))?;
+    if asks_for_nothing(key, &parsed) {
+        return Ok(());
+    }
+    let error = ConfigError::Unsupported { key: name.to_owned(), value: value.to_owned(), reason: reason.to_owned() };
+    Err(if key.is_sensitive() { error.without_value() } else { error })
+}
+
+fn asks_for_nothing(key: &Key, value: &Value) -> bool {
+    // Both keys turn tiered storage off.
+    let turns_off = matches!(key.name, "remote.log.copy.disable" | "remote.log.delete.on.disable");
+    let is_unlimited = key.name.contains("local.retention.") && *value == Value::Int(-1);
+    turns_off || is_unlimited || parse(key, key.default_text().unwrap_or_default()).is_ok_and(|it| it == *value)
 }
 
 /// Whether a broker key can change without a restart, also one with a listener's prefix.
@@ -193,6 +212,24 @@ mod tests {
         assert!(refusal("listener.name.a.max.connections", true));
         assert!(!refusal("max.connections", true));
         assert!(matches!(validate_broker_change("max.connections", "x", true), Err(ConfigError::Invalid { .. })));
+    }
+
+    #[test]
+    fn values_that_ask_for_a_missing_feature_are_rejected() {
+        for (scope, name, asking, harmless) in [
+            (Scope::Topic, "remote.storage.enable", "true", " False"),
+            (Scope::Topic, "local.retention.bytes", "1048576", "-2"),
+            (Scope::Topic, "local.retention.ms", "1000", "-1"),
+            (Scope::Topic, "preallocate", "true", "false"),
+            (Scope::Broker, "log.local.retention.ms", "1000", "-2"),
+            (Scope::Broker, "listener.name.a.sasl.kerberos.service.name", "kafka", ""),
+            (Scope::Group, "share.auto.offset.reset", "earliest", "latest"),
+        ] {
+            assert!(matches!(check_supported(scope, name, asking), Err(ConfigError::Unsupported { .. })), "{name}");
+            assert_eq!(check_supported(scope, name, harmless), Ok(()), "{name}");
+        }
+        assert_eq!(check_supported(Scope::Topic, "remote.log.delete.on.disable", "true"), Ok(()));
+        assert_eq!(check_supported(Scope::Broker, "num.io.threads", "3"), Ok(()));
     }
 
     #[test]

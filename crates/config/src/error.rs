@@ -169,6 +169,13 @@ pub enum Warning {
         /// What is in force.
         most: i64,
     },
+    /// The value is valid and in force, but probably not what the operator meant.
+    Doubtful {
+        /// The key.
+        key: String,
+        /// What is doubtful, and what to do.
+        advice: String,
+    },
 }
 
 impl Warning {
@@ -179,6 +186,7 @@ impl Warning {
             | Warning::NotYet { key, .. }
             | Warning::Inert { key, .. }
             | Warning::Duplicate { key, .. }
+            | Warning::Doubtful { key, .. }
             | Warning::NoProvider { key, .. } => key,
             Warning::HeldToShare { key, .. } => key,
             Warning::Stray { .. } => "",
@@ -194,6 +202,7 @@ impl fmt::Display for Warning {
             }
             Warning::NotYet { key, reason } => write!(f, "{key} is set but has no effect yet: {reason}"),
             Warning::Inert { key, reason } => write!(f, "{key} is set but has no effect in Vltava: {reason}"),
+            Warning::Doubtful { key, advice } => write!(f, "{key}: {advice}"),
             Warning::Duplicate { key, file, line } => {
                 write!(f, "{file}:{line}: {key} is set more than once; the last value is used")
             }

@@ -7,10 +7,12 @@
 //! | why a key has no effect | `reason.rs` |
 //! | the file's syntax | `properties.rs`; variables in it, `providers.rs` |
 //! | the checked values of a node | `settings.rs`, of one listener `listener_value.rs`, with the rules between keys in `checks.rs` and `listeners.rs` |
+//! | warnings about values that are valid but doubtful | `advice.rs` |
 //! | which share of the node's memory a limit has | `memory.rs` |
 //! | changes at run time | `dynamic.rs`, and which value wins in `resolve.rs` |
 //! | a topic's or a group's values, typed | `topic_options.rs`, `group_options.rs` |
 
+mod advice;
 mod broker;
 mod checks;
 mod docs;
@@ -38,7 +40,7 @@ mod valid;
 mod value;
 
 pub use docs::markdown;
-pub use dynamic::{is_dynamic, validate, validate_broker_change, validate_group, validate_topic};
+pub use dynamic::{check_supported, is_dynamic, validate, validate_broker_change, validate_group, validate_topic};
 pub use error::{ConfigError, Warning};
 pub use group_options::{GroupOptions, IsolationLevel, OffsetReset};
 pub use key::{Acted, DefaultValue, Importance, Key, Kind, Scope, Synonym, Update, Valid};

@@ -154,7 +154,7 @@ fn protocols(
 ) -> Result<BTreeMap<String, SecurityProtocol>, ConfigError> {
     let key = "listener.security.protocol.map";
     let mut protocols = BTreeMap::new();
-    for item in list(texts.protocol_map) {
+    for item in list(texts.protocol_map).into_iter().filter(|item| !item.is_empty()) {
         let invalid = || ConfigError::Invalid {
             key: key.to_owned(),
             value: item.clone(),
@@ -162,9 +162,8 @@ fn protocols(
         };
         let (name, protocol) = item.split_once(':').ok_or_else(invalid)?;
         let protocol = SecurityProtocol::parse(protocol).ok_or_else(invalid)?;
-        if protocols.insert(name.trim().to_uppercase(), protocol).is_some() {
-            return Err(ConfigError::conflict(key, item.as_str(), "it contains a duplicate listener name"));
-        }
+        // The last entry of a name counts, as in Kafka.
+        protocols.insert(name.trim().to_uppercase(), protocol);
     }
     if !texts.protocol_map_is_set {
         for name in controller_names {
@@ -451,7 +450,6 @@ mod tests {
         assert_eq!(resolve(&texts).unwrap().inter_broker_name, "INSIDE");
         assert!(refusal(ListenerTexts { inter_broker_name: None, ..texts }).contains("set inter.broker.listener.name"));
         assert!(refusal(ListenerTexts { protocol_map: "OUTSIDE", ..texts }).contains("`NAME:PROTOCOL`"));
-        assert!(refusal(ListenerTexts { protocol_map: "A:SSL,a:SSL", ..texts }).contains("duplicate listener name"));
     }
 
     #[test]

@@ -15,9 +15,13 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
          lowers latency and costs one CPU core. 0 disables busy polling. Linux only."
     "vltava.metrics.listener" Str = Is("localhost:9644"), HostPortOrEmpty, Medium, ReadOnly, Yes;
         "The `host:port` of the HTTP endpoint for metrics and health checks. An empty value disables it."
-    "vltava.advertised.listeners.verify" Bool = Is("true"), Any, Medium, ReadOnly, Yes;
-        "Whether startup fails if a host name in `advertised.listeners` does not resolve. Disable it if only clients \
-         can resolve the name, or if the name exists only after the node has started."
+    "vltava.advertised.listeners.verify" Bool = Is("false"), Any, Medium, ReadOnly, Yes;
+        "Whether the start fails if a name in `advertised.listeners` does not resolve. If the key is not set, such a \
+        name gives a warning. An explicit `false` skips the lookup."
+    "vltava.quorum.unanimous.bootstrap" Bool = Is("false"), Any, Medium, ReadOnly, Yes;
+        "Whether a controller with an empty metadata log needs the votes of all voters to become leader. A new cluster \
+        then starts only when all its controllers run, and controllers that lost their disks cannot outvote one that \
+        still has the log."
     "vltava.memory.bytes" Long = Is("-1"), AtLeast(-1), High, ReadOnly, Yes;
         "The memory limit of this node, in bytes, at least 268435456. -1 means half of the memory of the machine or \
          container. Every other memory limit is capped at a fraction of this one."

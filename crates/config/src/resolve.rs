@@ -9,6 +9,7 @@ use crate::key::{Key, Kind, Scope, Synonym, Update};
 use crate::layered::bounded;
 use crate::settings::{Settings, base_key};
 use crate::table::{find, keys};
+use crate::value::canonical;
 
 /// Where a value comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -136,7 +137,7 @@ fn resolve_with_overrides(
     source: Source,
     broker: &BrokerLayers<'_>,
 ) -> Resolved {
-    let own = overrides.get(key.name).map(|value| (key.name.to_owned(), value.clone(), source));
+    let own = overrides.get(key.name).map(|value| (key.name.to_owned(), canonical(key, value.clone()), source));
     let names: Vec<&str> = key.synonyms.iter().map(|synonym| synonym.key).collect();
     let mut values: Vec<(String, String, Source)> = own.into_iter().chain(broker.values(&names)).collect();
     if values.is_empty() {
@@ -183,6 +184,9 @@ fn is_unit_of(synonym: &Synonym, key: &Key) -> bool {
 fn resolved(key: &Key, name: &str, winner: Option<String>, values: Vec<(String, String, Source)>) -> Resolved {
     let sensitive = key.is_sensitive();
     let source = values.first().map_or(Source::Default, |(_, _, source)| *source);
+    // Kafka returns the parsed value, except for keys with a listener's prefix.
+    let is_parsed = source != Source::Default && name == key.name;
+    let winner = winner.map(|text| if is_parsed { canonical(key, text) } else { text });
     let synonyms = values
         .into_iter()
         .map(|(name, value, source)| SourcedValue { name, value: Some(value).filter(|_| !sensitive), source })
@@ -281,6 +285,28 @@ mod tests {
         let overrides = map(&[("min.insync.replicas", "2")]);
         let topic = resolve_topic("min.insync.replicas", &overrides, &node.layers()).unwrap();
         assert_eq!((topic.value.as_deref(), topic.source), (Some("2"), Source::DynamicTopic));
+    }
+
+    #[test]
+    fn values_are_described_as_parsed() {
+        let node = Node::new(&[("log.cleaner.min.cleanable.ratio", "0.30")], &[], &[("message.max.bytes", "+7")]);
+        for (key, typed, parsed) in [
+            ("min.cleanable.dirty.ratio", "5E-02", "0.05"),
+            ("min.cleanable.dirty.ratio", "1", "1.0"),
+            ("min.cleanable.dirty.ratio", "0", "0.0"),
+            ("min.cleanable.dirty.ratio", "0.0004", "4.0E-4"),
+            ("min.cleanable.dirty.ratio", "0.00045", "4.5E-4"),
+            ("cleanup.policy", "compact, delete", "compact,delete"),
+            ("cleanup.policy", "compact,compact", "compact"),
+            ("retention.ms", " +86400000 ", "86400000"),
+            ("unclean.leader.election.enable", "False", "false"),
+        ] {
+            let topic = resolve_topic(key, &map(&[(key, typed)]), &node.layers()).unwrap();
+            assert_eq!((topic.value.as_deref(), topic.synonyms[0].value.as_deref()), (Some(parsed), Some(parsed)));
+        }
+        let inherited = resolve_topic("min.cleanable.dirty.ratio", &map(&[]), &node.layers()).unwrap();
+        assert_eq!(inherited.value.as_deref(), Some("0.3"));
+        assert_eq!(resolve_broker("message.max.bytes", &node.layers()).unwrap().value.as_deref(), Some("7"));
     }
 
     #[test]

@@ -9,6 +9,7 @@ use std::net::IpAddr;
 
 use types::NodeId;
 
+use crate::advice;
 use crate::checks;
 use crate::error::{ConfigError, HIDDEN, Warning};
 use crate::key::{Acted, DefaultValue, Key, Scope, Synonym};
@@ -50,8 +51,12 @@ impl Settings {
     /// known or have no effect; the errors are all that could be found.
     pub fn from_properties(pairs: &[(String, String)]) -> Result<(Settings, Vec<Warning>), Vec<ConfigError>> {
         let explicit: BTreeMap<String, String> = pairs.iter().cloned().collect();
+        if let Some(error) = advice::zookeeper_mode(&explicit) {
+            return Err(vec![error]);
+        }
         let mut errors = Vec::new();
-        let warnings = explicit.iter().filter_map(|(name, value)| examine(name, value, &mut errors)).collect();
+        let mut warnings = advice::doubtful_values(&explicit);
+        warnings.extend(explicit.iter().filter_map(|(name, value)| examine(name, value, &mut errors)));
         let mut values = BTreeMap::new();
         for key in keys(Scope::Broker) {
             match initial(key, &explicit) {

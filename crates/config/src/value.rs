@@ -1,5 +1,7 @@
 //! Text becomes a value: read by the key's type, then held against what the row allows.
 
+use std::collections::BTreeSet;
+
 use crate::error::ConfigError;
 use crate::key::{Key, Kind};
 
@@ -72,6 +74,30 @@ pub(crate) fn list(text: &str) -> Vec<String> {
         return Vec::new();
     }
     text.split(',').map(|item| item.trim().to_owned()).collect()
+}
+
+/// The value as Kafka prints it after parsing. Text that does not pass the key's row is returned unchanged.
+pub(crate) fn canonical(key: &Key, text: String) -> String {
+    match parse(key, &text) {
+        Ok(Value::Bool(value)) => value.to_string(),
+        Ok(Value::Int(value)) => value.to_string(),
+        Ok(Value::Double(value)) => java_double(value),
+        Ok(Value::Text(value)) => value,
+        Ok(Value::List(items)) => {
+            let mut seen = BTreeSet::new();
+            items.iter().map(String::as_str).filter(|item| seen.insert(*item)).collect::<Vec<_>>().join(",")
+        }
+        Ok(Value::Null) | Err(_) => text,
+    }
+}
+
+/// Formats a number as Java's `Double.toString` does.
+fn java_double(value: f64) -> String {
+    if value == 0.0 || (1e-3..1e7).contains(&value.abs()) {
+        return format!("{value:?}");
+    }
+    let text = format!("{value:E}");
+    if text.contains('.') { text } else { text.replace('E', ".0E") }
 }
 
 fn boolean(text: &str) -> Option<bool> {

@@ -257,3 +257,19 @@ fn switching_eligible_replicas_on_settles_min_in_sync_replicas() {
     assert_eq!(value(&cluster, &ConfigResource::broker(1), name), None);
     assert_eq!(value(&cluster, &ConfigResource::cluster(), name).as_deref(), Some("1"));
 }
+
+#[test]
+fn stored_value_that_is_no_longer_accepted_does_not_block_other_changes() {
+    let (key, t) = ("remote.storage.enable", ConfigResource::topic("t"));
+    let mut cluster = Cluster::with_options(version("4.3"), |it| it.configs = std::sync::Arc::new(AnyConfig));
+    cluster.start(1);
+    cluster.create_assigned("t", &[&[1]]);
+    cluster.set_config(t.clone(), key, Some("true")).expect("another controller accepts it");
+    cluster.options.configs = Cluster::empty(version("4.3")).options.configs;
+    cluster.fail_over();
+
+    cluster.set_config(t.clone(), "retention.ms", Some("5")).expect("the stored value is not checked");
+    cluster.set_config(t.clone(), key, Some("true")).expect("it is unchanged");
+    cluster.set_config(t.clone(), key, Some("false")).expect("it can be turned off");
+    assert_eq!(code(cluster.set_config(t, key, Some("true"))), ErrorCode::InvalidConfig);
+}

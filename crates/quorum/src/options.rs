@@ -32,6 +32,9 @@ pub struct QuorumOptions {
     pub can_become_voter: bool,
     /// A controller that is no voter asks to become one (`controller.quorum.auto.join.enable`).
     pub auto_join: bool,
+    /// With an empty log, this replica needs the votes of all voters (`vltava.quorum.unanimous.bootstrap`). A voter
+    /// with records rejects it, so voters that lost their disks cannot start the log again.
+    pub unanimous_bootstrap: bool,
     /// `controller.quorum.voters`; used while the log holds no voters.
     pub static_voters: VoterSet,
     /// `controller.quorum.bootstrap.servers`; the static voters where it is empty.
@@ -67,6 +70,7 @@ impl QuorumOptions {
             kraft_version: VersionRange::SUPPORTED,
             can_become_voter: true,
             auto_join: false,
+            unanimous_bootstrap: false,
             static_voters: VoterSet::default(),
             bootstrap_servers: Vec::new(),
             election_timeout_ms: 1_000,

@@ -84,7 +84,7 @@ impl Quorum {
         if !self.is_voter() || self.installing.is_some() {
             return;
         }
-        let votes = Votes::new(self.membership.voters(), self.options.local.id);
+        let votes = self.new_votes();
         let won = votes.is_won();
         self.count_failover_round();
         let election_deadline = self.election_deadline(now);
@@ -164,8 +164,13 @@ impl Quorum {
         Role::unattached(deadline)
     }
 
-    pub(crate) fn candidate_role(&mut self, now: Now) -> Role {
+    fn new_votes(&self) -> Votes {
         let votes = Votes::new(self.membership.voters(), self.options.local.id);
+        if self.options.unanimous_bootstrap && self.log_end_offset() == 0 { votes.unanimous() } else { votes }
+    }
+
+    pub(crate) fn candidate_role(&mut self, now: Now) -> Role {
+        let votes = self.new_votes();
         Role::Candidate(Candidate { votes, election_deadline: self.election_deadline(now) })
     }
 

@@ -13,6 +13,8 @@ pub(crate) struct Votes {
     voters: BTreeMap<NodeId, ReplicaKey>,
     granted: BTreeSet<NodeId>,
     rejected: BTreeSet<NodeId>,
+    /// The number of votes that win the round.
+    needed: usize,
 }
 
 impl Votes {
@@ -20,7 +22,12 @@ impl Votes {
     pub(crate) fn new(voters: &VoterSet, local: NodeId) -> Votes {
         let voters: BTreeMap<NodeId, ReplicaKey> = voters.iter().map(|voter| (voter.key.id, voter.key)).collect();
         let granted = voters.keys().copied().filter(|&id| id == local).collect();
-        Votes { voters, granted, rejected: BTreeSet::new() }
+        Votes { needed: voters.len() / 2 + 1, voters, granted, rejected: BTreeSet::new() }
+    }
+
+    /// The same round, in which only the votes of all voters win.
+    pub(crate) fn unanimous(self) -> Votes {
+        Votes { needed: self.voters.len().max(1), ..self }
     }
 
     /// Records what a voter said; what a node says that is no voter, or that has spoken already, does not count.
@@ -35,18 +42,14 @@ impl Votes {
         }
     }
 
-    fn majority(&self) -> usize {
-        self.voters.len() / 2 + 1
-    }
-
     /// Has a majority granted?
     pub(crate) fn is_won(&self) -> bool {
-        self.granted.len() >= self.majority()
+        self.granted.len() >= self.needed
     }
 
     /// Can no majority come together any more?
     pub(crate) fn is_lost(&self) -> bool {
-        self.voters.len() - self.rejected.len() < self.majority()
+        self.voters.len() - self.rejected.len() < self.needed
     }
 
     /// Voters that have not spoken yet.

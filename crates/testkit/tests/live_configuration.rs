@@ -72,3 +72,28 @@ async fn who_creates_a_topic_is_told_what_holds_for_it() {
     alter(&mut admin, (BROKER, ""), "log.retention.ms", Some("7200000")).await;
     assert_eq!(told("after").await, (Some("7200000".to_owned()), 3), "set for all brokers");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tiered_storage_is_rejected_for_new_and_existing_topics() {
+    let broker = TestBroker::in_memory().await;
+    let mut client = Client::connect(broker.address()).await;
+    let (key, invalid) = ("remote.storage.enable", ErrorCode::InvalidConfig.code());
+    for (value, code) in [("true", invalid), ("false", 0)] {
+        let config =
+            wire::create_topics_request::Config { name: key.into(), value: Some(value.into()), ..Default::default() };
+        let topic = Topic {
+            name: "t".into(),
+            num_partitions: 1,
+            replication_factor: 1,
+            configs: vec![config],
+            ..Topic::default()
+        };
+        let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
+        assert_eq!(client.ask(5, &request).await.topics[0].error_code, code, "{value}");
+    }
+    let config = Config { name: key.into(), config_operation: SET, value: Some("true".into()), ..Config::default() };
+    let resource =
+        Resource { resource_type: TOPIC, resource_name: "t".into(), configs: vec![config], ..Resource::default() };
+    let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+    assert_eq!(client.ask(1, &request).await.responses[0].error_code, invalid);
+}

@@ -107,9 +107,9 @@ impl Encryption {
         if is_told { None } else { self.ending(now_ms) }
     }
 
-    /// Takes up files that have changed; waits for the disk.
-    pub(crate) fn look_at_files(&self) {
-        self.renew(&mut self.loaded.lock());
+    /// Reloads the files if they have changed, and returns true if it did. Waits for the disk.
+    pub(crate) fn look_at_files(&self) -> bool {
+        self.renew(&mut self.loaded.lock())
     }
 
     /// Does one of these keys speak of its TLS?
@@ -138,7 +138,7 @@ impl Encryption {
     }
 
     /// Puts in force what is wanted, if it can be read.
-    fn renew(&self, loaded: &mut Loaded) {
+    fn renew(&self, loaded: &mut Loaded) -> bool {
         let listener = self.listener.as_str();
         let wanted = Source { settings: &loaded.wanted, listener, with_sasl: self.with_sasl };
         let present = Source { settings: &loaded.settings, ..wanted };
@@ -146,6 +146,7 @@ impl Encryption {
             let is_same = files == loaded.files && present.values() == wanted.values();
             if is_same { Ok(None) } else { wanted.config(&files).map(|config| Some((files, config))) }
         });
+        let is_renewed = matches!(changed, Ok(Some(_)));
         match changed {
             Ok(None) => loaded.failure = None,
             Ok(Some((files, (config, end)))) => {
@@ -161,6 +162,7 @@ impl Encryption {
                 loaded.failure = Some(error);
             }
         }
+        is_renewed
     }
 }
 

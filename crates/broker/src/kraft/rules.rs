@@ -122,6 +122,11 @@ impl ConfigRules for KeyTable {
         Ok(())
     }
 
+    fn check_new(&self, kind: ResourceType, name: &str, value: &str) -> Result<(), Refusal> {
+        let checked = scope_of(kind).map_or(Ok(()), |scope| config::check_supported(scope, name, value));
+        checked.map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))
+    }
+
     fn is_list(&self, kind: ResourceType, name: &str) -> bool {
         let key = scope_of(kind).and_then(|scope| config::find(scope, name));
         key.is_some_and(|key| key.kind == config::Kind::List)

@@ -25,25 +25,29 @@ pub(super) fn advertised(settings: &Settings, addresses: &[(String, SocketAddr)]
     .collect()
 }
 
-/// Refuses a name that nobody knows: clients would be sent there after their first request, and fail with a message that does not say why.
-/// Returns warnings about those of which that cannot be told: a name server that is down must not keep the node down as well.
+/// Returns warnings about advertised names that do not resolve here, which is normal in containers. With
+/// `vltava.advertised.listeners.verify=true` an unknown name is an error, but a name server that is down is not.
 pub(super) async fn verify(settings: &Settings) -> Result<Vec<String>, StartError> {
-    let mut warnings = Vec::new();
-    if !settings.get_bool(VERIFY) {
+    let (mut warnings, is_strict) = (Vec::new(), settings.get_bool(VERIFY));
+    if !is_strict && settings.explicit(VERIFY).is_some() {
         return Ok(warnings);
     }
     for listener in &settings.listeners().advertised {
         let host = host(listener);
-        warnings.extend(judge(&listener.name, &host, runtime::look_up(&host, PATIENCE).await)?);
+        warnings.extend(judge(&listener.name, &host, runtime::look_up(&host, PATIENCE).await, is_strict)?);
     }
     Ok(warnings)
 }
 
-fn judge(listener: &str, host: &str, found: HostName) -> Result<Option<String>, StartError> {
+fn judge(listener: &str, host: &str, found: HostName, is_strict: bool) -> Result<Option<String>, StartError> {
     let told = format!("listener {listener} advertises the host {host}");
     match found {
         HostName::Known => Ok(None),
         HostName::Unanswered => Ok(Some(format!("{told}, and the DNS lookup of that name got no response"))),
+        HostName::Unknown if !is_strict => Ok(Some(format!(
+            "{told}, and that name does not resolve on this machine; correct advertised.listeners unless clients can \
+             resolve it"
+        ))),
         HostName::Unknown => Err(StartError::Configuration(format!(
             "{told}, and that name does not resolve; correct advertised.listeners, or set {VERIFY}=false if only \
              clients can resolve it"
@@ -79,7 +83,7 @@ mod tests {
 
     #[test]
     fn a_silent_name_server_does_not_keep_the_node_from_starting() {
-        assert!(judge("PLAINTEXT", "a.example", HostName::Unanswered).unwrap().unwrap().contains("a.example"));
-        assert!(judge("PLAINTEXT", "a.example", HostName::Unknown).is_err());
+        assert!(judge("PLAINTEXT", "a.example", HostName::Unanswered, true).unwrap().unwrap().contains("a.example"));
+        assert!(judge("PLAINTEXT", "a.example", HostName::Unknown, true).is_err());
     }
 }

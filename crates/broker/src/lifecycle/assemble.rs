@@ -64,7 +64,7 @@ pub(crate) fn assemble(
     transport: Arc<dyn Transport>,
 ) -> Result<Assembled, StartError> {
     let authorization = Authorization::of(&settings).map_err(StartError::Configuration)?;
-    let identity = identity::establish(&options.disk, &settings, &options.clock, options.formats_itself)?;
+    let identity = identity::establish(&options, &settings)?;
     let opened = open::open(&options, &settings, &identity)?;
     let (id, clock) = (settings.node_id(), options.clock.clone());
     let metadata = (opened.metadata_directory.clone(), opened.metadata_log.clone());
@@ -89,6 +89,7 @@ pub(crate) fn assemble(
         controller: Arc::new(ControllerLink::new(kraft.clone(), cluster.clone(), &peers, request_timeout)),
         liveness: Arc::new(Liveness::new(id, kraft.clone(), cluster.clone())),
         lost_brokers: LostBrokers::new(cluster.clone()),
+        peers: peers.clone(),
         cluster,
         kraft,
         directories: Arc::new(directories),
@@ -264,6 +265,7 @@ fn quorum_options(
     options.retry_backoff_ms = settings.get_int("controller.quorum.retry.backoff.ms").into();
     options.fetch_max_bytes = settings.get_int("controller.quorum.fetch.max.bytes");
     options.fetch_snapshot_max_bytes = settings.get_int("controller.quorum.fetch.snapshot.max.bytes");
+    options.unanimous_bootstrap = settings.get_bool("vltava.quorum.unanimous.bootstrap");
     options.can_become_voter = settings.is_controller();
     options.auto_join = settings.is_controller() && settings.get_bool("controller.quorum.auto.join.enable");
     let servers = settings.get_list("controller.quorum.bootstrap.servers").join(",");

@@ -15,7 +15,7 @@ use super::ports::ending_certificates;
 use super::{log_memory, room};
 use crate::authentication::Bearer;
 use crate::compaction;
-
+use crate::live_config::LiveConfig;
 use crate::moves;
 use crate::node::Node;
 use crate::partition::Partition;
@@ -41,6 +41,10 @@ pub(super) fn start_services(node: &Arc<Node>, group: &Group, isr_changes: Unbou
     group.spawn(node.liveness.clone().fence_lost_brokers_on_activation(node.lost_brokers.clone()));
     for keys in node.doors.iter().filter_map(|door| door.bearer().and_then(Bearer::keys)) {
         group.spawn(async move { keys.keep_current().await });
+    }
+    // A node may be waiting for its quorum because of a certificate that is about to be replaced.
+    if node.doors.iter().any(|door| door.encryption().is_some()) {
+        repeat_blocking(node, group, STORES_CHECK, reload_certificates);
     }
     let Some(broker) = &node.broker else { return };
     let (groups, transactions) = (broker.groups.clone(), broker.transactions.clone());
@@ -77,12 +81,6 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &Group) {
     });
 
     if node.doors.iter().any(|door| door.encryption().is_some()) {
-        repeat_blocking(node, group, STORES_CHECK, |node| {
-            for encryption in node.doors.iter().filter_map(|door| door.encryption()) {
-                encryption.look_at_files();
-                encryption.newly_ending(node.clock.now_ms()).inspect(|told| tracing::warn!("{told}"));
-            }
-        });
         repeat_blocking(node, group, CERTIFICATES_CHECK, |node| {
             let ending = ending_certificates(&node.doors, node.clock.now_ms());
             ending.iter().for_each(|told| tracing::warn!("{told}"));
@@ -96,6 +94,18 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &Group) {
         let moving = directories.remove_leftovers();
         moving.into_iter().for_each(|(target, partitions)| moves::resume(&all_moves, partitions, target));
     }));
+}
+
+/// Reloads key stores and trust stores that have changed, for the listeners and for new connections to other nodes.
+fn reload_certificates(node: &Node) {
+    let mut has_reloaded = false;
+    for encryption in node.doors.iter().filter_map(|door| door.encryption()) {
+        has_reloaded |= encryption.look_at_files();
+        encryption.newly_ending(node.clock.now_ms()).inspect(|told| tracing::warn!("{told}"));
+    }
+    if has_reloaded {
+        node.peers.reconfigure(&LiveConfig::of(&node.cluster.image(), node.id).settings(&node.settings));
+    }
 }
 
 /// Repeats work that waits for the disk.

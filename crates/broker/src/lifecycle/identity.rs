@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 
 use config::Settings;
 use quorum::{CheckpointName, Stage};
-use runtime::{Clock, Disk};
+use runtime::Disk;
 use storage::{DirectoryError, LogDirectory};
 use types::{CLUSTER_METADATA, TopicPartition, Uuid};
 
-use super::StartError;
 use super::failures::Failures;
+use super::{ServerOptions, StartError};
 use crate::format::{Format, directories};
 
 /// What the directories say.
@@ -19,19 +19,18 @@ pub(super) struct Identity {
 }
 
 /// Reads the directories' identity. Where all are empty and the settings allow it, they are formatted for a new cluster of one.
-pub(super) fn establish(
-    disk: &Disk,
-    settings: &Settings,
-    clock: &Clock,
-    formats_itself: bool,
-) -> Result<Identity, StartError> {
+pub(super) fn establish(options: &ServerOptions, settings: &Settings) -> Result<Identity, StartError> {
+    let ServerOptions { disk, clock, formats_itself, initial_format, .. } = options;
     let paths = directories(settings);
     let survey = survey(disk, settings, |path| LogDirectory::identity(disk, path))?;
-    if survey.would_be_formatted(formats_itself)? {
-        let cluster_id = Uuid::from_random(runtime::random_bytes()).to_string();
-        let format = Format { cluster_id: cluster_id.clone(), standalone: true, ..Format::default() };
+    if survey.would_be_formatted(*formats_itself)? {
+        let format = initial_format.clone().unwrap_or_else(|| {
+            let cluster_id = Uuid::from_random(runtime::random_bytes()).to_string();
+            Format { cluster_id, standalone: true, ..Format::default() }
+        });
         format.run(disk, settings, clock)?;
-        tracing::info!(cluster_id, "formatted the log directories for a new cluster");
+        let cluster_id = format.cluster_id;
+        tracing::info!(cluster_id, "formatted the empty log directories");
         return Ok(Identity { cluster_id, paths });
     }
     let nothing = || StartError::Configuration("log.dirs is empty".to_owned());
@@ -122,6 +121,8 @@ fn check_metadata(disk: &Disk, metadata: &Path, paths: &[PathBuf]) -> Result<(),
 
 #[cfg(test)]
 mod tests {
+    use runtime::Clock;
+
     use super::*;
 
     #[test]

@@ -28,5 +28,5 @@ mod sockets;
 mod start;
 mod voter_list;
 
-pub use preview::{DirectoryPreview, Preview, preview};
+pub use preview::{DirectoryPreview, Preview, preview, preview_beside};
 pub use start::{Server, ServerOptions, StartError};

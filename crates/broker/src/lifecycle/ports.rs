@@ -1,6 +1,6 @@
 //! The ports of a node: opened before anything else is touched, so that a port that is taken changes nothing.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use runtime::{Disk, Port};
 use types::TimestampMs;
 
 use super::exposure;
-use super::start::StartError;
+use super::start::{ServerOptions, StartError};
 use crate::authentication::Door;
 use crate::memory::Memory;
 
@@ -83,15 +83,52 @@ fn limits(settings: &Settings, memory: &Memory) -> Limits {
     }
 }
 
-pub(super) async fn open_metrics(settings: &Settings) -> Result<Option<Port>, StartError> {
-    let Some((host, port)) = settings.metrics_listener() else { return Ok(None) };
-    Port::open(&host, port, METRICS_BACKLOG).await.map(Some).map_err(|source| {
-        let address = settings.get_str("vltava.metrics.listener");
-        StartError::Configuration(format!(
-            "vltava.metrics.listener cannot listen on {address}: {source}; choose another port, or leave it empty to \
+/// Opens the metrics port. The default port is skipped with a warning if it is in use.
+pub(super) async fn open_metrics(options: &ServerOptions, warnings: &mut Vec<String>) -> io::Result<Option<Port>> {
+    let Some((host, port)) = options.settings.metrics_listener() else { return Ok(None) };
+    match Port::open(&host, port, METRICS_BACKLOG).await {
+        Err(error) if error.kind() == ErrorKind::AddrInUse && options.metrics_port_is_default => {
+            warnings.push(format!(
+                "the default metrics port {port} is in use, so this node serves no metrics or health checks; set \
+                 vltava.metrics.listener to a free port"
+            ));
+            Ok(None)
+        }
+        opened => opened.map(Some),
+    }
+}
+
+/// The error for a metrics port that cannot be opened.
+pub(super) fn metrics_error(settings: &Settings, source: &io::Error) -> StartError {
+    let address = settings.get_str("vltava.metrics.listener");
+    StartError::Configuration(format!(
+        "vltava.metrics.listener cannot listen on {address}: {source}; choose another port, or leave it empty to \
              disable metrics"
-        ))
-    })
+    ))
+}
+
+/// Opens every listener for a check. A port that is in use is added to `in_use`, and its host is tried with any port.
+pub(super) async fn try_listeners(
+    settings: &Settings,
+    in_use: &mut Vec<StartError>,
+) -> Result<Vec<(Listener, SocketAddr)>, ListenerError> {
+    let limits = limits(settings, &Memory::of(settings));
+    let mut tried = Vec::new();
+    for config::Listener { name, host, port, .. } in &settings.listeners().all {
+        let listener = match Listener::open(name, host, *port, limits.clone()).await {
+            Err(error) if error.source.kind() == ErrorKind::AddrInUse => {
+                in_use.push(error.into());
+                Listener::open(name, host, 0, limits.clone()).await?
+            }
+            opened => opened?,
+        };
+        let mut address = listener.address();
+        if *port != 0 {
+            address.set_port(*port);
+        }
+        tried.push((listener, address));
+    }
+    Ok(tried)
 }
 
 /// What strangers can do at the ports that other machines reach: a line for each.

@@ -1,19 +1,20 @@
 //! What a start with a configuration would do, without doing it: ports are tried and given back, directories are looked at.
 
+use std::cell::RefCell;
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use runtime::Space;
-use storage::LogDirectory;
+use storage::{DirectoryError, LogDirectory};
 
 use super::advertised;
-use super::identity::survey;
-use super::ports::{doors, ending_certificates, exposures, open_listeners, open_metrics};
+use super::identity::{Survey, survey};
+use super::ports::{doors, ending_certificates, exposures, metrics_error, open_metrics, try_listeners};
 use super::start::{ServerOptions, StartError, check_served};
 use crate::format::directories;
 use crate::kraft;
-use crate::memory::Memory;
 
 /// What a start would do.
 #[derive(Debug)]
@@ -43,16 +44,32 @@ pub enum DirectoryPreview {
 
 /// Says what a start would do, or why it would fail. Nothing is changed.
 pub async fn preview(options: &ServerOptions) -> Result<Preview, StartError> {
+    let mut in_use = Vec::new();
+    let preview = preview_beside(options, &mut in_use).await;
+    in_use.into_iter().next().map_or(preview, Err)
+}
+
+/// Like [`preview`], for use beside a running broker. Ports and directories that another process holds are added to
+/// `in_use`, and everything else is still checked.
+pub async fn preview_beside(options: &ServerOptions, in_use: &mut Vec<StartError>) -> Result<Preview, StartError> {
     let (settings, disk) = (&options.settings, &options.disk);
     check_served(settings)?;
     let doors = doors(&Arc::new(settings.clone()), disk)?;
-    let opened = open_listeners(settings, &Memory::of(settings)).await?;
-    let metrics = open_metrics(settings).await?.and_then(|port| port.address().ok());
-    let survey = survey(disk, settings, |path| LogDirectory::inspect(disk, path, settings.node_id()))?;
+    let opened = try_listeners(settings, in_use).await?;
+    let mut warnings = Vec::new();
+    let metrics = match open_metrics(options, &mut warnings).await {
+        Ok(port) => port.and_then(|port| port.address().ok()),
+        Err(error) if error.kind() == ErrorKind::AddrInUse => {
+            in_use.push(metrics_error(settings, &error));
+            None
+        }
+        Err(error) => return Err(metrics_error(settings, &error)),
+    };
+    let survey = survey_beside(options, in_use)?;
     survey.would_be_formatted(options.formats_itself)?;
     kraft::inspect(disk, Path::new(settings.metadata_log_dir())).map_err(StartError::Metadata)?;
-    let listeners: Vec<_> = opened.iter().map(|listener| (listener.name().to_owned(), listener.address())).collect();
-    let mut warnings = exposures(settings, &listeners);
+    let listeners: Vec<_> = opened.iter().map(|(listener, address)| (listener.name().to_owned(), *address)).collect();
+    warnings.extend(exposures(settings, &listeners));
     warnings.extend(ending_certificates(&doors, options.clock.now_ms()));
     warnings.extend(survey.failed.iter().map(|(path, error)| format!("{} would be offline: {error}", path.display())));
     warnings.extend(advertised::verify(settings).await?);
@@ -67,4 +84,15 @@ pub async fn preview(options: &ServerOptions) -> Result<Preview, StartError> {
     });
     let directories = found.collect();
     Ok(Preview { cluster_id: survey.cluster_id, listeners, metrics, directories, warnings })
+}
+
+fn survey_beside(options: &ServerOptions, in_use: &mut Vec<StartError>) -> Result<Survey, StartError> {
+    let (settings, disk, in_use) = (&options.settings, &options.disk, RefCell::new(in_use));
+    survey(disk, settings, |path| match LogDirectory::inspect(disk, path, settings.node_id()) {
+        Err(error @ DirectoryError::Locked(_)) => {
+            in_use.borrow_mut().push(error.into());
+            LogDirectory::identity(disk, path)
+        }
+        inspected => inspected,
+    })
 }

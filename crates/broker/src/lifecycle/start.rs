@@ -7,16 +7,16 @@ use std::sync::Arc;
 use config::Settings;
 use net::ListenerError;
 use observe::Loggers;
-use runtime::{Clock, Disk, Port, Random};
+use runtime::{Clock, Disk, Random};
 use storage::DirectoryError;
 
 use super::advertised::{self, advertised};
 use super::assemble::assemble;
-use super::ports::{self, doors, ending_certificates, exposures, open_listeners, open_metrics};
+use super::ports::{self, doors, ending_certificates, exposures, metrics_error, open_listeners, open_metrics};
 use super::process::Process;
 use super::sockets::Sockets;
 use crate::authorization::Authorization;
-use crate::format::FormatError;
+use crate::format::{Format, FormatError};
 use crate::memory::Memory;
 use crate::node::Node;
 use crate::peers::Tcp;
@@ -66,18 +66,24 @@ pub struct ServerOptions {
     pub loggers: Loggers,
     /// Empty directories are formatted for a new cluster of this node alone.
     pub formats_itself: bool,
+    /// With `formats_itself`: how to format instead, for example with a given cluster id or as one of several voters.
+    pub initial_format: Option<Format>,
+    /// The operator has not chosen the metrics port. If it is in use, the node starts without it and logs a warning.
+    pub metrics_port_is_default: bool,
 }
 
 impl ServerOptions {
     /// A node on this machine's files and clock, and within its memory.
     pub fn new(settings: Settings) -> ServerOptions {
         ServerOptions {
+            metrics_port_is_default: settings.explicit("vltava.metrics.listener").is_none(),
             settings: settings.on_machine(runtime::machine_memory_bytes().unwrap_or(ASSUMED_MEMORY)),
             disk: Disk::os(),
             clock: Clock::system(),
             random: Random::system(),
             loggers: Loggers::default(),
             formats_itself: false,
+            initial_format: None,
         }
     }
 }
@@ -127,26 +133,27 @@ impl Server {
         runtime::raise_open_file_limit();
         let memory = Memory::of(&settings);
         let listeners = open_listeners(&settings, &memory).await?;
-        let metrics_port = open_metrics(&settings).await?;
+        let mut warnings = Vec::new();
+        let metrics_port = open_metrics(&options, &mut warnings).await.map_err(|it| metrics_error(&settings, &it))?;
         let addresses: Vec<(String, SocketAddr)> =
             listeners.iter().map(|listener| (listener.name().to_owned(), listener.address())).collect();
-        let mut warnings = exposures(&settings, &addresses);
+        warnings.extend(exposures(&settings, &addresses));
         warnings.extend(ending_certificates(&doors, options.clock.now_ms()));
         warnings.extend(advertised::verify(&settings).await?);
         warnings.iter().for_each(|told| tracing::warn!("{told}"));
         let mut sockets = Sockets::new(listeners, &doors);
         let transport = Arc::new(Tcp::new(settings.clone()));
+        let metrics_address = metrics_port.as_ref().and_then(|port| port.address().ok());
+        // Served from here on, so that /live responds during log recovery and while the node waits for its quorum.
+        let endpoint = http::Endpoint::start(metrics_port);
+        let probes = endpoint.probes();
         let assembled = tasks::block_in_place(|| assemble(options, settings, doors, memory, transport))?;
         gauges::register(&assembled.node);
-        let metrics_address = metrics_port.as_ref().and_then(|port| port.address().ok());
-        // Served from here on, so that /health returns 503 while the node waits for its quorum.
-        for socket in metrics_port.into_iter().flat_map(Port::into_sockets) {
-            let background = &assembled.background;
-            background.spawn_to_end(http::serve(socket, assembled.node.clone(), background.token().clone()));
-        }
+        endpoint.attach(&assembled.node, &assembled.background);
         let Some(process) = Process::start(assembled, &addresses, &mut sockets, cancelled).await? else {
             return Ok(None);
         };
+        probes.set_started();
         Ok(Some(Server { node: process.node.clone(), process, sockets, addresses, metrics_address }))
     }
 

@@ -92,6 +92,8 @@ impl Machine {
             random: Random::seeded(self.seed ^ u64::from(self.owner) << 32),
             loggers: Default::default(),
             formats_itself: false,
+            initial_format: None,
+            metrics_port_is_default: false,
         };
         let (doors, memory) = (ports::doors(&settings, &options.disk)?, Memory::of(&settings));
         let transport = Arc::new(Dialer { network: self.network.clone(), node: self.id });

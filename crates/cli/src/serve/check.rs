@@ -1,12 +1,14 @@
 //! `vltava serve --check`: what a start would do, or why it would fail.
 
-use broker::{DirectoryPreview, Preview, ServerOptions, preview};
-use config::{Settings, Warning};
+use broker::{DirectoryPreview, Preview, ServerOptions, preview_beside};
+use config::Warning;
 use serde_json::{Value, json};
 
 use super::roles;
 use crate::exit::Failure;
 use crate::output::{Report, terminal};
+
+const ONLY_IN_USE: &str = "all other checks passed: the node can start when these ports and directories are free";
 
 /// Exit code 0 means that a start would succeed as things are now, provided that the controller quorum accepts the
 /// node. No other node is contacted.
@@ -14,19 +16,24 @@ pub(super) fn run(options: &ServerOptions, warnings: &[Warning]) -> Result<Repor
     let mut told: Vec<String> = warnings.iter().map(Warning::to_string).collect();
     told.iter().for_each(|warning| terminal::warn(warning));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let preview = runtime.block_on(preview(options));
+    let mut in_use = Vec::new();
+    let preview = runtime.block_on(preview_beside(options, &mut in_use));
     // A host name that is still being looked up must not keep the program.
     runtime.shutdown_background();
-    let preview = preview?;
+    let preview = preview.map_err(|error| Failure::all(in_use.iter().chain([&error])))?;
     preview.warnings.iter().for_each(|warning| terminal::warn(warning));
+    if !in_use.is_empty() {
+        return Err(Failure::all(in_use.iter().map(ToString::to_string).chain([ONLY_IN_USE.to_owned()])));
+    }
     told.extend(preview.warnings.iter().cloned());
     let mut report = Report::new();
-    describe(&preview, &options.settings, &mut report);
+    describe(&preview, options, &mut report);
     report.set("warnings", told);
     Ok(report)
 }
 
-fn describe(preview: &Preview, settings: &Settings, report: &mut Report) {
+fn describe(preview: &Preview, options: &ServerOptions, report: &mut Report) {
+    let settings = &options.settings;
     report.line("The configuration is valid. `vltava serve` would");
     let mut listeners = Vec::new();
     for (name, address) in &preview.listeners {
@@ -55,9 +62,15 @@ fn describe(preview: &Preview, settings: &Settings, report: &mut Report) {
         }));
     }
     let node = settings.node_id();
-    match &preview.cluster_id {
-        Some(cluster) => report.line(format!("  cluster      {cluster} (node {node})")),
-        None => report.line(format!("  cluster      new: the directories would be formatted (node {node})")),
+    match (&preview.cluster_id, &options.initial_format) {
+        (Some(cluster), _) => report.line(format!("  cluster      {cluster} (node {node})")),
+        (None, Some(format)) => {
+            report.line(format!(
+                "  cluster      {} (node {node}): the directories would be formatted",
+                format.cluster_id
+            ));
+        }
+        (None, None) => report.line(format!("  cluster      new: the directories would be formatted (node {node})")),
     }
     report.line(format!("  roles        {}", roles::names(settings).join(",")));
     if let Some(quorum) = roles::quorum(settings) {

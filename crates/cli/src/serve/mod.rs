@@ -1,6 +1,7 @@
 //! `vltava serve [FILE] [--set KEY=VALUE]…`: a node, until Ctrl-C or SIGTERM.
 
 mod check;
+mod environment;
 mod parent;
 mod roles;
 mod start_page;
@@ -11,6 +12,7 @@ use std::time::Duration;
 
 use broker::{Server, ServerOptions};
 use clap::Args;
+use config::Warning;
 use observe::Loggers;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -27,6 +29,7 @@ const LONGEST_START: Duration = Duration::from_secs(5);
 #[command(after_help = "Examples:
   vltava serve                                   a node on localhost:9092, data in ./vltava-data
   vltava serve server.properties                 a node with Apache Kafka's configuration file
+  vltava serve --from-env                        a node with the KAFKA_* variables of Kafka's images
   vltava serve --set log.dirs=/data --set num.partitions=8
   vltava serve --set listeners=PLAINTEXT://localhost:9192,CONTROLLER://localhost:9193
   vltava serve server.properties --check         checks the configuration and changes nothing")]
@@ -37,6 +40,13 @@ pub(crate) struct Serve {
     /// Set a configuration key, overriding the file.
     #[arg(long = "set", value_name = "KEY=VALUE")]
     set: Vec<String>,
+    /// Read KAFKA_*, KAFKA_CFG_* and CLUSTER_ID as Kafka's container images do, and format empty log directories. The
+    /// variables override the file.
+    #[arg(long)]
+    from_env: bool,
+    /// With --from-env: the value of a key that neither the file nor a variable sets.
+    #[arg(long, value_name = "KEY=VALUE", requires = "from_env")]
+    default: Vec<String>,
     /// Log level: error, warn, info, debug, trace, or a filter such as `info,broker=debug`.
     #[arg(long, default_value = "info", value_name = "FILTER")]
     log: String,
@@ -54,17 +64,38 @@ pub(crate) struct Serve {
 impl Serve {
     /// A node with this file and these pairs on top, for `kafka-server-start`.
     pub(crate) fn of(file: PathBuf, set: Vec<String>) -> Serve {
-        Serve { file: Some(file), set, log: "info".to_owned(), check: false, json: false, stop_on_eof: false }
+        Serve {
+            file: Some(file),
+            set,
+            from_env: false,
+            default: Vec::new(),
+            log: "info".to_owned(),
+            check: false,
+            json: false,
+            stop_on_eof: false,
+        }
+    }
+
+    fn options(&self) -> Result<(ServerOptions, Vec<Warning>), Failure> {
+        if self.from_env {
+            return environment::load(self.file.as_deref(), &self.set, &self.default);
+        }
+        let (settings, mut warnings) = config_file::load(self.file.as_deref(), &self.set)?;
+        warnings.extend(environment::ignored(&settings));
+        Ok((ServerOptions { formats_itself: self.file.is_none(), ..ServerOptions::new(settings) }, warnings))
     }
 
     pub(crate) fn run(self) -> Result<ExitCode, Failure> {
-        let (settings, mut warnings) = config_file::load(self.file.as_deref(), &self.set)?;
-        let options = ServerOptions { formats_itself: self.file.is_none(), ..ServerOptions::new(settings) };
+        let (options, mut warnings) = self.options()?;
         let settings = options.settings.clone();
         warnings.extend(settings.held_down());
+        warnings.extend(settings.internal_topics_warning());
         if self.check {
             return Ok(check::run(&options, &warnings)?.print(self.json)?);
         }
+        // These may explain a start that fails or never ends, so they do not wait for the start page.
+        let doubts = warnings.extract_if(.., |warning| matches!(warning, Warning::Doubtful { .. }));
+        doubts.for_each(|warning| terminal::warn(&warning.to_string()));
         let loggers = Loggers::start(&self.log)?;
         let poll = Duration::from_micros(settings.get_long("vltava.idle.poll.us").unsigned_abs());
         let runtime = runtime::serving_threads("vltava", settings.most_threads(), poll)?;
@@ -96,6 +127,9 @@ impl Serve {
                 }
             };
             let Some(server) = server else { return Ok(()) };
+            if self.from_env {
+                terminal::tell(environment::STARTED_LINE);
+            }
             start_page::print(&server, &settings, &warnings);
             let stopped = until_stopped(&server, &mut signals).await;
             server.stop().await.map_err(Failure::new)?;

@@ -17,7 +17,7 @@ use crate::stage::{Row, SECRET, Stage, code, row};
 const BROKERS: i8 = 4;
 const NODE: &str = "1";
 /// Any text will do for it, and it changes nothing here.
-const TEXT: &str = "sasl.kerberos.kinit.cmd";
+const TEXT: &str = "ssl.secure.random.implementation";
 const LOGIN: &str = "listener.name.sasl_plaintext.plain.sasl.jaas.config";
 
 pub const ROWS: &[Row] = &[

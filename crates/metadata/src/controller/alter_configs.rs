@@ -110,6 +110,9 @@ fn change(draft: &mut Draft<'_>, resource: &ConfigResource, changes: Vec<Change>
     }
     check_amount(resource, &present, &configs)?;
     draft.options().configs.check(resource, &configs)?;
+    for (name, value) in configs.iter().filter(|(name, value)| present.get(*name) != Some(*value)) {
+        draft.options().configs.check_new(resource.kind, name, value)?;
+    }
     check_existence(draft, resource)?;
     let mut clears_eligible = false;
     for (name, value) in changes {

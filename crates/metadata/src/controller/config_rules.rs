@@ -10,6 +10,11 @@ pub trait ConfigRules: Send + Sync {
     /// May the resource be configured like this, all in all? `configs` is everything that would be set for it.
     fn check(&self, resource: &ConfigResource, configs: &Configs) -> Result<(), Refusal>;
 
+    /// Checks one value that is about to be stored. Unlike `check`, this never sees values that are stored already.
+    fn check_new(&self, _kind: ResourceType, _name: &str, _value: &str) -> Result<(), Refusal> {
+        Ok(())
+    }
+
     /// Is the value of this key a list, to which can be appended?
     fn is_list(&self, kind: ResourceType, name: &str) -> bool;
 

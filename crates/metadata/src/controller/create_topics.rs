@@ -14,7 +14,7 @@ use super::draft::Draft;
 use super::placement::{Placer, check_chosen_replicas, new_partition};
 use super::random::Random;
 use crate::Refusal;
-use crate::image::{ConfigResource, Configs, Partition};
+use crate::image::{ConfigResource, Configs, Partition, ResourceType};
 
 /// The most partitions that one request may create.
 pub const MAX_PARTITIONS_PER_REQUEST: usize = 100_000;
@@ -177,6 +177,9 @@ fn check_configs(draft: &Draft<'_>, topic: &NewTopic) -> Result<Configs, Refusal
     }
     if !configs.is_empty() {
         draft.options().configs.check(&ConfigResource::topic(&topic.name), &configs)?;
+    }
+    for (name, value) in &configs {
+        draft.options().configs.check_new(ResourceType::TOPIC, name, value)?;
     }
     Ok(configs)
 }

@@ -24,6 +24,13 @@ impl ConfigRules for Rules {
         }
     }
 
+    fn check_new(&self, _: ResourceType, name: &str, value: &str) -> Result<(), Refusal> {
+        match (name, value) {
+            ("remote.storage.enable", "true") => Err(Refusal::new(ErrorCode::InvalidConfig, "it is not supported")),
+            _ => Ok(()),
+        }
+    }
+
     fn is_list(&self, _: ResourceType, name: &str) -> bool {
         name == "cleanup.policy"
     }
@@ -44,7 +51,7 @@ pub struct Cluster {
     pub soft: Soft,
     pub log: Vec<MetadataRecord>,
     pub now: Now,
-    options: ControllerOptions,
+    pub options: ControllerOptions,
     producer_ids: BTreeSet<i64>,
     seed: u128,
 }

@@ -7,6 +7,7 @@ mod coordinators;
 mod elections;
 mod forwarding;
 mod logs;
+mod probes;
 mod quorum;
 mod replication;
 mod secured;

@@ -1,0 +1,94 @@
+//! The values that Kafka's images use for keys which the environment leaves out.
+
+use config::{Settings, Warning};
+
+use super::Keys;
+
+/// The usual replication factor of the internal topics.
+const FULL_REPLICATION: usize = 3;
+
+/// Defaults that depend on which keys the operator has chosen.
+pub(super) fn for_keys(chosen: &Keys, is_bitnami: bool) -> Keys {
+    let mut keys = Keys::new();
+    let mut set = |key: &str, value: &str| drop(keys.insert(key.to_owned(), value.to_owned()));
+    let has = |key: &str| chosen.contains_key(key);
+    // `log.dirs` overrides this key.
+    set("log.dir", "./vltava-data");
+    if is_bitnami {
+        set("controller.listener.names", "CONTROLLER");
+        set("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512");
+        set("ssl.client.auth", "required");
+    }
+    let derived = chosen.get("advertised.listeners").map(|advertised| on_all_interfaces(advertised));
+    // A ZooKeeper-era configuration must reach its error, and not become a single node.
+    if has("process.roles") || has("zookeeper.connect") {
+        derived.iter().for_each(|listeners| set("listeners", listeners));
+        return keys;
+    }
+    set("process.roles", "broker,controller");
+    set("controller.listener.names", "CONTROLLER");
+    set("node.id", chosen.get("broker.id").map_or("1", String::as_str));
+    set("group.initial.rebalance.delay.ms", "0");
+    let listeners = derived.as_deref().unwrap_or("PLAINTEXT://:9092");
+    let controller = if listeners.contains("CONTROLLER://") { "" } else { ",CONTROLLER://localhost:9093" };
+    set("listeners", &format!("{listeners}{controller}"));
+    if !has("listeners") {
+        set("advertised.listeners", "PLAINTEXT://localhost:9092");
+    }
+    keys
+}
+
+/// The same listeners without their hosts.
+fn on_all_interfaces(advertised: &str) -> String {
+    let bound = advertised.split(',').map(|listener| {
+        let parts = listener.split_once("://").zip(listener.rsplit_once(':'));
+        parts.map_or(listener.to_owned(), |((name, _), (_, port))| format!("{name}://0.0.0.0:{port}"))
+    });
+    bound.collect::<Vec<_>>().join(",")
+}
+
+/// Replication settings of the internal topics for fewer than three brokers. With Kafka's defaults, consumer groups
+/// and transactions would never work there.
+pub(super) fn for_internal_topics(settings: &Settings, is_bitnami: bool, warnings: &mut Vec<Warning>) -> Keys {
+    let lists = ["controller.quorum.voters", "controller.quorum.bootstrap.servers"];
+    let controllers = lists.iter().map(|key| settings.get_list(key).len()).fold(1, usize::max);
+    let brokers = match (settings.is_broker(), settings.is_controller()) {
+        (true, true) => controllers,
+        // A broker cannot tell how many others there are. Bitnami's image assumes none.
+        (true, false) if is_bitnami => 1,
+        _ => FULL_REPLICATION,
+    };
+    if brokers >= FULL_REPLICATION {
+        return Keys::new();
+    }
+    let factors = ["offsets.topic.replication.factor", "transaction.state.log.replication.factor"];
+    if let Some(key) = factors.iter().find(|key| settings.explicit(key).is_none() && !settings.is_single_node()) {
+        let advice = format!("not set, so this node uses {brokers}; set it to 3 in a cluster of three or more brokers");
+        warnings.push(Warning::Doubtful { key: (*key).to_owned(), advice });
+    }
+    let mut keys: Keys = factors.map(|key| (key.to_owned(), brokers.to_string())).into();
+    keys.insert("transaction.state.log.min.isr".to_owned(), "1".to_owned());
+    keys
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_listeners_are_the_advertised_ones_on_all_interfaces() {
+        let mut chosen = Keys::from([("advertised.listeners".to_owned(), "A://kafka:1,B://[::1]:2".to_owned())]);
+        assert_eq!(for_keys(&chosen, false)["listeners"], "A://0.0.0.0:1,B://0.0.0.0:2,CONTROLLER://localhost:9093");
+        chosen.insert("process.roles".to_owned(), "broker".to_owned());
+        assert_eq!(for_keys(&chosen, false)["listeners"], "A://0.0.0.0:1,B://0.0.0.0:2");
+    }
+
+    #[test]
+    fn empty_environment_gives_node_1_on_localhost_9092() {
+        let pairs: Vec<_> = for_keys(&Keys::new(), false).into_iter().collect();
+        let (settings, _) = Settings::from_properties(&pairs).unwrap();
+        let advertised = &settings.listeners().advertised[0];
+        assert_eq!((settings.node_id(), advertised.host.as_str(), advertised.port), (1, "localhost", 9092));
+        assert_eq!(for_internal_topics(&settings, false, &mut Vec::new())["offsets.topic.replication.factor"], "1");
+    }
+}

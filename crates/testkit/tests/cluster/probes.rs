@@ -1,0 +1,110 @@
+//! What Kubernetes relies on: `/live`, `/ready`, controllers that lose their volumes, and replaced certificates.
+
+use std::time::Duration;
+
+use testkit::{Authority, FIRST_CONTROLLER, eventually, free_port};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use crate::support::*;
+
+/// The whole response; empty if the port is closed.
+async fn get(port: u16, path: &str) -> String {
+    let Ok(mut stream) = tokio::net::TcpStream::connect(("127.0.0.1", port)).await else { return String::new() };
+    stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await.expect("a request");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.expect("a response");
+    response
+}
+
+async fn is_ok(port: u16, path: &str) -> bool {
+    get(port, path).await.starts_with("HTTP/1.0 200")
+}
+
+#[tokio::test]
+async fn broker_is_ready_when_it_is_back_in_every_isr() {
+    let port = free_port();
+    let listener = format!("127.0.0.1:{port}");
+    let mut cluster = brokers(2).proxied().set_for(2, "vltava.metrics.listener", &listener).start().await;
+    create(&cluster, "t", &[1, 2], &[]).await;
+    cluster.stop(2).await;
+    wait_for_isr(&cluster, "t", &[1]).await;
+    write(&cluster, 1, "t", &["a"]).await;
+    cluster.replication_proxy(1).pause();
+    cluster.start(&[2]).await;
+    assert!(is_ok(port, "/live").await && is_ok(port, "/health").await);
+    let response = get(port, "/ready").await;
+    assert!(response.starts_with("HTTP/1.0 503") && response.ends_with("outside the ISR: 1\n"), "{response}");
+
+    cluster.replication_proxy(1).resume();
+    eventually("the broker is ready", async || is_ok(port, "/ready").await).await;
+    assert_eq!(stored(&cluster, 2, "t"), ["a"]);
+}
+
+#[tokio::test]
+async fn controller_is_live_without_a_quorum_and_stays_ready_when_it_loses_one() {
+    let (port, [first, second]) = (free_port(), [FIRST_CONTROLLER, FIRST_CONTROLLER + 1]);
+    let mut cluster =
+        separate(3, 0).set_for(first, "vltava.metrics.listener", &format!("127.0.0.1:{port}")).format().await;
+    cluster.begin_start(first);
+    eventually("the controller is live", async || is_ok(port, "/live").await).await;
+    assert!(!is_ok(port, "/ready").await);
+    cluster.start(&[second]).await;
+    cluster.finish_start(first).await.expect("it starts");
+    eventually("the controller is ready", async || is_ok(port, "/ready").await).await;
+    cluster.kill(second).await;
+    eventually("the controller is unhealthy", async || !is_ok(port, "/health").await).await;
+    assert!(is_ok(port, "/ready").await && is_ok(port, "/live").await);
+}
+
+#[tokio::test]
+async fn two_voters_with_empty_disks_wait_for_the_one_that_has_the_log() {
+    let builder = combined(3).set("vltava.quorum.unanimous.bootstrap", "true");
+    let mut cluster = builder.set("controller.quorum.election.timeout.ms", "200").start().await;
+    create(&cluster, "t", &[1], &[]).await;
+    write(&cluster, 1, "t", &["a"]).await;
+    let cluster_id = cluster.cluster_id().to_owned();
+    for id in [3, 2, 1] {
+        cluster.kill(id).await;
+    }
+    for id in [2, 3] {
+        cluster.replace_disk(id, &cluster_id);
+        cluster.begin_start(id);
+    }
+    // Time for several elections, in which a plain majority would start a new log.
+    tokio::time::sleep(Duration::from_millis(1500)).await;
+    cluster.start(&[1]).await;
+    for id in [2, 3] {
+        cluster.finish_start(id).await.expect("it joins");
+    }
+    wait_for_isr(&cluster, "t", &[1]).await;
+    assert_eq!(read(&cluster, "t", 1).await, ["a"]);
+}
+
+#[tokio::test]
+#[ignore = "waits ten seconds for the check of the key stores"]
+async fn broker_presents_its_replaced_certificate_to_other_nodes() {
+    let (old, new, files) = (Authority::default(), Authority::default(), tempfile::tempdir().expect("a directory"));
+    let path = files.path().join("broker.pem");
+    let issue = |authority: &Authority| {
+        let (key, chain) = authority.issue("localhost");
+        runtime::Disk::os().write_replacing(&path, (key + &chain).as_bytes()).expect("a file");
+    };
+    issue(&old);
+    let (key, chain) = old.issue("localhost");
+    let mut cluster = brokers(1)
+        .on_disk()
+        .set("listener.security.protocol.map", "CLIENT:PLAINTEXT,REPLICATION:SSL,CONTROLLER:SSL")
+        .set("ssl.client.auth", "required")
+        .set("ssl.keystore.type", "PEM")
+        .set("ssl.truststore.type", "PEM")
+        .set("ssl.truststore.certificates", &old.certificate())
+        .set_for(1, "ssl.keystore.location", &path.display().to_string())
+        .set_for(FIRST_CONTROLLER, "ssl.keystore.key", &key)
+        .set_for(FIRST_CONTROLLER, "ssl.keystore.certificate.chain", &chain)
+        .start()
+        .await;
+    issue(&new);
+    cluster.set(FIRST_CONTROLLER, "ssl.truststore.certificates", &new.certificate());
+    cluster.restart(FIRST_CONTROLLER).await;
+    create(&cluster, "t", &[1], &[]).await;
+}
