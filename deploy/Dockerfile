@@ -1,29 +1,29 @@
-# A small image: one static program, a user without rights, nothing else.
+# An image that replaces apache/kafka: the same variables, paths and user id. See docs/containers.md.
 #
-#   docker build -f deploy/Dockerfile -t vltava .
-#   docker run -p 9092:9092 -p 9644:9644 -v vltava-data:/data vltava
+#   docker build -f deploy/Dockerfile -t vltava:0.1.0 .
+#   docker run -p 9092:9092 -p 9644:9644 -v vltava-data:/var/lib/kafka/data vltava:0.1.0
 FROM rust:1.95-alpine AS build
-RUN apk add --no-cache musl-dev make cmake perl clang ca-certificates
+RUN apk add --no-cache musl-dev make cmake perl clang
 WORKDIR /source
 COPY . .
 # The image has the toolchain already; the file would fetch it again.
 RUN rm -f rust-toolchain.toml && cargo build --profile dist --locked --package vltava --config profile.dist.strip=true --config profile.dist.debug=false \
- && install -D -m 0755 target/dist/vltava /out/vltava \
- && install -d -o 65532 -g 65532 /out/data
+ && install -D -m 0755 target/dist/vltava /out/vltava
 
-FROM scratch
-COPY --from=build /out/vltava /vltava
-# Whom the node trusts when it asks an identity provider.
-COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
-COPY --from=build --chown=65532:65532 /out/data /data
-USER 65532:65532
-VOLUME /data
+FROM alpine:3.22 AS base
+# Testcontainers starts the node from a bash script. The Helm chart reads a node's rack with curl.
+RUN apk add --no-cache bash ca-certificates curl
+
+# `./test --only kubernetes` builds this stage as it stands here, on stages `build` and `base` of its own.
+FROM base
+COPY --from=build /out/vltava /usr/local/bin/vltava
+COPY deploy/image/ /etc/kafka/docker/
+RUN ["/etc/kafka/docker/install"]
+ENV PATH=/usr/local/bin:/usr/bin:/bin:/opt/kafka/bin
+USER 1000:1000
+VOLUME /var/lib/kafka/data
 EXPOSE 9092 9644
 STOPSIGNAL SIGTERM
-ENTRYPOINT ["/vltava"]
-# Clients reach the node under the name it advertises: set advertised.listeners when that is not this machine's localhost.
-CMD ["serve", \
-     "--set", "log.dirs=/data", \
-     "--set", "listeners=PLAINTEXT://0.0.0.0:9092,CONTROLLER://127.0.0.1:9093", \
-     "--set", "advertised.listeners=PLAINTEXT://localhost:9092,CONTROLLER://127.0.0.1:9093", \
-     "--set", "vltava.metrics.listener=0.0.0.0:9644"]
+HEALTHCHECK --interval=5s --timeout=5s --start-period=2m CMD ["/etc/kafka/docker/health"]
+ENTRYPOINT ["/etc/kafka/docker/entrypoint"]
+CMD ["/etc/kafka/docker/run"]

@@ -8,23 +8,20 @@ services:
     build:
       context: ..
       dockerfile: deploy/Dockerfile
-    command:
-      - serve
-      - --set
-      - log.dirs=/data
-      - --set
-      - listeners=PLAINTEXT://0.0.0.0:9092,INTERNAL://0.0.0.0:29092,CONTROLLER://127.0.0.1:9093
-      - --set
-      - advertised.listeners=PLAINTEXT://localhost:9092,INTERNAL://vltava:29092,CONTROLLER://127.0.0.1:9093
-      - --set
-      - listener.security.protocol.map=PLAINTEXT:PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT
-      - --set
-      - vltava.metrics.listener=0.0.0.0:9644
+    environment:
+      KAFKA_NODE_ID: "1"
+      KAFKA_PROCESS_ROLES: broker,controller
+      KAFKA_CONTROLLER_LISTENER_NAMES: CONTROLLER
+      KAFKA_LISTENERS: PLAINTEXT://:9092,INTERNAL://:29092,CONTROLLER://127.0.0.1:9093
+      KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://localhost:9092,INTERNAL://vltava:29092
+      KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: PLAINTEXT:PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT
+      KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS: "0"
+    read_only: true
     ports:
       - "9092:9092"
       - "9644:9644"
     volumes:
-      - data:/data
+      - data:/var/lib/kafka/data
     stop_grace_period: 1m
     restart: unless-stopped
   prometheus:

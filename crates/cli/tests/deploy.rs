@@ -12,53 +12,65 @@ fn deploy(name: &str) -> String {
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// Checks a configuration as `serve --check` would, with ports and directories that this machine can give.
-fn check(arguments: &[String]) {
+const COMPOSE_FILES: [&str; 2] = ["compose.yaml", "compose-cluster.yaml"];
+
+/// Runs the image's entry point with these variables, with a `vltava serve` that only checks. Returns its output.
+fn check_in_image(command: &[&str], variables: &[(String, String)]) -> String {
     let directory = tempfile::tempdir().expect("a directory");
-    let mut fitted = Vec::new();
-    for argument in arguments {
-        // The service's own name exists in its network only.
-        let mut argument = argument.replace("://vltava:", "://localhost:");
-        for port in ["29092", "9092", "9093", "9644"] {
-            if argument.starts_with("listeners=") || argument.starts_with("vltava.metrics") {
-                argument = argument.replace(&format!(":{port}"), ":0");
-            }
-        }
-        fitted
-            .push(argument.replace("log.dirs=/data", &format!("log.dirs={}", directory.path().join("data").display())));
-    }
-    let output =
-        Command::new(env!("CARGO_BIN_EXE_vltava")).args(&fitted).arg("--check").output().expect("the program runs");
+    let stand_in = format!(
+        "#!/bin/sh\n[ \"$1\" = serve ] && set -- \"$@\" --check --set log.dirs=data --set vltava.metrics.listener= \
+         --set vltava.advertised.listeners.verify=false\nexec '{}' \"$@\"\n",
+        env!("CARGO_BIN_EXE_vltava")
+    );
+    // A shell writes the file. If this process did, a child of another thread could inherit it open for writing.
+    let mut write = Command::new("sh");
+    write.args(["-c", "printf %s \"$0\" >vltava && chmod +x vltava", &stand_in]).current_dir(directory.path());
+    assert!(write.status().expect("a shell runs").success());
+    let path = format!("{}:{}", directory.path().display(), std::env::var("PATH").unwrap_or_default());
+    let image = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/image");
+    let mut entry = Command::new(image.join("entrypoint"));
+    entry.args(command.iter().map(|word| word.replace("/etc/kafka/docker", &image.display().to_string())));
+    let output = entry.env("PATH", path).envs(variables.iter().cloned()).current_dir(directory.path()).output();
+    let output = output.expect("the entry point runs");
     let words = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{fitted:?}: {words}");
-    // That anybody who reaches it may use it is said, and meant.
-    let warnings: Vec<_> = words.lines().filter(|line| line.contains("warning")).collect();
-    assert!(warnings.iter().all(|line| line.contains("use SASL_SSL")), "{fitted:?}: {words}");
+    assert!(output.status.success(), "{command:?}: {words}");
+    // The only warnings are about listeners without authentication, which these files mean to have.
+    assert!(words.lines().all(|line| line.contains("use SASL_SSL")), "{command:?}: {words}");
+    String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 #[test]
-fn the_arguments_of_the_image_start_a_node() {
+fn entry_point_starts_a_node_a_subcommand_or_any_other_command() {
     let file = deploy("Dockerfile");
-    let list = file.split_once("CMD [").and_then(|(_, rest)| rest.split_once(']')).expect("a CMD").0;
-    let arguments: Vec<String> = list.split('"').skip(1).step_by(2).map(str::to_owned).collect();
-    assert_eq!(arguments[0], "serve");
-    check(&arguments);
-    assert!(file.contains("USER 65532"), "not as root");
+    let command = file.split_once("\nCMD [\"").and_then(|(_, rest)| rest.split_once('"')).expect("a CMD").0;
+    let listeners = "KAFKA_LISTENERS=PLAINTEXT://localhost:0,CONTROLLER://localhost:0";
+    assert!(check_in_image(&[command, listeners], &[]).contains("5L6g3nShT-eMCtK--X86sw (node 1)"));
+    assert!(check_in_image(&["groups", "--help"], &[]).contains("reset-offsets"));
+    assert_eq!(check_in_image(&["sh", "-c", "echo hello"], &[]), "hello\n");
+    assert!(file.contains("\nUSER 1000:1000\n"), "not as root");
 }
 
 #[test]
-fn the_arguments_of_the_compose_file_start_a_node() {
-    let file = deploy("compose.yaml");
-    let after = file.split_once("    command:\n").expect("a command").1;
-    let items = after.lines().map_while(|line| line.strip_prefix("      - "));
-    let arguments: Vec<String> = items.map(str::to_owned).collect();
-    assert!(arguments.len() > 3, "{arguments:?}");
-    check(&arguments);
-    for path in ["deploy/Dockerfile", "grafana-dashboard.json"] {
-        assert!(file.contains(path));
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-        assert!(root.join(path).exists() || root.join("deploy").join(path).exists(), "{path}");
+fn variables_of_the_compose_files_describe_their_nodes() {
+    let mut nodes = Vec::new();
+    for file in COMPOSE_FILES {
+        let document = YamlLoader::load_from_str(&deploy(file)).expect("valid YAML").remove(0);
+        let services = document["services"].as_hash().expect("services").values();
+        for service in services.filter(|it| it["build"]["dockerfile"].as_str() == Some("deploy/Dockerfile")) {
+            let variable = |name: &str| {
+                let mut value = service["environment"][name].as_str().expect("text").to_owned();
+                for port in [":29092", ":9092", ":9093"].into_iter().filter(|_| name == "KAFKA_LISTENERS") {
+                    value = value.replace(port, ":0");
+                }
+                (name.to_owned(), value)
+            };
+            let variables: Vec<_> = keys(&service["environment"]).into_iter().map(variable).collect();
+            let report = check_in_image(&["/etc/kafka/docker/run"], &variables);
+            let node = report.split_once("(node ").and_then(|(_, rest)| rest.split_once(')')).expect("a node id").0;
+            nodes.push((node.to_owned(), report.contains("static voters")));
+        }
     }
+    assert_eq!(nodes, [("1", false), ("1", true), ("2", true), ("3", true)].map(|(id, is)| (id.to_owned(), is)));
 }
 
 /// The keys of a mapping.
@@ -68,11 +80,25 @@ fn keys(mapping: &Yaml) -> BTreeSet<&str> {
 
 #[test]
 fn what_the_compose_file_uses_is_declared_in_it() {
-    let file = deploy("compose.yaml");
+    COMPOSE_FILES.into_iter().for_each(check_declarations);
+}
+
+fn check_declarations(name: &str) {
+    let file = deploy(name);
     let document = YamlLoader::load_from_str(&file).expect("valid YAML").remove(0);
     let (configs, volumes) = (keys(&document["configs"]), keys(&document["volumes"]));
-    let known =
-        ["build", "command", "configs", "environment", "image", "ports", "restart", "stop_grace_period", "volumes"];
+    let known = [
+        "build",
+        "command",
+        "configs",
+        "environment",
+        "image",
+        "ports",
+        "read_only",
+        "restart",
+        "stop_grace_period",
+        "volumes",
+    ];
     let (mut used_configs, mut used_volumes) = (BTreeSet::new(), BTreeSet::new());
     for (name, service) in document["services"].as_hash().expect("services") {
         let unknown: Vec<_> = keys(service).into_iter().filter(|key| !known.contains(key)).collect();
@@ -80,19 +106,22 @@ fn what_the_compose_file_uses_is_declared_in_it() {
         assert!(service["image"].is_badvalue() != service["build"].is_badvalue(), "{name:?} needs an image or a build");
         used_configs.extend(service["configs"].as_vec().into_iter().flatten().filter_map(|it| it["source"].as_str()));
         let mounts = service["volumes"].as_vec().into_iter().flatten().filter_map(Yaml::as_str);
+        for local in mounts.clone().filter_map(|it| it.strip_prefix("./")?.split(':').next()) {
+            assert!(!deploy(local).is_empty());
+        }
         used_volumes.extend(mounts.filter_map(|it| it.split(':').next()).filter(|source| !source.starts_with('.')));
     }
     assert_eq!((used_configs, used_volumes), (configs, volumes));
 }
 
 #[test]
-fn the_last_stage_of_the_image_copies_from_the_first_and_trusts_somebody() {
+fn image_is_built_with_the_dist_profile_and_has_what_its_scripts_need() {
     let file = deploy("Dockerfile");
-    let (first, last) = file.split_once("FROM scratch\n").expect("nothing but the program in the image");
-    assert!(first.contains(" AS build\n"));
-    let copies: Vec<_> = last.lines().filter(|line| line.starts_with("COPY ")).collect();
-    assert!(copies.iter().all(|line| line.starts_with("COPY --from=build ")), "{copies:?}");
-    assert!(first.contains("ca-certificates") && last.contains("/etc/ssl/certs/ca-certificates.crt\n"));
+    let (stages, last) = file.split_once("\nFROM base\n").expect("a last stage");
+    assert!(stages.contains("--profile dist") && stages.contains("apk add --no-cache bash ca-certificates curl\n"));
+    for script in last.split("\"/etc/kafka/docker/").skip(1).filter_map(|rest| rest.split('"').next()) {
+        assert!(deploy(&format!("image/{script}")).starts_with("#!/bin/bash\n"), "{script}");
+    }
 }
 
 #[test]

@@ -1,0 +1,87 @@
+"""Finds, installs and runs the programs that the checks need."""
+
+import os
+import shutil
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import NoReturn
+
+ROOT = Path(__file__).resolve().parents[2]
+CHART = ROOT / "deploy/helm"
+TOOLS = ROOT / "target/kubernetes"
+HELM_MODULE = "helm.sh/helm/v3/cmd/helm@v3.19.0"
+# `./test` reports a step that ends with this code as skipped.
+SKIPPED = 77
+
+os.environ["PATH"] = f"{os.environ['PATH']}:/usr/sbin:/sbin:{TOOLS}/helm/bin:{TOOLS}/node/bin"
+
+
+class Failed(Exception):
+    """A command or an expectation failed."""
+
+
+def expect(condition: object, message: object) -> None:
+    if not condition:
+        raise Failed(message)
+
+
+def run(*command: str | Path, stdin: str = "", env: dict[str, str] | None = None) -> str:
+    """Returns the standard output of a command that must succeed."""
+    done = subprocess.run(command, input=stdin, capture_output=True, text=True, env=env, check=False, timeout=900)
+    expect(done.returncode == 0, f"{' '.join(map(str, command))}\n{done.stdout}{done.stderr}")
+    return done.stdout
+
+
+def error_of(*command: str | Path) -> str:
+    """Returns the standard error of a command that must fail."""
+    done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=900)
+    expect(done.returncode != 0, f"{' '.join(map(str, command))} succeeded")
+    return done.stderr
+
+
+def wait_until(what: str, condition: Callable[[], object], seconds: int = 300) -> None:
+    """Polls a condition. A command that fails counts as not yet."""
+    deadline, last = time.monotonic() + seconds, ""
+    while time.monotonic() < deadline:
+        try:
+            if condition():
+                return
+        except Failed as failure:
+            last = str(failure)
+        time.sleep(1)
+    raise Failed(f"timed out waiting until {what}\n{last}")
+
+
+def skip(reason: str) -> NoReturn:
+    print(f"skipped: {reason}")
+    sys.exit(SKIPPED)
+
+
+def from_conda_forge(folder: str, packages: dict[str, str]) -> bool:
+    """Installs the packages if one of their programs is missing. Returns whether all programs are there."""
+    if not all(map(shutil.which, packages)) and shutil.which("micromamba"):
+        print("installing", *sorted(set(packages.values())), flush=True)
+        run("micromamba", "create", "-y", "-q", "-p", TOOLS / folder, "-c", "conda-forge", *set(packages.values()))
+    return all(map(shutil.which, packages))
+
+
+def install_helm() -> None:
+    if from_conda_forge("helm", {"helm": "kubernetes-helm"}):
+        return
+    if not shutil.which("go"):
+        skip("helm is not installed, and neither micromamba nor go is there to install it")
+    print("building", HELM_MODULE, flush=True)
+    run("go", "install", HELM_MODULE, env={**os.environ, "GOBIN": str(TOOLS / "helm/bin")})
+
+
+def vltava() -> Path:
+    """$VLTAVA, or the newer of the debug and release builds."""
+    if named := os.environ.get("VLTAVA"):
+        return Path(named).resolve()
+    built = [path for path in (ROOT / "target/debug/vltava", ROOT / "target/release/vltava") if path.exists()]
+    if not built:
+        sys.exit("there is no vltava binary: run `cargo build`, or set VLTAVA")
+    return max(built, key=lambda path: path.stat().st_mtime)

@@ -1,0 +1,51 @@
+{{/* The keys that follow from other values. `config` cannot set them. */}}
+{{- define "vltava.ownKeys" -}}
+{{- $protocol := include "vltava.protocol" . -}}
+controller.quorum.voters: {{ include "vltava.voters" . }}
+controller.listener.names: CONTROLLER
+inter.broker.listener.name: INTERNAL
+listener.security.protocol.map: CLIENT:{{ $protocol }},EXTERNAL:{{ $protocol }},INTERNAL:{{ $protocol }},CONTROLLER:{{ $protocol }}
+log.dirs: /var/lib/kafka/data/log
+vltava.metrics.listener: 0.0.0.0:9644
+{{- /* Pods with empty volumes must not outvote one that has the metadata log. */}}
+vltava.quorum.unanimous.bootstrap: true
+{{- /* A pod's name may appear in DNS only after the pod has started. */}}
+vltava.advertised.listeners.verify: false
+{{- if .Values.tls.enabled }}
+ssl.keystore.type: PEM
+ssl.keystore.location: /run/vltava/node.pem
+ssl.truststore.type: PEM
+ssl.truststore.location: /etc/vltava-tls/ca.crt
+{{- end }}
+{{- if .Values.auth.enabled }}
+authorizer.class.name: org.apache.kafka.metadata.authorizer.StandardAuthorizer
+listener.name.internal.sasl.enabled.mechanisms: PLAIN
+listener.name.controller.sasl.enabled.mechanisms: PLAIN
+sasl.mechanism.inter.broker.protocol: PLAIN
+sasl.mechanism.controller.protocol: PLAIN
+{{- end }}
+{{- end }}
+
+{{/* The keys that `config` may override. */}}
+{{- define "vltava.defaultKeys" -}}
+{{- $replicas := min 3 .Values.brokers.count -}}
+{{- $inSync := max 1 (sub $replicas 1) -}}
+default.replication.factor: {{ $replicas }}
+offsets.topic.replication.factor: {{ $replicas }}
+transaction.state.log.replication.factor: {{ $replicas }}
+min.insync.replicas: {{ $inSync }}
+transaction.state.log.min.isr: {{ $inSync }}
+{{- if .Values.auth.enabled }}
+sasl.enabled.mechanisms: SCRAM-SHA-512
+super.users: User:admin
+{{- end }}
+{{- end }}
+
+{{- define "vltava.serverProperties" -}}
+{{- $keys := include "vltava.defaultKeys" . | fromYaml -}}
+{{- range $key, $value := .Values.config }}{{ $_ := set $keys $key $value }}{{ end -}}
+{{- range $key, $value := include "vltava.ownKeys" . | fromYaml }}{{ $_ := set $keys $key $value }}{{ end -}}
+{{- range $key, $value := $keys -}}
+{{ $key }}={{ include "vltava.text" $value | replace "\\" "\\\\" | replace "\n" "\\n" }}
+{{ end -}}
+{{- end }}

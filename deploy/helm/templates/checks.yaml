@@ -1,0 +1,82 @@
+{{- /* The rules between values that values.schema.json cannot express. This file renders nothing. */ -}}
+{{- $v := .Values -}}
+{{- $name := include "vltava.name" . -}}
+{{- $brokers := int $v.brokers.count -}}
+{{- $controllers := int $v.controllers.count -}}
+
+{{- if or (gt (len $name) 41) (not (regexMatch "^[a-z][a-z0-9-]*$" $name)) -}}
+  {{- fail (printf "the release name gives the prefix %s: it must start with a letter, and have no dots and at most 41 characters" $name) -}}
+{{- end -}}
+{{- if and (eq $v.mode "combined") (lt $brokers $controllers) -}}
+  {{- fail "brokers.count must be at least controllers.count in combined mode" -}}
+{{- end -}}
+{{- if and (eq $controllers 1) (or (gt $brokers 1) (eq $v.mode "separate")) -}}
+  {{- fail "controllers.count may be 1 only for a single combined node: after the loss of its volume, the only controller would start a new cluster under the brokers" -}}
+{{- end -}}
+
+{{- $installed := (lookup "v1" "ConfigMap" .Release.Namespace $name).data -}}
+{{- if and $installed (ne $installed.voters (include "vltava.voters" .)) -}}
+  {{- fail (printf "mode, controllers.count and clusterDomain cannot change after the installation; the voters are %s" $installed.voters) -}}
+{{- end -}}
+{{- if and $installed (ne $installed.clusterId (include "vltava.clusterId" .)) -}}
+  {{- fail (printf "clusterId cannot change after the installation; it is %s" $installed.clusterId) -}}
+{{- end -}}
+
+{{- $own := include "vltava.ownKeys" . | fromYaml -}}
+{{- $perPod := list "node.id" "broker.id" "process.roles" "listeners" "advertised.listeners" "log.dir" "metadata.log.dir" "controller.quorum.bootstrap.servers" -}}
+{{- range $key, $value := $v.config -}}
+  {{- if or (hasKey $own $key) (has $key $perPod) -}}
+    {{- fail (printf "config.%s is set by the chart: remove it" $key) -}}
+  {{- end -}}
+  {{- if and (or (hasSuffix "replication.factor" $key) (eq $key "min.insync.replicas")) (gt (int $value) $brokers) -}}
+    {{- fail (printf "config.%s is more than brokers.count" $key) -}}
+  {{- end -}}
+  {{- if or (and (hasPrefix "ssl." $key) (not $v.tls.enabled)) (and (hasPrefix "sasl." $key) (not $v.auth.enabled)) -}}
+    {{- fail (printf "config.%s has no effect without %s.enabled" $key (ternary "tls" "auth" (hasPrefix "ssl." $key))) -}}
+  {{- end -}}
+  {{- if and (eq $key "super.users") (not (regexMatch "(^|;) *User:admin *(;|$)" (toString $value))) -}}
+    {{- fail "config.super.users must include User:admin, which the nodes authenticate as" -}}
+  {{- end -}}
+{{- end -}}
+
+{{- if and $v.tls.enabled (eq (empty $v.tls.secretName) (empty $v.tls.certManager.issuerName)) -}}
+  {{- fail "tls.enabled needs exactly one of tls.secretName and tls.certManager.issuerName" -}}
+{{- end -}}
+{{- if and (not $v.tls.enabled) (or $v.tls.secretName $v.tls.certManager.issuerName) -}}
+  {{- fail "tls.secretName and tls.certManager.issuerName need tls.enabled=true" -}}
+{{- end -}}
+
+{{- if and $v.auth.enabled (not $v.auth.adminSecretName) -}}
+  {{- fail "auth.enabled needs auth.adminSecretName, a Secret with the key `password`" -}}
+{{- end -}}
+{{- if and (not $v.auth.enabled) (or $v.auth.adminSecretName $v.auth.users $v.auth.acls) -}}
+  {{- fail "auth.adminSecretName, auth.users and auth.acls need auth.enabled=true" -}}
+{{- end -}}
+{{- range $index, $acl := $v.auth.acls -}}
+  {{- if not (or $acl.topic $acl.group $acl.transactionalId $acl.cluster) -}}
+    {{- fail (printf "auth.acls[%d] needs a topic, a group, a transactionalId or cluster=true" $index) -}}
+  {{- end -}}
+{{- end -}}
+{{- $users := list -}}
+{{- range $v.auth.users }}{{ $users = append $users .name }}{{ end -}}
+{{- if and $v.examples.enabled $v.auth.enabled (not (has $v.examples.user $users)) -}}
+  {{- fail "examples.user must be one of auth.users" -}}
+{{- end -}}
+
+{{- range $index, $topic := $v.topics -}}
+  {{- if gt (int $topic.replicationFactor) $brokers -}}
+    {{- fail (printf "topics[%d].replicationFactor is more than brokers.count" $index) -}}
+  {{- end -}}
+{{- end -}}
+
+{{- if $v.external.enabled -}}
+  {{- if not (or $v.auth.enabled $v.external.allowUnauthenticated) -}}
+    {{- fail "external.enabled needs auth.enabled=true, or external.allowUnauthenticated=true for an open cluster" -}}
+  {{- end -}}
+  {{- if and (or $v.external.hosts (eq $v.external.type "LoadBalancer") $v.tls.certManager.issuerName) (ne (len $v.external.hosts) $brokers) -}}
+    {{- fail (printf "external.hosts needs one host for each of the %d brokers" $brokers) -}}
+  {{- end -}}
+  {{- if and (eq $v.external.type "NodePort") (gt (add $v.external.firstNodePort $brokers) 32768) -}}
+    {{- fail "external.firstNodePort leaves too few ports below 32768 for brokers.count" -}}
+  {{- end -}}
+{{- end -}}

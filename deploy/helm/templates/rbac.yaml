@@ -1,0 +1,26 @@
+{{- if .Values.rack.enabled }}
+{{- $name := printf "%s-%s-rack" .Release.Namespace (include "vltava.name" .) }}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  {{- include "vltava.metadata" (list . "") | nindent 2 }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ $name }}
+  labels:
+    {{- include "vltava.labels" . | nindent 4 }}
+rules:
+  - {apiGroups: [""], resources: [nodes], verbs: [get]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: {{ $name }}
+  labels:
+    {{- include "vltava.labels" . | nindent 4 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $name }}}
+subjects:
+  - {kind: ServiceAccount, name: {{ include "vltava.name" . }}, namespace: {{ .Release.Namespace | quote }}}
+{{- end }}

@@ -1,0 +1,147 @@
+{{- range $role, $set := include "vltava.sets" . | fromYaml }}
+{{- $isBroker := eq $role "broker" }}
+{{- $hasRack := and $isBroker $.Values.rack.enabled }}
+{{- $own := get $.Values $set.values }}
+{{- $selector := set (include "vltava.selector" $ | fromYaml) "app.kubernetes.io/component" $role }}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  {{- include "vltava.metadata" (list $ (printf "-%s" $role)) | nindent 2 }}
+spec:
+  serviceName: {{ include "vltava.name" $ }}-nodes
+  replicas: {{ $set.count }}
+  {{- /* No pod becomes ready before the quorum has formed. Updates still replace one pod at a time. */}}
+  podManagementPolicy: Parallel
+  updateStrategy: {type: RollingUpdate}
+  selector:
+    matchLabels: {{ toJson $selector }}
+  template:
+    metadata:
+      labels:
+        {{- toYaml $selector | nindent 8 }}
+        vltava/node: "true"
+      annotations:
+        checksum/config: {{ print (include "vltava.serverProperties" $) ($.Files.Get "files/start.sh") | sha256sum | quote }}
+        {{- with $.Values.podAnnotations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+    spec:
+      {{- include "vltava.pod" $ | nindent 6 }}
+      terminationGracePeriodSeconds: {{ $.Values.terminationGracePeriodSeconds }}
+      {{- if $.Values.affinity }}
+      affinity: {{ toJson $.Values.affinity }}
+      {{- else }}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector: {matchLabels: {{ toJson $selector }}}
+      {{- end }}
+      {{- if $.Values.rack.enabled }}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: {{ $.Values.rack.nodeLabel }}
+          whenUnsatisfiable: DoNotSchedule
+          labelSelector: {matchLabels: {{ toJson $selector }}}
+      {{- end }}
+      {{- if $hasRack }}
+      serviceAccountName: {{ include "vltava.name" $ }}
+      initContainers:
+        - name: rack
+          {{- include "vltava.container" $ | nindent 10 }}
+          command: [bash, /etc/vltava/rack.sh]
+          env:
+            - {name: NODE_LABEL, value: {{ $.Values.rack.nodeLabel | quote }}}
+            - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+          resources: {{ toJson $own.resources }}
+          volumeMounts:
+            {{- include "vltava.mounts" $ | nindent 12 }}
+            - {name: api, mountPath: /etc/vltava-api, readOnly: true}
+      {{- end }}
+      containers:
+        - name: vltava
+          {{- include "vltava.container" $ | nindent 10 }}
+          command: [bash, /etc/vltava/start.sh]
+          env:
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: POD_DOMAIN, value: {{ include "vltava.podDomain" $ | quote }}}
+            - {name: CLUSTER_ID, value: {{ include "vltava.clusterId" $ | quote }}}
+            - {name: FIRST_NODE_ID, value: {{ quote $set.firstNodeId }}}
+            - {name: CONTROLLER_PODS, value: {{ quote $set.controllerPods }}}
+            - {name: IS_BROKER, value: {{ quote $isBroker }}}
+            {{- if and $isBroker $.Values.external.enabled }}
+            {{- $addresses := list }}
+            {{- range until (int $set.count) }}
+              {{- $host := "$(HOST_IP)" }}
+              {{- if $.Values.external.hosts }}{{ $host = index $.Values.external.hosts . }}{{ end }}
+              {{- $port := ternary (add $.Values.external.firstNodePort .) 9095 (eq $.Values.external.type "NodePort") }}
+              {{- $addresses = append $addresses (printf "%s:%d" $host $port) }}
+            {{- end }}
+            - {name: HOST_IP, valueFrom: {fieldRef: {fieldPath: status.hostIP}}}
+            - {name: EXTERNAL_ADDRESSES, value: {{ join " " $addresses | quote }}}
+            {{- end }}
+            {{- if $.Values.auth.enabled }}
+            {{- include "vltava.password" (list "ADMIN_PASSWORD" $.Values.auth.adminSecretName) | nindent 12 }}
+            {{- end }}
+          ports:
+            - {name: metrics, containerPort: 9644}
+            {{- if $set.controllerPods }}
+            - {name: controller, containerPort: 9093}
+            {{- end }}
+            {{- if $isBroker }}
+            - {name: client, containerPort: 9092}
+            - {name: internal, containerPort: 9094}
+            {{- if $.Values.external.enabled }}
+            - {name: external, containerPort: 9095}
+            {{- end }}
+            {{- end }}
+          livenessProbe:
+            httpGet: {path: /live, port: metrics}
+            periodSeconds: 10
+            timeoutSeconds: 10
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /ready, port: metrics}
+            periodSeconds: 2
+            timeoutSeconds: 5
+          resources: {{ toJson $own.resources }}
+          volumeMounts:
+            {{- include "vltava.mounts" $ | nindent 12 }}
+            - {name: data, mountPath: /var/lib/kafka/data}
+      volumes:
+        {{- include "vltava.volumes" $ | nindent 8 }}
+        {{- if $.Values.tls.enabled }}
+        - name: tls
+          secret: {secretName: {{ include "vltava.tlsSecret" $ | quote }}}
+        {{- end }}
+        {{- if $hasRack }}
+        - name: api
+          projected:
+            sources:
+              - serviceAccountToken: {path: token, expirationSeconds: 600}
+              - configMap: {name: kube-root-ca.crt}
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with $.Values.storageClass }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ $own.volumeSize }}}
+{{- if $.Values.disruptionBudget.enabled }}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  {{- include "vltava.metadata" (list $ (printf "-%s" $role)) | nindent 2 }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {{ toJson $selector }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,110 @@
+# docs/kubernetes.md explains these values, and values.schema.json checks them.
+
+image:
+  repository: vltava
+  # Empty: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# combined: one StatefulSet of brokers, whose first pods are also the controllers.
+# separate: one StatefulSet for each role.
+# The mode and the number of controllers cannot change after the installation.
+mode: combined
+
+# Empty: derived from the namespace and the release name.
+clusterId: ""
+clusterDomain: cluster.local
+
+controllers:
+  count: 3
+  # These two apply in separate mode only.
+  volumeSize: 5Gi
+  resources:
+    requests: {cpu: 100m, memory: 512Mi}
+    limits: {memory: 1Gi}
+
+brokers:
+  count: 3
+  volumeSize: 20Gi
+  # A node uses at most half of the memory limit, and leaves the rest to the page cache.
+  resources:
+    requests: {cpu: 250m, memory: 1Gi}
+    limits: {memory: 2Gi}
+
+# Empty: the Kubernetes cluster's default class.
+storageClass: ""
+
+# Keys of server.properties for all nodes, such as `log.retention.hours: 72`.
+config: {}
+
+# Access from outside Kubernetes, with one Service for each broker.
+external:
+  enabled: false
+  # NodePort or LoadBalancer.
+  type: NodePort
+  # Broker N gets the node port firstNodePort + N.
+  firstNodePort: 31090
+  # The advertised host of each broker. LoadBalancer needs them. For NodePort, empty means the Kubernetes node's address.
+  hosts: []
+  annotations: {}
+  # Must be true for outside access without auth.enabled.
+  allowUnauthenticated: false
+
+# Sets broker.rack from a label of the Kubernetes node. This creates a ClusterRole that may read nodes.
+rack:
+  enabled: false
+  nodeLabel: topology.kubernetes.io/zone
+
+# TLS on all listeners. Set either secretName or certManager.issuerName.
+tls:
+  enabled: false
+  # A Secret with tls.crt, tls.key and ca.crt.
+  secretName: ""
+  certManager:
+    issuerName: ""
+    issuerKind: Issuer
+
+# SCRAM-SHA-512 for clients, and ACLs. The nodes and the job authenticate as the super user `admin`.
+auth:
+  enabled: false
+  # A Secret whose key `password` is the password of `admin`.
+  adminSecretName: ""
+  # For example {name: alice, secretName: alice}. The Secret's key is `password`.
+  users: []
+  # For example {principal: "User:alice", operations: [read, write], topic: orders}.
+  # Resources are topic, group, transactionalId and `cluster: true`. Options are prefixed and deny.
+  acls: []
+
+# For example {name: orders, partitions: 6, config: {retention.ms: 86400000}}. replicationFactor is optional.
+topics: []
+
+serviceMonitor:
+  enabled: false
+  interval: 30s
+  labels: {}
+
+disruptionBudget:
+  enabled: true
+
+# A producer and a consumer Deployment.
+examples:
+  enabled: false
+  # Also the consumer's group id.
+  topic: example
+  # With auth.enabled: one of auth.users, with ACLs for that topic and group.
+  user: ""
+
+podAnnotations: {}
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 1000
+  runAsGroup: 1000
+  fsGroup: 1000
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+nodeSelector: {}
+tolerations: []
+# Empty: the pods of a StatefulSet prefer different Kubernetes nodes.
+affinity: {}
+terminationGracePeriodSeconds: 90
