@@ -297,7 +297,7 @@ mod tests {
         assert!(door(&[]).unwrap_err().contains("SCRAM-SHA-512"), "GSSAPI is Kafka's default");
         let builder = [("sasl.enabled.mechanisms", "SCRAM-SHA-256"), ("principal.builder.class", "com.example.Mine")];
         assert!(door(&builder).unwrap_err().contains("principal.builder.class is com.example.Mine"));
-        assert!(door(&[("sasl.enabled.mechanisms", "X")]).unwrap_err().contains("names X"));
+        assert!(door(&[("sasl.enabled.mechanisms", "X")]).unwrap_err().contains("contains X"));
         assert!(door(&[("sasl.enabled.mechanisms", "PLAIN")]).unwrap_err().contains("plain.sasl.jaas.config"));
         let broken =
             (USERS.0, "org.apache.kafka.common.security.plain.PlainLoginModule required user_alice=\"a-secret\"");
