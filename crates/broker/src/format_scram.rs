@@ -73,10 +73,11 @@ pub fn scram_user(argument: &str, lookup: &Lookup<'_>) -> Result<MetadataRecord,
 
 /// The password in a file, as `--password-file` of other commands reads it.
 fn first_line(path: &Path, lookup: &Lookup<'_>) -> Result<String, String> {
-    let text = String::from_utf8(lookup(Elsewhere::File(path))?);
-    let text = text.map_err(|_| format!("the password in {} is not valid UTF-8", path.display()))?;
-    let line = text.lines().next().filter(|line| !line.is_empty());
-    line.map(str::to_owned).ok_or_else(|| format!("there is no password in the first line of {}", path.display()))
+    let line = config::text::first_line(&lookup(Elsewhere::File(path))?);
+    let line = line.map_err(|error| format!("{}: {error}", path.display()))?;
+    Some(line)
+        .filter(|line| !line.is_empty())
+        .ok_or_else(|| format!("there is no password in the first line of {}", path.display()))
 }
 
 #[cfg(test)]

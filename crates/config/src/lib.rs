@@ -5,6 +5,7 @@
 //! | what a row says | `key.rs` |
 //! | the rows | `broker/<family>.rs`, `topic.rs`, `group.rs`, `own.rs`, gathered in `table.rs` |
 //! | why a key has no effect | `reason.rs` |
+//! | encodings and line ends of all text files | `text/` |
 //! | the file's syntax | `properties.rs`; variables in it, `providers.rs` |
 //! | the checked values of a node | `settings.rs`, of one listener `listener_value.rs`, with the rules between keys in `checks.rs` and `listeners.rs` |
 //! | warnings about values that are valid but doubtful | `advice.rs` |
@@ -34,6 +35,7 @@ mod reason;
 mod resolve;
 mod settings;
 mod table;
+pub mod text;
 mod topic;
 mod topic_options;
 mod valid;

@@ -1,13 +1,14 @@
 //! Java's properties files: the syntax of server.properties.
 //!
 //! A line is `key=value`, `key:value` or `key value`. `#` and `!` begin a comment. A backslash at the end continues the
-//! line; elsewhere it escapes: `\t \n \r \f`, `\u` and four hexadecimal digits, or the character itself. A text
-//! that is not UTF-8 is read as Latin-1, in which Java reads every such file.
+//! line; elsewhere it escapes: `\t \n \r \f`, `\u` and four hexadecimal digits, or the character itself. `text/`
+//! detects the encoding.
 
 use std::collections::{BTreeMap, HashMap};
 
 use crate::error::Warning;
 use crate::settings::base_key;
+use crate::text::{TextError, decode_properties, unix_line_ends};
 
 /// The largest file read, in bytes.
 pub const MAX_FILE_BYTES: usize = 1024 * 1024;
@@ -41,6 +42,14 @@ pub enum PropertiesError {
         /// Its size.
         bytes: usize,
     },
+    /// Its encoding cannot be read.
+    #[error("{file}: {reason}")]
+    Encoding {
+        /// The file.
+        file: String,
+        /// What is wrong with it.
+        reason: TextError,
+    },
     /// `\u` is not followed by four hexadecimal digits that mean a character.
     #[error("{file}:{line}: `\\u` must be followed by four hexadecimal digits that encode a character")]
     Unicode {
@@ -57,10 +66,8 @@ impl Properties {
         if bytes.len() > MAX_FILE_BYTES {
             return Err(PropertiesError::TooLarge { file: file.to_owned(), bytes: bytes.len() });
         }
-        let text = match std::str::from_utf8(bytes) {
-            Ok(text) => text.to_owned(),
-            Err(_) => bytes.iter().map(|byte| char::from(*byte)).collect(),
-        };
+        let text =
+            decode_properties(bytes).map_err(|reason| PropertiesError::Encoding { file: file.to_owned(), reason })?;
         let mut properties = Vec::new();
         for (line, logical) in logical_lines(&text) {
             let (key, value) = split(&logical);
@@ -126,11 +133,12 @@ impl Properties {
 
 /// Lines with their continuations joined, without blank ones and comments; with the number of their first line.
 fn logical_lines(text: &str) -> Vec<(usize, String)> {
-    let text = text.replace("\r\n", "\n").replace('\r', "\n");
+    let text = unix_line_ends(text);
     let mut lines = Vec::new();
     let mut open: Option<(usize, String)> = None;
     for (index, natural) in text.split('\n').enumerate() {
-        let natural = natural.trim_start_matches(is_space);
+        // Files that were joined with `cat` have a byte-order mark at the start of an inner line.
+        let natural = natural.trim_start_matches('\u{feff}').trim_start_matches(is_space);
         if open.is_none() && (natural.is_empty() || natural.starts_with(['#', '!'])) {
             continue;
         }
@@ -335,5 +343,16 @@ mod tests {
         assert!(text.is_ascii());
         assert_eq!(read(&text), pairs);
         assert_eq!(Properties::write(&[pair("cluster.id", "a:b==é")]), "cluster.id=a\\:b\\=\\=\\u00E9\n");
+    }
+
+    #[test]
+    fn byte_order_marks_and_utf_16_do_not_change_the_keys() {
+        let text = "\u{feff}a=1\r\n\u{feff}b=é\r\n";
+        let utf_16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in [text.as_bytes(), &utf_16] {
+            assert_eq!(Properties::parse("f", bytes).unwrap().effective().0, [pair("a", "1"), pair("b", "é")]);
+        }
+        let error = Properties::parse("f", &utf_16[..7]).unwrap_err().to_string();
+        assert!(error.starts_with("f: ") && error.contains("UTF-16"), "{error}");
     }
 }

@@ -18,6 +18,7 @@ use regex::Regex;
 
 use crate::error::{ConfigError, Warning};
 use crate::properties::Properties;
+use crate::text::decode_exactly;
 use crate::value::list;
 
 /// The key that names the providers.
@@ -232,7 +233,8 @@ impl Provider {
                 if !matches!((parts.next(), parts.next()), (Some(Component::Normal(_)), None)) {
                     return Err("the directory must be followed by the name of a file in it".to_owned());
                 }
-                text(content(&directory.join(variable.key), allowed.as_deref(), lookup)?)
+                let bytes = content(&directory.join(variable.key), allowed.as_deref(), lookup)?;
+                decode_exactly(&bytes).map(String::from).map_err(|error| error.to_string())
             }
         }
     }

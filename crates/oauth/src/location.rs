@@ -93,8 +93,10 @@ impl Source {
             Source::Endpoint(endpoint) => endpoint.get().await.map_err(|error| error.to_string()),
             Source::File(disk, path) => {
                 let (disk, path) = (disk.clone(), path.clone());
-                let read = tokio::task::spawn_blocking(move || disk.read(&path)).await;
-                read.map_err(|error| error.to_string())?.map(Bytes::from).map_err(|error| error.to_string())
+                let read = tokio::task::spawn_blocking(move || disk.read_bounded(&path, config::MAX_FILE_BYTES)).await;
+                let bytes = read.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+                let text = config::text::decode(&bytes).map_err(|error| error.to_string())?;
+                Ok(Bytes::from(text.into_owned()))
             }
         }
     }

@@ -4,6 +4,7 @@
 //! for Kafka work: `kafka_server_brokertopicmetrics_messagesin_total{topic="orders"}`. Timings are summaries with quantiles,
 //! which is how the exporter prints Kafka's histograms.
 
+pub mod escape;
 mod log;
 mod metrics;
 mod recent;

@@ -9,9 +9,13 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 use tracing_subscriber::util::TryInitError;
 use tracing_subscriber::{fmt, layer::SubscriberExt, reload, util::SubscriberInitExt};
+
+use crate::escape::visible;
 
 /// The logger of everything that has no level of its own.
 pub const ROOT: &str = "root";
@@ -131,6 +135,17 @@ impl Levels {
     }
 }
 
+/// Formats the message and the fields of an event as one line. They often contain names that a client has chosen.
+struct VisibleFields;
+
+impl<'writer> FormatFields<'writer> for VisibleFields {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'writer>, fields: R) -> std::fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&visible(&text))
+    }
+}
+
 /// No module has a longer path.
 const LONGEST_NAME: usize = 128;
 /// So many loggers may have a level of their own.
@@ -146,7 +161,7 @@ impl Loggers {
         let (layer, handle) = reload::Layer::new(levels.targets());
         let lines = fmt::layer().with_writer(std::io::stderr).with_ansi(std::io::stderr().is_terminal());
         // A line that cannot be written would be complained of on the same standard error, and a failure there is a panic.
-        let lines = lines.log_internal_errors(false);
+        let lines = lines.log_internal_errors(false).fmt_fields(VisibleFields);
         tracing_subscriber::registry().with(layer).with(lines).try_init()?;
         Ok(Loggers(Arc::new(Inner { levels: Mutex::new(levels), filter: Some(handle) })))
     }
@@ -253,5 +268,19 @@ mod tests {
         assert!(!tracing::enabled!(tracing::Level::INFO) && tracing::enabled!(tracing::Level::WARN));
         assert!(Loggers::start("info").is_err(), "there is one logger a process");
         assert!(matches!(Loggers::start("broker=loud"), Err(LogError::Filter { .. })));
+    }
+
+    #[test]
+    fn a_field_cannot_forge_a_line() {
+        let (mut written, writer) = std::io::pipe().unwrap();
+        let lines = fmt::layer().with_ansi(false).with_writer(Arc::new(writer)).fmt_fields(VisibleFields);
+        let group = "a\nERROR b\x1b\u{202e}";
+        tracing::subscriber::with_default(tracing_subscriber::registry().with(lines), || {
+            tracing::info!(%group, "joined");
+        });
+        let mut buffer = [0; 4096];
+        let length = std::io::Read::read(&mut written, &mut buffer).unwrap();
+        let line = String::from_utf8_lossy(&buffer[..length]);
+        assert!(line.ends_with("joined group=a\\nERROR b\\u{1b}\\u{202e}\n"), "{line}");
     }
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 
-use crate::Summary;
+use crate::{Summary, escape};
 
 /// A number that only grows.
 #[derive(Debug, Default)]
@@ -184,7 +184,11 @@ fn labels_text(labels: &[(&str, &str)]) -> String {
     if labels.is_empty() {
         return String::new();
     }
-    let escaped = |value: &str| value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+    // The format has an escape for the line feed only. Other control characters are written out as text.
+    let is_written_out = |character: char| character != '\n' && escape::is_unsafe(character);
+    let escaped = |value: &str| {
+        escape::escaped(value, is_written_out).replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
+    };
     let pairs: Vec<_> = labels.iter().map(|(name, value)| format!("{name}=\"{}\"", escaped(value))).collect();
     format!("{{{}}}", pairs.join(","))
 }
@@ -224,5 +228,10 @@ mod tests {
         registry.counter("a_total", &[("topic", "x")]).add(1);
         registry.counter("a_total", &[("topic", "x")]).add(1);
         assert_eq!(registry.counter("a_total", &[("topic", "x")]).value(), 2);
+    }
+
+    #[test]
+    fn a_label_holds_no_control_character() {
+        assert_eq!(labels_text(&[("group", "a\n\r\x1b\u{202e}")]), r#"{group="a\n\\r\\u{1b}\\u{202e}"}"#);
     }
 }

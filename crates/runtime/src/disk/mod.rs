@@ -145,6 +145,18 @@ impl Disk {
         Ok(bytes)
     }
 
+    /// The whole content of a file or a pipe that the user of this process has named. It fails with
+    /// [`io::ErrorKind::FileTooLarge`] as soon as it has read more than `limit` bytes.
+    pub fn read_bounded(&self, path: &Path, limit: usize) -> io::Result<Vec<u8>> {
+        let bytes = match &self.0 {
+            Kind::Os => os::read_bounded(path, limit)?,
+            Kind::Memory(_) | Kind::Simulated(_) => Some(self.read(path)?),
+        };
+        bytes.filter(|bytes| bytes.len() <= limit).ok_or_else(|| {
+            io::Error::new(io::ErrorKind::FileTooLarge, format!("it is larger than the limit of {limit} bytes"))
+        })
+    }
+
     /// Replaces a file in one step and durably: after a crash it is either the old one or the new one, and after the
     /// return it is the new one (temporary file, sync, rename, sync of the directory).
     pub fn write_durably(&self, path: &Path, content: &[u8]) -> io::Result<()> {

@@ -198,6 +198,24 @@ pub(super) fn replace(path: &Path, content: &[u8], durably: bool) -> io::Result<
     }
 }
 
+/// The content of a file or a pipe, or `None` if it has more than `limit` bytes.
+pub(super) fn read_bounded(path: &Path, limit: usize) -> io::Result<Option<Vec<u8>>> {
+    let file = File::open(path)?;
+    let metadata = file.metadata()?;
+    if metadata.is_file() && metadata.len() > limit as u64 {
+        return Ok(None);
+    }
+    // A pipe has no length. Reserved pages cost nothing until they are written, while a growing buffer is copied.
+    let mut bytes = Vec::new();
+    let _ = bytes.try_reserve_exact(if metadata.is_file() { metadata.len() as usize } else { limit }.saturating_add(1));
+    io::Read::read_to_end(&mut io::Read::take(file, (limit as u64).saturating_add(1)), &mut bytes)?;
+    if bytes.len() > limit {
+        return Ok(None);
+    }
+    bytes.shrink_to_fit();
+    Ok(Some(bytes))
+}
+
 pub(super) fn sync_dir(path: &Path) -> io::Result<()> {
     let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
     File::open(path)?.sync_all()

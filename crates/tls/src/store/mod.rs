@@ -3,6 +3,7 @@
 mod effort;
 mod jks;
 mod pem;
+mod pem_blocks;
 mod pkcs12;
 
 use std::fmt;
@@ -62,6 +63,9 @@ pub enum StoreError {
     /// It has another form than its type says, or was damaged.
     #[error("it cannot be read as {0}")]
     Malformed(&'static str),
+    /// Its text encoding cannot be read.
+    #[error(transparent)]
+    Encoding(config::text::TextError),
     /// The password does not open it.
     #[error("the password is wrong, or the store is corrupt")]
     Password,

@@ -4,7 +4,7 @@ use pkcs8::EncryptedPrivateKeyInfoRef;
 use rustls::pki_types::pem::{PemObject, SectionKind, from_buf};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
-use super::{Identity, MAX_CERTIFICATES, Roots, StoreError, effort, pkcs12};
+use super::{Identity, MAX_CERTIFICATES, Roots, StoreError, effort, pem_blocks, pkcs12};
 
 const MALFORMED: StoreError = StoreError::Malformed("PEM");
 /// The label of a private key that a password protects.
@@ -22,7 +22,7 @@ pub fn identity_of_pem(key: &[u8], chain: &[u8], password: Option<&str>) -> Resu
 /// Every certificate of a text.
 pub fn roots_of_pem(text: &[u8]) -> Result<Roots, StoreError> {
     let mut roots = Vec::new();
-    for certificate in CertificateDer::pem_slice_iter(text) {
+    for certificate in CertificateDer::pem_slice_iter(pem_blocks::normalized(text, "CERTIFICATE")?.as_bytes()) {
         roots.push(certificate.map_err(|_| MALFORMED)?);
         if roots.len() > MAX_CERTIFICATES {
             return Err(StoreError::TooLarge);
@@ -32,6 +32,8 @@ pub fn roots_of_pem(text: &[u8]) -> Result<Roots, StoreError> {
 }
 
 fn private_key(text: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<'static>, StoreError> {
+    let text = pem_blocks::normalized(text, "PRIVATE KEY")?;
+    let text = text.as_bytes();
     if let Some(encrypted) = encrypted_key(text) {
         return unprotected(&encrypted, password.ok_or(StoreError::NoPassword)?);
     }
@@ -114,6 +116,17 @@ mod tests {
         for key in [PROTECTED, PROTECTED_FOR_JAVA] {
             assert_eq!(open(key, Some("other")), Err(StoreError::Password));
             assert_eq!(open(key, None), Err(StoreError::NoPassword));
+        }
+    }
+
+    #[test]
+    fn a_key_store_may_have_a_byte_order_mark_indentation_or_one_line() {
+        let both = format!("{}{PROTECTED}", pair().1);
+        let open =
+            |text: &str| identity_of_pem(text.as_bytes(), text.as_bytes(), Some("secret")).map(|it| (it.chain, it.key));
+        for form in [format!("\u{feff}{both}"), format!("  {}", both.replace('\n', "\r\n  ")), both.replace('\n', " ")]
+        {
+            assert_eq!(open(&form).unwrap(), open(&both).unwrap());
         }
     }
 }
