@@ -1,6 +1,31 @@
 //! What producers and consumers tell each other about a group.
 
-use types::Offset;
+use types::{Offset, TopicPartition};
+
+/// The coordinator writes the offsets of one request as one batch, which by default must not exceed 1 MiB.
+const MAX_COMMIT_BYTES: usize = 512 * 1024;
+/// An upper bound on the size of an offset record without its group id, topic name and metadata.
+const OFFSET_RECORD_BYTES: usize = 80;
+
+/// Splits a group's offsets into parts that the coordinator can write as one batch each. There is at least one part.
+pub(crate) fn commit_parts<'a, T>(
+    group: &str,
+    items: &'a [T],
+    describe: impl Fn(&T) -> (&TopicPartition, usize),
+) -> Vec<&'a [T]> {
+    let (mut parts, mut start, mut bytes) = (Vec::new(), 0, 0);
+    for (index, item) in items.iter().enumerate() {
+        let (partition, metadata_bytes) = describe(item);
+        let size = OFFSET_RECORD_BYTES + group.len() + partition.topic.len() + metadata_bytes;
+        if bytes + size > MAX_COMMIT_BYTES && index > start {
+            parts.push(&items[start..index]);
+            (start, bytes) = (index, 0);
+        }
+        bytes += size;
+    }
+    parts.push(&items[start..]);
+    parts
+}
 
 /// How far a group has read a partition, with what it wants to remember beside it.
 #[derive(Clone, Debug, PartialEq, Eq)]

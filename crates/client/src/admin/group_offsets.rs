@@ -12,7 +12,7 @@ use super::collect::CollectMap;
 use super::rounds::{Call, Route, answer, by_topic, coordinator_moves, key};
 use super::{Admin, AdminError, Each};
 use crate::cluster::{CoordinatorKind, refusal_of};
-use crate::group::CommittedOffset;
+use crate::group::{CommittedOffset, commit_parts};
 
 /// The last versions of OffsetCommit and OffsetFetch that name topics; later ones use ids.
 const NAMES_UNTIL: i16 = 9;
@@ -93,12 +93,29 @@ impl Admin {
     }
 
     /// Sets offsets of a group. While it has members they would be overwritten: UNKNOWN_MEMBER_ID.
+    /// Thousands of offsets are committed in several requests.
     pub async fn alter_group_offsets(
         &self,
         group: &str,
         offsets: impl IntoIterator<Item = (TopicPartition, CommittedOffset)>,
     ) -> Result<Each<TopicPartition, ()>, AdminError> {
         let offsets: BTreeMap<TopicPartition, CommittedOffset> = offsets.into_iter().collect_map();
+        let offsets: Vec<(TopicPartition, CommittedOffset)> = offsets.into_iter().collect();
+        let mut outcomes = BTreeMap::new();
+        for part in commit_parts(group, &offsets, |(key, committed)| (key, committed.metadata.len())) {
+            match self.commit_part(group, part.iter().cloned().collect_map()).await {
+                Ok(done) => outcomes.extend(done),
+                Err(error) => return rest_failed(outcomes, offsets.iter().map(|(key, _)| key), error),
+            }
+        }
+        Ok(outcomes)
+    }
+
+    async fn commit_part(
+        &self,
+        group: &str,
+        offsets: BTreeMap<TopicPartition, CommittedOffset>,
+    ) -> Result<Each<TopicPartition, ()>, AdminError> {
         let call = Call::new("alter_group_offsets", coordinator_moves).at_most(NAMES_UNTIL).keys_per_request(1);
         let build = |groups: &[String], _| {
             let topics = by_topic(offsets.keys()).into_iter().map(|(name, partitions)| {
@@ -149,9 +166,24 @@ impl Admin {
         partitions: impl IntoIterator<Item = TopicPartition>,
     ) -> Result<Each<TopicPartition, ()>, AdminError> {
         let partitions: Vec<TopicPartition> = partitions.into_iter().collect();
+        let mut outcomes = BTreeMap::new();
+        for part in commit_parts(group, &partitions, |key| (key, 0)) {
+            match self.delete_part(group, part).await {
+                Ok(done) => outcomes.extend(done),
+                Err(error) => return rest_failed(outcomes, partitions.iter(), error),
+            }
+        }
+        Ok(outcomes)
+    }
+
+    async fn delete_part(
+        &self,
+        group: &str,
+        partitions: &[TopicPartition],
+    ) -> Result<Each<TopicPartition, ()>, AdminError> {
         let call = Call::new("delete_group_offsets", coordinator_moves).keys_per_request(1);
         let build = |groups: &[String], _| {
-            let topics = by_topic(&partitions).into_iter().map(|(name, partitions)| DeleteTopic {
+            let topics = by_topic(partitions).into_iter().map(|(name, partitions)| DeleteTopic {
                 name,
                 partitions: partitions.into_iter().map(|partition_index| DeletePartition { partition_index }).collect(),
             });
@@ -189,6 +221,21 @@ impl Admin {
         });
         outcomes.await.into_values().next().unwrap_or(Err(AdminError::Unanswered(call.name)))
     }
+}
+
+/// The result of a call whose request failed. If earlier requests have taken effect, their outcomes are kept.
+fn rest_failed<'a>(
+    mut outcomes: Each<TopicPartition, ()>,
+    all: impl Iterator<Item = &'a TopicPartition>,
+    error: AdminError,
+) -> Result<Each<TopicPartition, ()>, AdminError> {
+    if outcomes.is_empty() {
+        return Err(error);
+    }
+    for key in all {
+        outcomes.entry(key.clone()).or_insert_with(|| Err(error.clone()));
+    }
+    Ok(outcomes)
 }
 
 fn refused_error((code, message): (types::ErrorCode, Option<String>)) -> AdminError {

@@ -55,7 +55,7 @@ pub use transactions::{ActiveProducer, TransactionDescription, TransactionFilter
 
 use crate::cluster::Cluster;
 use crate::config::{AdminConfig, ConfigError};
-use crate::connection::ServerKind;
+use crate::connection::{RequestError, ServerKind};
 
 /// For each thing a call was about, what it came to.
 pub type Each<K, V> = BTreeMap<K, Result<V, AdminError>>;
@@ -130,6 +130,12 @@ impl Admin {
     #[must_use]
     pub fn within(&self, timeout: Duration) -> Admin {
         Admin { shared: self.shared.clone(), timeout }
+    }
+
+    /// Completes with the cause when no bootstrap address accepts connections while calls are still retrying, so that a
+    /// program can report it early. Completes with `None` when the client is dropped. It starts no connection itself.
+    pub fn bootstrap_failure(&self) -> impl Future<Output = Option<RequestError>> + use<> {
+        self.cluster().bootstrap_failure()
     }
 
     fn cluster(&self) -> &Cluster {

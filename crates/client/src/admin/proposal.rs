@@ -3,7 +3,7 @@
 //! Brokers stand in a circle in which neighbours are of different racks as far as possible. The leaders of a topic go around
 //! it one by one; the other replicas follow their leader at a distance that grows with each round, and take another rack first.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use types::{NodeId, TopicPartition};
 
@@ -23,9 +23,9 @@ pub fn propose_reassignment(
     }
     let circle = circle(brokers);
     let mut proposed = BTreeMap::new();
-    let topics: BTreeSet<&str> = current.keys().map(|key| &*key.topic).collect();
-    for topic in topics {
-        let partitions: Vec<_> = current.iter().filter(|(key, _)| *key.topic == *topic).collect();
+    let current: Vec<_> = current.iter().collect();
+    for partitions in current.chunk_by(|(a, _), (b, _)| a.topic == b.topic) {
+        let topic = &partitions[0].0.topic;
         let replicas = partitions.first().map_or(0, |(_, replicas)| replicas.len());
         if replicas > circle.len() {
             let count = circle.len();
@@ -34,7 +34,7 @@ pub fn propose_reassignment(
             )));
         }
         let (start, shift) = (random() as usize, random() as usize);
-        for (number, (key, _)) in partitions.into_iter().enumerate() {
+        for (number, &(key, _)) in partitions.iter().enumerate() {
             let leader = start.wrapping_add(number) % circle.len().max(1);
             let shift = shift.wrapping_add(number / circle.len().max(1));
             proposed.insert(key.clone(), place(&circle, leader, shift, replicas));
@@ -73,6 +73,8 @@ fn place(circle: &[&Node], leader: usize, shift: usize, replicas: usize) -> Vec<
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     fn broker(id: i32, rack: Option<&str>) -> Node {

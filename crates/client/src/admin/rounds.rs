@@ -367,10 +367,12 @@ fn group(keys: Vec<usize>, places: Vec<Place>, most: usize) -> (Vec<(Broker, Vec
     for (key, place) in keys.into_iter().zip(places) {
         match place {
             Err(trouble) => lost.push((key, trouble)),
-            Ok(broker) => match groups.iter_mut().find(|(known, keys)| known.is(&broker) && keys.len() < most) {
-                Some((_, keys)) => keys.push(key),
-                None => groups.push((broker, vec![key])),
-            },
+            Ok(broker) => {
+                match groups.iter_mut().rfind(|(known, _)| known.is(&broker)).filter(|(_, keys)| keys.len() < most) {
+                    Some((_, keys)) => keys.push(key),
+                    None => groups.push((broker, vec![key])),
+                }
+            }
         }
     }
     (groups, lost)

@@ -278,6 +278,15 @@ impl Admin {
         names.sort();
         names.dedup();
         let mut found = BTreeMap::new();
+        // A page has no more topics than partitions. Further names would only be sent again with each page.
+        for names in names.chunks(PAGE_PARTITIONS as usize) {
+            found.extend(self.describe_in_pages(names.to_vec()).await);
+        }
+        found
+    }
+
+    async fn describe_in_pages(&self, mut names: Vec<String>) -> Each<String, TopicDescription> {
+        let mut found = BTreeMap::new();
         let mut cursor: Option<(String, i32)> = None;
         while !names.is_empty() {
             let page = self.describe_page(&names, cursor.clone()).await;

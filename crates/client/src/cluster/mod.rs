@@ -33,7 +33,7 @@ pub(crate) use coordinator::{CoordinatorKind, NoCoordinator, refusal_of};
 pub(crate) use metadata::Metadata;
 pub use metadata::Node;
 
-use crate::config::ClientConfig;
+use crate::config::{ClientConfig, without_scheme};
 use crate::connection::{Connection, Dialer, Peer, RequestError, ServerKind};
 
 /// What a connection to a node is for. Requests that wait long have a connection of their own, so that others need not wait
@@ -63,6 +63,8 @@ struct NoMetadata {
     error: RequestError,
     /// Will trying again not help?
     is_final: bool,
+    /// No broker has responded yet, and every bootstrap address has failed.
+    is_unreachable: bool,
 }
 
 /// The cluster. Cheap to clone; the last clone closes the connections.
@@ -108,7 +110,7 @@ impl Cluster {
         let shared = Arc::new(Shared {
             dialer,
             random: Random::system(),
-            bootstrap: bootstrap.to_vec(),
+            bootstrap: bootstrap.iter().map(|address| without_scheme(address).to_owned()).collect(),
             creates_topics,
             nodes: Mutex::default(),
             bootstrap_nodes: Mutex::default(),
@@ -234,7 +236,7 @@ impl Cluster {
                 changed = trouble.changed() => {
                     changed.map_err(|_| RequestError::Closed)?;
                     let last = trouble.borrow_and_update().clone();
-                    if let Some(NoMetadata { error, is_final: true }) = last {
+                    if let Some(NoMetadata { error, is_final: true, .. }) = last {
                         return Err(error);
                     }
                 }
@@ -243,6 +245,15 @@ impl Cluster {
                     return Err(last.map_or(RequestError::Metadata(ErrorCode::RequestTimedOut), |last| last.error));
                 }
             }
+        }
+    }
+
+    /// See [`crate::Admin::bootstrap_failure`].
+    pub(crate) fn bootstrap_failure(&self) -> impl Future<Output = Option<RequestError>> + use<> {
+        let mut trouble = self.shared().trouble.subscribe();
+        async move {
+            let last = trouble.wait_for(|last| last.as_ref().is_some_and(|it| it.is_unreachable && !it.is_final)).await;
+            last.ok()?.as_ref().map(|last| last.error.clone())
         }
     }
 

@@ -4,7 +4,7 @@
 //! answered for `metadata.recovery.rebootstrap.trigger.ms`, or a broker says REBOOTSTRAP_REQUIRED, the client begins again with
 //! its bootstrap addresses (KIP-899, KIP-1102).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use wire::{DescribeClusterRequest, MetadataRequest};
 
 use super::{Backoff, Broker, Interest, NoMetadata, Shared};
 use crate::config::RecoveryStrategy;
-use crate::connection::{RequestError, ServerKind};
+use crate::connection::{ConnectError, ConnectFailure, RequestError, ServerKind};
 
 /// In DescribeCluster, the nodes that are asked for: controllers.
 const CONTROLLERS: i8 = 2;
@@ -31,6 +31,7 @@ pub(super) async fn keep_fresh(shared: Arc<Shared>) {
     let config = shared.dialer.config.clone();
     let pauses = Backoff::new(config.retry_backoff, config.retry_backoff_max);
     let (mut progress, mut distance) = (Progress::new(), Distance::new(config.retry_backoff));
+    let mut first_attempt = None;
     loop {
         let age = tokio::time::sleep(config.metadata_max_age);
         let idle_since = Instant::now();
@@ -39,9 +40,10 @@ pub(super) async fn keep_fresh(shared: Arc<Shared>) {
             () = age, if progress.answered_once => {}
         }
         let idle = idle_since.elapsed();
-        let mut failures = 0;
+        let mut failures = 0_u32;
+        let first_attempt = *first_attempt.get_or_insert_with(Instant::now);
         let is_news = loop {
-            let broker = shared.metadata_broker();
+            let broker = progress.untried(&shared).unwrap_or_else(|| shared.metadata_broker());
             match ask(&shared, &broker).await {
                 Ok(answer) => {
                     progress.answered(&answer);
@@ -55,16 +57,30 @@ pub(super) async fn keep_fresh(shared: Arc<Shared>) {
                         shared.rebootstrap();
                         progress.begin_again();
                     }
-                    let last = progress.final_failure(&shared);
+                    let is_unreachable = progress.is_unreachable(&shared);
+                    let limit = config.bootstrap_connect_timeout;
+                    let gives_up = is_unreachable && !limit.is_zero() && first_attempt.elapsed() >= limit;
+                    let last = progress.final_failure(&shared).or_else(|| gives_up.then(|| error.clone()));
                     let is_final = last.is_some();
-                    shared.trouble.send_replace(Some(NoMetadata { error: last.unwrap_or(error), is_final }));
+                    shared.trouble.send_replace(Some(NoMetadata {
+                        error: last.unwrap_or(error),
+                        is_final,
+                        is_unreachable,
+                    }));
                     if is_final {
                         progress.begin_again();
                         break false;
                     }
                 }
             }
-            tokio::time::sleep(pauses.pause(failures, &shared.random)).await;
+            if progress.untried(&shared).is_none() {
+                // The first pass over the bootstrap addresses counts as one failure.
+                let skipped = progress.tried.len().saturating_sub(1) as u32;
+                let pause = pauses.pause(failures.saturating_sub(skipped), &shared.random);
+                // One attempt falls on the end of `bootstrap.connect.timeout.ms`.
+                let left = config.bootstrap_connect_timeout.saturating_sub(first_attempt.elapsed());
+                tokio::time::sleep(if left.is_zero() { pause } else { pause.min(left) }).await;
+            }
         };
         let next = distance.after_answer(is_news, idle, &shared.random);
         tokio::time::sleep(if failures == 0 { next } else { config.retry_backoff }).await;
@@ -98,6 +114,8 @@ struct Progress {
     failed_nodes: BTreeSet<NodeId>,
     /// Addresses that turned out to be those of something else, and what was found there.
     wrong_addresses: Vec<(String, RequestError)>,
+    /// The bootstrap addresses that have failed before the first response, and whether nothing is there to connect to.
+    tried: BTreeMap<String, bool>,
 }
 
 impl Progress {
@@ -107,6 +125,7 @@ impl Progress {
             last_answer: Instant::now(),
             failed_nodes: BTreeSet::new(),
             wrong_addresses: Vec::new(),
+            tried: BTreeMap::new(),
         }
     }
 
@@ -123,12 +142,25 @@ impl Progress {
         match broker.node() {
             Some(node) => drop(self.failed_nodes.insert(node)),
             None => {
+                if !self.answered_once {
+                    self.tried.insert(address.clone(), is_absent(error));
+                }
                 self.wrong_addresses.retain(|(known, _)| *known != address);
                 if !error.is_retriable() {
                     self.wrong_addresses.push((address, error.clone()));
                 }
             }
         }
+    }
+
+    /// After a first failure, a bootstrap address that has not been tried. It needs no backoff.
+    fn untried(&self, shared: &Shared) -> Option<Broker> {
+        let is_untried = |broker: &&Broker| !self.tried.is_empty() && !self.tried.contains_key(&broker.peer().address);
+        shared.bootstrap_nodes.lock().iter().find(is_untried).cloned()
+    }
+
+    fn is_unreachable(&self, shared: &Shared) -> bool {
+        shared.bootstrap.iter().all(|address| self.tried.get(address) == Some(&true))
     }
 
     fn must_rebootstrap(&self, shared: &Shared, error: &RequestError) -> bool {
@@ -146,6 +178,12 @@ impl Progress {
         let all_wrong = self.wrong_addresses.len() >= shared.bootstrap.len();
         self.wrong_addresses.first().filter(|_| all_wrong).map(|(_, error)| error.clone())
     }
+}
+
+/// True if the port is closed, or the host is unknown or has no route.
+fn is_absent(error: &RequestError) -> bool {
+    use ConnectFailure::{Refused, UnknownHost, Unreachable};
+    matches!(error, RequestError::Connect(ConnectError { reason: Refused | UnknownHost(_) | Unreachable(_), .. }))
 }
 
 /// One attempt on one node.

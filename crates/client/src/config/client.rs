@@ -95,6 +95,9 @@ settings! {
         "metadata.recovery.rebootstrap.trigger.ms" metadata_rebootstrap_trigger: Duration = Duration::from_mins(5);
         /// The socket's send buffer; `None` leaves it to the system, which sizes it by the line.
         "send.buffer.bytes" send_buffer: Option<usize> = None;
+        /// If every bootstrap address still refuses connections or does not resolve after this time, calls fail without
+        /// waiting for their own timeout. 0 turns this off. Only this client has the key.
+        "bootstrap.connect.timeout.ms" bootstrap_connect_timeout: Duration = Duration::ZERO;
         /// The socket's receive buffer; `None` leaves it to the system, which sizes it by the line.
         "receive.buffer.bytes" receive_buffer: Option<usize> = None;
         /// How connections are secured.
@@ -103,6 +106,10 @@ settings! {
         "sasl.mechanism" sasl_mechanism: String = "GSSAPI".to_owned();
         /// A login module as Java writes it: with `username` and `password`, or for OAUTHBEARER with `clientId` and `clientSecret`.
         "sasl.jaas.config" sasl_jaas_config: Option<Secret> = None;
+        /// The user for PLAIN and SCRAM, unless `sasl.jaas.config` is set. The key is librdkafka's.
+        "sasl.username" sasl_username: Option<String> = None;
+        /// The password of that user. The key is librdkafka's.
+        "sasl.password" sasl_password: Option<Secret> = None;
         /// Which of Kafka's classes a login with OAUTHBEARER follows: that for identity providers, or that for unsigned tokens.
         "sasl.login.callback.handler.class" sasl_login_callback_handler_class: Option<String> = None;
         /// Where tokens are fetched: `https://…`, or a file that somebody keeps up to date, `file:///…`.
@@ -151,6 +158,10 @@ settings! {
         "ssl.keystore.certificate.chain" ssl_keystore_certificate_chain: Option<Secret> = None;
         /// The password of the private key.
         "ssl.key.password" ssl_key_password: Option<Secret> = None;
+        /// A PEM file with the client's certificate chain, unless a key store is set. The key is librdkafka's.
+        "ssl.certificate.location" ssl_certificate_location: Option<String> = None;
+        /// A PEM file with the private key of that certificate. The key is librdkafka's.
+        "ssl.key.location" ssl_key_location: Option<String> = None;
         /// `https`: the server's certificate must have the name that was connected to. Empty: any name will do.
         "ssl.endpoint.identification.algorithm" ssl_endpoint_identification: String = "https".to_owned();
         /// The TLS versions that may be used.
@@ -199,10 +210,15 @@ impl From<String> for ClientConfig {
     }
 }
 
+/// The address without a listener name or protocol in front, such as `PLAINTEXT://`. Kafka's client ignores it too.
+pub(crate) fn without_scheme(address: &str) -> &str {
+    address.split_once("://").map_or(address, |(_, address)| address)
+}
+
 /// Every address must be `host:port`.
 pub(super) fn check_addresses(key: &str, addresses: &[String]) -> Result<(), ConfigError> {
     for address in addresses {
-        let valid = address
+        let valid = without_scheme(address)
             .rsplit_once(':')
             .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port != 0));
         if !valid {

@@ -7,17 +7,21 @@
 mod admin;
 mod client;
 mod consumer;
+mod librdkafka;
 mod producer;
 mod setting;
 
 pub use admin::AdminConfig;
+pub(crate) use client::without_scheme;
 pub use client::{ClientConfig, RecoveryStrategy, SecurityProtocol};
 pub use consumer::{AssignmentStrategy, ConsumerConfig, GroupProtocol, OffsetReset};
+pub use librdkafka::with_java_names;
 pub use producer::{Acks, CompressionType, Partitioner, ProducerConfig};
 pub use setting::Secret;
 use setting::Setting;
 
 use std::fmt;
+use std::sync::LazyLock;
 
 /// A configuration that cannot work.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -97,6 +101,21 @@ const WITHOUT_EFFECT: &[&str] = &[
 /// Prefixes of keys of Java's TLS and SASL; those that mean something here have rows.
 const WITHOUT_EFFECT_PREFIXES: &[&str] = &["ssl.", "sasl."];
 
+/// The keys that configure a producer, a consumer or an admin client, by their Java and librdkafka names.
+pub fn known_keys<'a>() -> impl Iterator<Item = &'a str> {
+    static KEYS: LazyLock<Vec<&str>> = LazyLock::new(|| {
+        let renamed = librdkafka::RENAMED.iter().map(|(name, _)| *name).collect();
+        [ProducerConfig::default().keys(), ConsumerConfig::default().keys(), AdminConfig::default().keys(), renamed]
+            .concat()
+    });
+    KEYS.iter().map(|key| -> &'a str { key })
+}
+
+/// True if the key is one of [`known_keys`].
+pub fn is_known_key(key: &str) -> bool {
+    known_keys().any(|known| known == key)
+}
+
 /// A table of settings that can be filled from texts.
 pub(crate) trait Table {
     /// Every key.
@@ -111,8 +130,8 @@ pub(crate) fn fill<K: AsRef<str>, V: AsRef<str>>(
     pairs: impl IntoIterator<Item = (K, V)>,
 ) -> Result<Vec<KeyWarning>, ConfigError> {
     let mut warnings = Vec::new();
-    for (key, value) in pairs {
-        let (key, value) = (key.as_ref(), value.as_ref().trim());
+    for (key, value) in with_java_names(pairs) {
+        let (key, value) = (key.as_str(), value.trim());
         if !table.set(key, value)? {
             warnings.push(warning(table, key));
         }
@@ -121,7 +140,9 @@ pub(crate) fn fill<K: AsRef<str>, V: AsRef<str>>(
 }
 
 fn warning(table: &impl Table, key: &str) -> KeyWarning {
-    let known = WITHOUT_EFFECT.contains(&key) || WITHOUT_EFFECT_PREFIXES.iter().any(|prefix| key.starts_with(prefix));
+    let known = WITHOUT_EFFECT.contains(&key)
+        || librdkafka::WITHOUT_EFFECT.contains(&key)
+        || WITHOUT_EFFECT_PREFIXES.iter().any(|prefix| key.starts_with(prefix));
     if known {
         return KeyWarning::WithoutEffect(key.to_owned());
     }
@@ -145,7 +166,7 @@ macro_rules! settings {
                 /// What all clients share.
                 pub $nested: $nested_type,
             )?
-            $($(#[$field_doc])* #[doc = concat!("\n\nKafka's key: `", $key, "`.")] pub $field: $type,)*
+            $($(#[$field_doc])* #[doc = concat!("\n\nKey: `", $key, "`.")] pub $field: $type,)*
         }
 
         impl Default for $name {

@@ -59,6 +59,13 @@ impl Login {
         let modules = match &config.sasl_jaas_config {
             Some(text) => LoginModule::parse(text.reveal()).map_err(|error| format!("`sasl.jaas.config`: {error}"))?,
             None if mechanism == Mechanism::OAuthBearer => Vec::new(),
+            None if config.sasl_username.is_some() || config.sasl_password.is_some() => {
+                let (Some(user), Some(password)) = (config.sasl_username.clone(), &config.sasl_password) else {
+                    return Err("`sasl.username` and `sasl.password` must be set together".to_owned());
+                };
+                let password = password.reveal().to_owned();
+                return Ok(Login { mechanism, credential: Credential::Password { user, password, by_token: false } });
+            }
             None => {
                 return Err(
                     "`sasl.jaas.config` is not set: set it to a login module with a username and password".to_owned()

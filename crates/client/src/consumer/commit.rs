@@ -16,7 +16,7 @@ use super::error::CommitError;
 use crate::cluster::{Cluster, CoordinatorKind, NoCoordinator, Purpose};
 use crate::config::GroupProtocol;
 use crate::connection::{Connection, RequestError};
-use crate::group::{CommittedOffset, ConsumerGroupMetadata};
+use crate::group::{CommittedOffset, ConsumerGroupMetadata, commit_parts};
 
 /// The last versions of both requests that name topics; later ones use ids.
 const NAMES_UNTIL: i16 = 9;
@@ -154,12 +154,25 @@ impl Committer {
     async fn commit_once(&self, offsets: &Offsets, deadline: Instant) -> Result<(), Failed> {
         let member = self.member.lock().clone();
         let connection = self.coordinator(&member.group_id, deadline).await?;
+        let offsets: Vec<_> = offsets.iter().collect();
+        for part in commit_parts(&member.group_id, &offsets, |(key, committed)| (*key, committed.metadata.len())) {
+            self.commit_part(&connection, &member, commit_topics(part)).await?;
+        }
+        Ok(())
+    }
+
+    async fn commit_part(
+        &self,
+        connection: &Connection,
+        member: &ConsumerGroupMetadata,
+        topics: Vec<CommitTopic>,
+    ) -> Result<(), Failed> {
         let request = OffsetCommitRequest {
             group_id: (&member.group_id).into(),
             generation_id_or_member_epoch: member.generation_id,
             member_id: (&member.member_id).into(),
             group_instance_id: member.group_instance_id.as_ref().map(Into::into),
-            topics: commit_topics(offsets),
+            topics,
             ..OffsetCommitRequest::default()
         };
         let asked = async {
@@ -222,7 +235,7 @@ impl Committer {
     }
 }
 
-fn commit_topics(offsets: &Offsets) -> Vec<CommitTopic> {
+fn commit_topics(offsets: &[(&TopicPartition, &CommittedOffset)]) -> Vec<CommitTopic> {
     let mut topics: BTreeMap<Str, Vec<CommitPartition>> = BTreeMap::new();
     for (partition, committed) in offsets {
         topics.entry(Str::from(&partition.topic)).or_default().push(CommitPartition {

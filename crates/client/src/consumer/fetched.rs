@@ -293,4 +293,19 @@ mod tests {
         assert!(unchecked.next().is_some_and(|record| record.is_ok()));
         assert!(unchecked.next().is_some_and(|record| record.is_ok()));
     }
+
+    #[test]
+    fn messages_of_formats_0_and_1_are_read_between_batches() {
+        // Offset 11, no key and the value `two`, in each format.
+        let messages = [
+            "000000000000000b000000116732f40b0000ffffffff0000000374776f",
+            "000000000000000b00000019de6ea12b010000000000000003e9ffffffff0000000374776f",
+        ];
+        for hex in messages {
+            let bytes = (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hex"));
+            let batches = [bytes.collect(), values(12, None, &["new"])];
+            let expected = (["two", "new"].map(str::to_owned).to_vec(), 13);
+            assert_eq!(read(&batches, 11, Vec::new(), IsolationLevel::ReadCommitted), expected);
+        }
+    }
 }

@@ -261,9 +261,10 @@ impl Fetcher {
         readings: &mut Readings,
     ) -> Vec<ConsumerError> {
         let mut errors = Vec::new();
+        let names = self.brokers.get(&under_way.node).map(|broker| broker.session.topic_names()).unwrap_or_default();
         for topic in response.responses {
             let name = if under_way.version > NAMES_UNTIL {
-                self.brokers.get(&under_way.node).and_then(|broker| broker.session.topic_of(topic.topic_id))
+                names.get(&topic.topic_id).cloned()
             } else {
                 Some(Arc::from(&*topic.topic))
             };

@@ -89,9 +89,9 @@ impl Session {
         *self = Session::default();
     }
 
-    /// The topic of an id, and the partitions that are known to the session.
-    pub(super) fn topic_of(&self, id: Uuid) -> Option<std::sync::Arc<str>> {
-        self.known.iter().find(|(_, asked)| asked.topic_id == id).map(|(partition, _)| partition.topic.clone())
+    /// The names of the session's topics, by id.
+    pub(super) fn topic_names(&self) -> foldhash::HashMap<Uuid, std::sync::Arc<str>> {
+        self.known.iter().map(|(partition, asked)| (asked.topic_id, partition.topic.clone())).collect()
     }
 
     /// What was asked of a partition.

@@ -30,6 +30,9 @@ pub enum SendError {
     /// The topic has no such partition.
     #[error("{0} does not exist")]
     NoPartition(TopicPartition),
+    /// The record's timestamp is negative, and not -1, which stands for no timestamp.
+    #[error("the timestamp {0} is negative; use milliseconds since 1970")]
+    InvalidTimestamp(i64),
     /// The record is longer than is allowed.
     #[error("the record has {size} bytes, which exceeds the limit of {limit} set by `{key}`")]
     TooLarge {
@@ -98,6 +101,7 @@ impl SendError {
             SendError::Metadata { error, .. } | SendError::Request { error, .. } => error.code(),
             SendError::TimedOut { .. } => Some(ErrorCode::RequestTimedOut),
             SendError::TooLarge { .. } => Some(ErrorCode::MessageTooLarge),
+            SendError::InvalidTimestamp(_) => Some(ErrorCode::InvalidTimestamp),
             SendError::Transaction(error) => error.code(),
             _ => None,
         }

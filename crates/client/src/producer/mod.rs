@@ -36,8 +36,9 @@ pub use error::{SendError, TransactionError};
 pub use partitioner::{murmur2, partition_for_key};
 pub use record::{ProducerRecord, RecordMetadata};
 
+use crate::admin::Admin;
 use crate::cluster::Cluster;
-use crate::config::{ConfigError, Partitioner, ProducerConfig};
+use crate::config::{AdminConfig, ConfigError, Partitioner, ProducerConfig};
 use crate::connection::ServerKind;
 use crate::group::{CommittedOffset, ConsumerGroupMetadata};
 use accumulator::{Accumulator, Appended, Limits, PartitionQueue, TopicQueue, size_alone};
@@ -108,6 +109,12 @@ impl Producer {
         Ok(Producer(Arc::new(Handle { shared, commands, task })))
     }
 
+    /// An admin client that shares this producer's connections.
+    pub fn admin(&self) -> Admin {
+        let shared = self.shared();
+        Admin::over(shared.cluster.clone(), AdminConfig::new(shared.config.client.clone()))
+    }
+
     fn shared(&self) -> &Shared {
         &self.0.shared
     }
@@ -116,6 +123,9 @@ impl Producer {
     /// full. The [`Delivery`] says what becomes of the record; dropping it changes nothing.
     pub async fn send(&self, record: ProducerRecord<'_>) -> Result<Delivery, SendError> {
         let shared = self.shared();
+        if let Some(timestamp_ms) = record.timestamp_ms.filter(|time| *time < types::NO_TIMESTAMP) {
+            return Err(SendError::InvalidTimestamp(timestamp_ms));
+        }
         let transaction = self.open_transaction()?;
         let topic = match shared.accumulator.topic(record.topic) {
             Some(topic) if record.partition.is_none_or(|it| (it as usize) < topic.count()) => topic,

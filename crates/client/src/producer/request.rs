@@ -1,5 +1,6 @@
 //! Produce requests: put together, sent, and their answers taken apart into an answer per batch.
 
+use foldhash::HashMap;
 use types::{ErrorCode, NodeId, Str, Uuid};
 use wire::produce_request::{PartitionData, TopicData};
 use wire::produce_response::{NodeEndpoint, PartitionResponse};
@@ -58,15 +59,17 @@ impl Sender {
         self.renew(now);
         let metadata = self.shared.cluster.metadata();
         let mut topics: Vec<TopicData> = Vec::new();
+        let mut indices: HashMap<std::sync::Arc<str>, usize> = HashMap::default();
         let mut all_have_ids = true;
         for &(place, serial) in &batches {
             let window = &mut self.windows[place];
             let partition = window.queue.partition.clone();
             let records = window.find(serial).map(|batch| batch.bytes.clone().into());
             let data = PartitionData { index: partition.partition, records, ..PartitionData::default() };
-            match topics.iter_mut().find(|topic| *topic.name == *partition.topic) {
-                Some(topic) => topic.partition_data.push(data),
+            match indices.get(&partition.topic) {
+                Some(&index) => topics[index].partition_data.push(data),
                 None => {
+                    indices.insert(partition.topic.clone(), topics.len());
                     let topic_id = metadata.topic(&partition.topic).map_or(Uuid::ZERO, |topic| topic.id);
                     all_have_ids &= !topic_id.is_zero();
                     let name = Str::from(&partition.topic);
@@ -159,14 +162,17 @@ impl Sender {
 
     fn take_apart(&mut self, request: &InFlight, response: ProduceResponse) {
         let metadata = self.shared.cluster.metadata();
+        let by_id = request.version > NAMES_UNTIL;
+        let mut results: HashMap<(Uuid, &str, i32), &PartitionResponse> = HashMap::default();
+        for topic in &response.responses {
+            let (id, name) = if by_id { (topic.topic_id, "") } else { (Uuid::ZERO, topic.name.as_str()) };
+            results.extend(topic.partition_responses.iter().map(|it| ((id, name, it.index), it)));
+        }
         for &(place, serial) in &request.batches {
             let partition = self.windows[place].queue.partition.clone();
-            let id = metadata.topic(&partition.topic).map(|topic| topic.id).filter(|id| !id.is_zero());
-            let topic = response.responses.iter().find(|topic| {
-                if request.version > NAMES_UNTIL { Some(topic.topic_id) == id } else { *topic.name == *partition.topic }
-            });
-            let mut partitions = topic.iter().flat_map(|topic| &topic.partition_responses);
-            match partitions.find(|it| it.index == partition.partition) {
+            let id = metadata.topic(&partition.topic).map_or(Uuid::ZERO, |topic| topic.id);
+            let (id, name) = if by_id { (id, "") } else { (Uuid::ZERO, &*partition.topic) };
+            match results.get(&(id, name, partition.partition)).copied() {
                 Some(it) => {
                     self.follow_leader(&partition, it, &response.node_endpoints);
                     self.judge(place, serial, batch_answer(it));

@@ -34,7 +34,7 @@ pub(super) struct SentBatch {
     pub(super) state: BatchState,
     /// The epoch of the leader that got the last attempt.
     pub(super) leader_epoch: LeaderEpoch,
-    /// Was its sequence number given anew after a change of the epoch?
+    /// True if it has got a new sequence number since it was last sent.
     pub(super) renumbered: bool,
     /// What the last attempt failed with.
     pub(super) last_error: Option<SendError>,

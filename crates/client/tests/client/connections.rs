@@ -106,3 +106,16 @@ async fn a_broker_that_comes_back_elsewhere_is_found_over_the_bootstrap_addresse
     gone.stop().await;
     assert_eq!(port().await, i32::from(survivor.address().port()));
 }
+
+#[tokio::test]
+async fn closed_ports_are_reported_before_the_timeout_of_the_call() {
+    let closed = "127.0.0.1:1,PLAINTEXT://127.0.0.1:2";
+    let mut config = AdminConfig::new(closed).api_timeout(Duration::from_hours(1));
+    let patient = Admin::new(config.clone()).expect("a valid configuration");
+    tokio::select! {
+        listed = patient.list_topics() => panic!("the call ended: {listed:?}"),
+        cause = patient.bootstrap_failure() => assert_eq!(reason(&cause.expect("a cause").into()), &ConnectFailure::Refused),
+    }
+    config.client.bootstrap_connect_timeout = Duration::from_millis(1);
+    assert_eq!(reason(&failure(config).await), &ConnectFailure::Refused);
+}

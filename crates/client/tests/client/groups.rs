@@ -379,3 +379,34 @@ async fn the_leader_notices_that_a_topic_of_another_member_grows() {
     assert!(subject.admin().create_partitions(grow, Execution::Apply).await.values().all(Result::is_ok));
     settle("the new partitions", &mut [&mut leader, &mut follower], |assigned| sizes(assigned) == [1, 3]).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_does_not_wait_behind_a_delayed_fetch() {
+    let subject = Subject::start().await;
+    let topic = subject.topic(1).await;
+    write(&subject.servers, &topic, 0, ["a".to_owned()]).await;
+    let mut config = config(&subject, &unique("group")).auto_commit(false).fetch_max_wait(PATIENCE * 4);
+    config.client.request_timeout = PATIENCE * 5;
+    let mut consumer = member(config, &[&topic]);
+    poll_records(&mut consumer, 1).await;
+    assert!(consumer.poll(POLL).await.expect("polled").is_empty(), "the next fetch is delayed by the broker");
+    let committed = tokio::time::timeout(PATIENCE / 2, consumer.commit_sync()).await;
+    assert_eq!(committed, Ok(Ok(())));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn offsets_that_exceed_one_batch_are_committed_and_deleted() {
+    let subject = Subject::start().await;
+    // Each offset record contains the group id, so 60 of them exceed 1 MiB.
+    let (topic, group, admin) = (subject.topic(60).await, unique(&"g".repeat(20_000)), subject.admin());
+    let keys: Vec<TopicPartition> = (0..60).map(|number| TopicPartition::new(topic.as_str(), number)).collect();
+    let offsets = |offset| keys.iter().map(move |key| (key.clone(), CommittedOffset::new(offset)));
+    let altered = admin.alter_group_offsets(&group, offsets(1)).await.expect("committed");
+    assert_eq!(altered.values().flatten().count(), 60);
+    let mut consumer = Consumer::new(config(&subject, &group)).expect("a valid configuration");
+    consumer.commit_offsets(offsets(2)).await.expect("committed");
+    let listed = admin.list_group_offsets(&group, None).await.expect("listed");
+    assert_eq!(listed.values().flatten().flatten().filter(|it| it.offset == 2).count(), 60);
+    let deleted = admin.delete_group_offsets(&group, keys.clone()).await.expect("deleted");
+    assert_eq!(deleted.values().flatten().count(), 60);
+}

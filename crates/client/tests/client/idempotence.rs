@@ -97,3 +97,19 @@ async fn a_duplicate_counts_as_written() {
     assert_eq!(outcomes[0], Ok(-1), "the broker does not tell where");
     assert_eq!(broker.values(), numbers(0..5));
 }
+
+#[tokio::test]
+async fn a_renumbered_batch_that_is_out_of_order_again_gets_another_epoch() {
+    let out_of_order = Fate::Refused(ErrorCode::OutOfOrderSequenceNumber);
+    let broker = ScriptedBroker::start(&[Fate::Written, out_of_order, out_of_order]).await;
+    let outcomes = send(&broker, 2, LONG).await;
+    assert!(outcomes.iter().all(Result::is_ok), "{outcomes:?}");
+    assert_eq!((broker.values(), broker.epochs()), (numbers(0..2), vec![0, 2]));
+}
+
+#[tokio::test]
+async fn a_negative_timestamp_is_rejected() {
+    let broker = ScriptedBroker::start(&[]).await;
+    let record = ProducerRecord { timestamp_ms: Some(-5), ..ProducerRecord::to("t") };
+    assert_eq!(producer(&broker, LONG).send(record).await.err(), Some(SendError::InvalidTimestamp(-5)));
+}

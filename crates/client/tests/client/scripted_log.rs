@@ -19,6 +19,8 @@ pub(crate) struct Log {
     refused: usize,
     /// The last fetch has found nothing.
     is_read: bool,
+    /// The leader epoch in the last ListOffsets request.
+    pub(crate) listed_in: Option<i32>,
 }
 
 /// One record, which is there for those who ask twice.
@@ -32,7 +34,7 @@ impl Log {
     /// What the leader of this epoch has written.
     pub(crate) fn new(epoch: i32, values: &[&str]) -> Log {
         let records = values.iter().map(|value| (epoch, (*value).to_owned())).collect();
-        Log { records, epoch, refused: 0, is_read: false }
+        Log { records, epoch, refused: 0, is_read: false, listed_in: None }
     }
 
     /// A new leader has the first so many records, and writes these behind them.
@@ -87,9 +89,10 @@ impl Log {
         Ok(batches.flatten().collect())
     }
 
-    pub(crate) fn list_offsets(&self, request: &ListOffsetsRequest) -> ListOffsetsResponse {
+    pub(crate) fn list_offsets(&mut self, request: &ListOffsetsRequest) -> ListOffsetsResponse {
         let is_end = request.topics[0].partitions[0].timestamp == LATEST;
         let offset = if is_end { self.records.len() as i64 } else { 0 };
+        self.listed_in = Some(request.topics[0].partitions[0].current_leader_epoch);
         let partition = list_offsets_response::Partition { offset, ..Default::default() };
         let topic =
             list_offsets_response::Topic { name: "t".into(), partitions: vec![partition], ..Default::default() };

@@ -149,7 +149,9 @@ fn what_does_not_fit_is_named_and_secrets_are_not() {
         let all = [&[("bootstrap.servers", "a:1")], set].concat();
         AdminConfig::from_properties(all).expect_err("it does not fit").to_string()
     };
-    assert!(refused(&[("security.protocol", "SSL")]).contains("ssl.truststore.location"));
+    assert!(
+        refused(&[("security.protocol", "SSL"), ("ssl.ca.location", "/absent")]).contains("ssl.truststore.location")
+    );
     assert!(refused(&[("security.protocol", "SASL_PLAINTEXT")]).contains("GSSAPI"));
     let plain = [("security.protocol", "SASL_PLAINTEXT"), ("sasl.mechanism", "PLAIN")];
     assert!(refused(&plain).contains("sasl.jaas.config"));

@@ -57,3 +57,10 @@ async fn who_wants_no_rule_is_told_and_decides() {
     consumer.seek(&partition(), 1).expect("it is assigned");
     assert_eq!(read(&mut consumer, 3).await, ["1 B", "2 C", "3 D"]);
 }
+
+#[tokio::test]
+async fn list_offsets_carries_the_leader_epoch() {
+    let (broker, consumer) = reader(OffsetReset::Latest).await;
+    assert_eq!(consumer.end_offsets([partition()]).await.expect("listed")[&partition()], 3);
+    assert_eq!(broker.with_log(|log| log.listed_in), Some(3));
+}

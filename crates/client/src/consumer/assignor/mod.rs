@@ -38,7 +38,10 @@ impl Member {
     }
 
     fn wants(&self, topic: &str) -> bool {
-        self.subscription.topics.iter().any(|wanted| wanted == topic)
+        // This client sends its topics sorted; others may not.
+        let topics = &self.subscription.topics;
+        topics.binary_search_by(|wanted| wanted.as_str().cmp(topic)).is_ok()
+            || topics.iter().any(|wanted| wanted == topic)
     }
 }
 

@@ -45,6 +45,8 @@ impl Sender {
                 let front = window.batches.front_mut()?;
                 front.state = BatchState::Sent;
                 front.leader_epoch = window.leader_epoch;
+                // An error for this attempt is about the new sequence number.
+                front.renumbered = false;
                 front.attempts += 1;
                 Some((front.serial, front.bytes.len()))
             }

@@ -1,0 +1,129 @@
+//! The key names and values of librdkafka and kcat, translated to those of the Java client.
+
+/// librdkafka's name of a key, and Java's.
+pub(super) const RENAMED: &[(&str, &str)] = &[
+    ("compression.codec", "compression.type"),
+    ("fetch.message.max.bytes", "max.partition.fetch.bytes"),
+    ("fetch.wait.max.ms", "fetch.max.wait.ms"),
+    ("max.in.flight", "max.in.flight.requests.per.connection"),
+    ("message.max.bytes", "max.request.size"),
+    ("message.send.max.retries", "retries"),
+    ("message.timeout.ms", "delivery.timeout.ms"),
+    ("metadata.broker.list", "bootstrap.servers"),
+    ("queue.buffering.max.kbytes", "buffer.memory"),
+    ("queue.buffering.max.ms", "linger.ms"),
+    ("request.required.acks", "acks"),
+    ("sasl.mechanisms", "sasl.mechanism"),
+    ("sasl.oauthbearer.client.id", "sasl.oauthbearer.client.credentials.client.id"),
+    ("sasl.oauthbearer.client.secret", "sasl.oauthbearer.client.credentials.client.secret"),
+    ("socket.receive.buffer.bytes", "receive.buffer.bytes"),
+    ("socket.send.buffer.bytes", "send.buffer.bytes"),
+    ("socket.timeout.ms", "request.timeout.ms"),
+    ("ssl.ca.location", "ssl.truststore.location"),
+    ("ssl.ca.pem", "ssl.truststore.certificates"),
+    ("ssl.certificate.pem", "ssl.keystore.certificate.chain"),
+    ("ssl.key.pem", "ssl.keystore.key"),
+    ("topic.metadata.refresh.interval.ms", "metadata.max.age.ms"),
+];
+
+/// Keys of librdkafka that have no counterpart here.
+pub(super) const WITHOUT_EFFECT: &[&str] = &[
+    "api.version.fallback.ms",
+    "api.version.request",
+    "batch.num.messages",
+    "broker.address.family",
+    "broker.version.fallback",
+    "compression.level",
+    "debug",
+    "enable.auto.offset.store",
+    "enable.partition.eof",
+    "enable.ssl.certificate.verification",
+    "log.connection.close",
+    "partitioner",
+    "queue.buffering.max.messages",
+    "queued.max.messages.kbytes",
+    "queued.min.messages",
+    "socket.keepalive.enable",
+    "socket.nagle.disable",
+    "statistics.interval.ms",
+];
+
+/// Replaces librdkafka's keys and values by those of the Java client. If both names of a key are present, Java's
+/// counts. The `from_properties` functions call this; use it to merge settings from several sources first.
+pub fn with_java_names<K: AsRef<str>, V: AsRef<str>>(pairs: impl IntoIterator<Item = (K, V)>) -> Vec<(String, String)> {
+    let pairs: Vec<(K, V)> = pairs.into_iter().collect();
+    translate(&pairs.iter().map(|(key, value)| (key.as_ref(), value.as_ref())).collect::<Vec<_>>())
+}
+
+fn translate(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
+    let is_given = |key: &str| pairs.iter().any(|(given, _)| *given == key);
+    let mut translated = Vec::new();
+    for &(key, value) in pairs {
+        let Some(&(name, java)) = RENAMED.iter().find(|(name, _)| *name == key) else {
+            translated.push((key.to_owned(), java_value(key, value)));
+            continue;
+        };
+        if is_given(java) {
+            continue;
+        }
+        translated.push((java.to_owned(), java_value(name, value)));
+        match name {
+            "ssl.ca.location" | "ssl.ca.pem" => translated.push(("ssl.truststore.type".to_owned(), "PEM".to_owned())),
+            "ssl.key.pem" => translated.push(("ssl.keystore.type".to_owned(), "PEM".to_owned())),
+            _ => {}
+        }
+    }
+    translated
+}
+
+fn java_value(key: &str, value: &str) -> String {
+    match (key, value.trim()) {
+        ("auto.offset.reset", "smallest" | "beginning") => "earliest".to_owned(),
+        ("auto.offset.reset", "largest" | "end") => "latest".to_owned(),
+        ("auto.offset.reset", "error") => "none".to_owned(),
+        ("socket.receive.buffer.bytes" | "socket.send.buffer.bytes", "0") => "-1".to_owned(),
+        // In librdkafka, 0 means no limit.
+        ("message.timeout.ms", "0") => i32::MAX.to_string(),
+        ("queue.buffering.max.kbytes", text) => {
+            text.parse::<u64>().map_or_else(|_| value.to_owned(), |size| size.saturating_mul(1024).to_string())
+        }
+        _ => value.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Acks, AdminConfig, ConsumerConfig, OffsetReset, ProducerConfig, is_known_key};
+    use super::*;
+
+    #[test]
+    fn every_renamed_key_has_a_target() {
+        assert!(RENAMED.iter().all(|(_, java)| is_known_key(java) && RENAMED.iter().all(|(name, _)| name != java)));
+    }
+
+    #[test]
+    fn a_kcat_file_configures_the_clients() {
+        let login = [
+            ("metadata.broker.list", "SASL_PLAINTEXT://a:1"),
+            ("security.protocol", "sasl_plaintext"),
+            ("sasl.mechanisms", "PLAIN"),
+            ("sasl.username", "alice"),
+            ("sasl.password", "secret"),
+        ];
+        let (admin, warnings) = AdminConfig::from_properties(login).expect("valid");
+        assert_eq!((admin.client.sasl_mechanism.as_str(), warnings), ("PLAIN", Vec::new()));
+        assert!(!format!("{admin:?}").contains("\"secret\""));
+        let more = [("request.required.acks", "1"), ("queue.buffering.max.kbytes", "2048")];
+        let (producer, _) = ProducerConfig::from_properties(login.into_iter().chain(more)).expect("valid");
+        assert_eq!((producer.acks, producer.buffer_memory), (Acks::Leader, 2 << 20));
+        let more = [("auto.offset.reset", "smallest")];
+        let (consumer, _) = ConsumerConfig::from_properties(login.into_iter().chain(more)).expect("valid");
+        assert_eq!(consumer.offset_reset, OffsetReset::Earliest);
+    }
+
+    #[test]
+    fn the_java_name_wins() {
+        let pairs = with_java_names([("linger.ms", "1"), ("queue.buffering.max.ms", "2")]);
+        assert_eq!(pairs, [("linger.ms".to_owned(), "1".to_owned())]);
+    }
+}
