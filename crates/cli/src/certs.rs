@@ -90,12 +90,12 @@ impl Dev {
             report.line(format!("wrote {}", path.display()));
         }
         let paths: Vec<String> = files.iter().map(|(name, _)| directory.join(name).display().to_string()).collect();
-        report.line("\nServer properties, for SSL or SASL_SSL listeners:");
-        report.line(format!("  ssl.keystore.type=PEM\n  ssl.keystore.location={}", paths[1]));
-        report.line(format!("  ssl.truststore.type=PEM\n  ssl.truststore.location={}", paths[0]));
-        report.line("\nClient properties; the key store is needed only if the server requests client certificates:");
-        report.line(format!("  ssl.truststore.type=PEM\n  ssl.truststore.location={}", paths[0]));
-        report.line(format!("  ssl.keystore.type=PEM\n  ssl.keystore.location={}", paths[2]));
+        report.lines("\nServer properties, for SSL or SASL_SSL listeners:");
+        report.lines(format!("  ssl.keystore.type=PEM\n  ssl.keystore.location={}", paths[1]));
+        report.lines(format!("  ssl.truststore.type=PEM\n  ssl.truststore.location={}", paths[0]));
+        report.lines("\nClient properties; the key store is needed only if the server requests client certificates:");
+        report.lines(format!("  ssl.truststore.type=PEM\n  ssl.truststore.location={}", paths[0]));
+        report.lines(format!("  ssl.keystore.type=PEM\n  ssl.keystore.location={}", paths[2]));
         report.set("authority", paths[0].as_str());
         report.set("server", paths[1].as_str());
         let clients = self.client.iter().zip(&paths[2..]).map(|(name, path)| json!({ "name": name, "file": path }));
@@ -109,9 +109,8 @@ impl Dev {
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, name);
         let date = |days: i64| {
-            let text = time::format(Clock::system().now_ms().saturating_add(days * MS_PER_DAY));
-            let part = |range: std::ops::Range<usize>| text.get(range).and_then(|part| part.parse().ok()).unwrap_or(1);
-            rcgen::date_time_ymd(part(0..4), part(5..7) as u8, part(8..10) as u8)
+            let day = time::in_utc(Clock::system().now_ms().saturating_add(days * MS_PER_DAY));
+            rcgen::date_time_ymd(day.year().into(), day.month().unsigned_abs(), day.day().unsigned_abs())
         };
         (params.not_before, params.not_after) = (date(-1), date(self.days.into()));
         Ok(params)

@@ -9,6 +9,9 @@ use runtime::Disk;
 use crate::exit::Failure;
 use crate::login_file;
 
+/// The largest file that a config provider reads. It may hold a bundle of certificates.
+const MAX_PROVIDED_BYTES: usize = 16 * 1024 * 1024;
+
 /// The settings of a file, or of a node without one, with `KEY=VALUE` pairs on top.
 pub(crate) fn load(file: Option<&Path>, set: &[String]) -> Result<(Settings, Vec<Warning>), Failure> {
     let (mut pairs, mut warnings) = match file {
@@ -32,9 +35,7 @@ type Pairs = Vec<(String, String)>;
 
 /// The keys of a `server.properties` file, and warnings about its lines.
 pub(crate) fn read(path: &Path) -> Result<(Pairs, Vec<Warning>), Failure> {
-    let bytes = Disk::os().read(path).map_err(|error| {
-        Failure::new(format!("cannot read {}: {error}; check the path and its permissions", path.display()))
-    })?;
+    let bytes = crate::connect::read(path)?;
     Ok(Properties::parse(&path.display().to_string(), &bytes)?.configuration())
 }
 
@@ -79,7 +80,9 @@ pub(crate) fn ask(what: Elsewhere<'_>) -> Result<Vec<u8>, String> {
             let value = std::env::var_os(name).map(OsString::into_encoded_bytes);
             value.ok_or_else(|| format!("the environment variable {name} is not set"))
         }
-        Elsewhere::File(path) => Disk::os().read(path).map_err(|error| unreadable(path, &error)),
+        Elsewhere::File(path) => {
+            Disk::os().read_bounded(path, MAX_PROVIDED_BYTES).map_err(|error| unreadable(path, &error))
+        }
         Elsewhere::Target(path) => {
             let target = path.canonicalize().map_err(|error| unreadable(path, &error))?;
             Ok(target.into_os_string().into_encoded_bytes())

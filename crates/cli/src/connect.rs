@@ -7,26 +7,27 @@ use std::time::Duration;
 
 use clap::Args;
 use config::{Properties, is_about_providers};
-use runtime::Disk;
 use tokio::runtime::Builder;
+use vltava_client::config::with_java_names;
 use vltava_client::{Admin, AdminConfig, ConfigError};
 
 use crate::config_file::look_up;
 use crate::exit::Failure;
-use crate::login_file;
 use crate::output::{Report, terminal};
+use crate::settings::{Pairs, Settings};
+use crate::{input, login_file, parse, profile};
 
-/// Where a node without configuration listens.
-const DEFAULT_SERVER: &str = "localhost:9092";
+/// A command that keeps waiting for an unreachable cluster reports the cause after this time.
+const REPORT_AFTER: Duration = Duration::from_millis(500);
 /// A person waits; Kafka's default of a minute is for programs.
-const DEFAULT_TIMEOUT_MS: u64 = 15_000;
+pub(crate) const DEFAULT_TIMEOUT_MS: u64 = 15_000;
 
 /// Connection and output options.
-#[derive(Clone, Debug, Args)]
+#[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Cluster and output")]
 pub(crate) struct Connect {
     /// Bootstrap brokers, separated by commas [default: localhost:9092].
-    #[arg(long, global = true, value_name = "HOST:PORT")]
+    #[arg(short = 'b', long, visible_alias = "brokers", global = true, value_name = "HOST:PORT")]
     pub(crate) bootstrap_server: Option<String>,
     /// Bootstrap controllers to connect to instead of brokers, separated by commas.
     #[arg(long, global = true, value_name = "HOST:PORT", conflicts_with = "bootstrap_server")]
@@ -34,12 +35,21 @@ pub(crate) struct Connect {
     /// A file with Kafka client properties.
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) command_config: Option<PathBuf>,
+    /// A client setting, by its Java or librdkafka name; may be repeated.
+    #[arg(short = 'X', value_name = "KEY=VALUE", global = true, value_parser = parse::setting)]
+    pub(crate) setting: Vec<(String, String)>,
+    /// Use this saved profile; see `vltava profile`.
+    #[arg(long, global = true, value_name = "NAME", value_parser = profile::store::name)]
+    pub(crate) profile: Option<String>,
     /// Timeout for requests to the cluster, in milliseconds [default: 15000].
     #[arg(long, global = true, value_name = "MS")]
     pub(crate) timeout_ms: Option<u64>,
     /// Print the result as one JSON document.
     #[arg(long, global = true)]
     pub(crate) json: bool,
+    /// Kafka's tools use neither profiles nor `VLTAVA_*` variables.
+    #[arg(skip)]
+    pub(crate) is_kafka_tool: bool,
 }
 
 impl Connect {
@@ -51,12 +61,16 @@ impl Connect {
 
     /// An admin of the cluster. Must be called within a runtime.
     pub(crate) fn admin(&self) -> Result<Admin, Failure> {
-        let mut pairs = self.pairs()?;
-        default(&mut pairs, "default.api.timeout.ms", &DEFAULT_TIMEOUT_MS.to_string());
-        let (config, warnings) = AdminConfig::from_properties(pairs).map_err(|error| self.explain(&error))?;
-        warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
+        let mut settings = self.settings(&[])?;
+        default(&mut settings.pairs, "default.api.timeout.ms", &DEFAULT_TIMEOUT_MS.to_string());
+        let (config, warnings) =
+            AdminConfig::from_properties(settings.pairs.clone()).map_err(|error| self.explain(&error))?;
+        settings.warn(&warnings);
         let admin = Admin::new(config)?;
-        Ok(match self.timeout_ms {
+        if settings.is_patient {
+            warn_while_unreachable(&admin);
+        }
+        Ok(match settings.timeout_ms {
             Some(timeout_ms) => admin.within(Duration::from_millis(timeout_ms)),
             None => admin,
         })
@@ -74,35 +88,41 @@ impl Connect {
         Failure::usage(words)
     }
 
-    /// The client's settings: the file's, and on top of them what the flags say.
-    pub(crate) fn pairs(&self) -> Result<Vec<(String, String)>, Failure> {
-        let mut pairs = match &self.command_config {
-            Some(file) => client_properties(file)?,
-            None => Vec::new(),
-        };
-        match (&self.bootstrap_server, &self.bootstrap_controller) {
-            (_, Some(controllers)) => {
-                pairs.retain(|(key, _)| key != "bootstrap.servers");
-                set(&mut pairs, "bootstrap.controllers", controllers);
-            }
-            (Some(servers), None) => {
-                pairs.retain(|(key, _)| key != "bootstrap.controllers");
-                set(&mut pairs, "bootstrap.servers", servers);
-            }
-            (None, None) if pairs.iter().any(|(key, _)| key == "bootstrap.controllers") => {}
-            (None, None) => default(&mut pairs, "bootstrap.servers", DEFAULT_SERVER),
-        }
-        default(&mut pairs, "client.id", "vltava");
-        Ok(pairs)
+    /// The client's settings from all sources, with `more` on top.
+    pub(crate) fn settings(&self, more: &[(String, String)]) -> Result<Settings, Failure> {
+        let mut settings = Settings::of(self, more)?;
+        login_file::add_to_client(&mut settings.pairs)?;
+        Ok(settings)
     }
+
+    /// The keys and values of [`Connect::settings`].
+    pub(crate) fn pairs(&self) -> Result<Pairs, Failure> {
+        Ok(self.settings(&[])?.pairs)
+    }
+}
+
+/// Prints the cause once if no bootstrap address accepts connections. Must be called within a runtime.
+pub(crate) fn warn_while_unreachable(admin: &Admin) {
+    let failure = admin.bootstrap_failure();
+    tokio::spawn(async move {
+        tokio::time::sleep(REPORT_AFTER).await;
+        if let Some(cause) = failure.await {
+            terminal::warn(&format!("{cause} (still trying)"));
+        }
+    });
 }
 
 /// The settings of a client in a properties file, with what stands elsewhere.
 pub(crate) fn client_properties(file: &Path) -> Result<Vec<(String, String)>, Failure> {
-    let mut pairs = properties(file)?;
+    let mut pairs = with_java_names(resolved(properties(file)?)?);
+    login_file::add_to_client(&mut pairs)?;
+    Ok(pairs)
+}
+
+/// Replaces the variables of config providers, and removes the providers' own keys.
+pub(crate) fn resolved(mut pairs: Pairs) -> Result<Pairs, Failure> {
     look_up(&mut pairs)?.iter().for_each(|warning| terminal::warn(&warning.to_string()));
     pairs.retain(|(key, _)| !is_about_providers(key));
-    login_file::add_to_client(&mut pairs)?;
     Ok(pairs)
 }
 
@@ -114,11 +134,9 @@ pub(crate) fn properties(file: &Path) -> Result<Vec<(String, String)>, Failure> 
     Ok(pairs)
 }
 
-/// The bytes of a file that was named on the command line.
+/// The bytes of a properties file, or of another small file that was named on the command line.
 pub(crate) fn read(file: &Path) -> Result<Vec<u8>, Failure> {
-    Disk::os().read(file).map_err(|error| {
-        Failure::new(format!("cannot read {}: {error}; check the path and its permissions", file.display()))
-    })
+    input::bytes(file, config::MAX_FILE_BYTES)
 }
 
 /// Sets a key, whatever it was before.

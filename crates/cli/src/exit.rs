@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::process::ExitCode;
 
 use serde_json::json;
-use vltava_client::AdminError;
+use vltava_client::{AdminError, CommitError, ConsumerError, SendError};
 
 use crate::output::{explain, terminal};
 
@@ -17,6 +17,8 @@ const WRONG_USE: u8 = 2;
 pub(crate) struct Failure {
     messages: Vec<String>,
     code: u8,
+    /// The messages may quote names from the cluster, so a line feed in them must not start a line.
+    is_one_line: bool,
 }
 
 impl Failure {
@@ -25,7 +27,11 @@ impl Failure {
     }
 
     pub(crate) fn all(messages: impl IntoIterator<Item = impl Display>) -> Failure {
-        Failure { messages: messages.into_iter().map(|message| message.to_string()).collect(), code: 1 }
+        Failure {
+            messages: messages.into_iter().map(|message| message.to_string()).collect(),
+            code: 1,
+            is_one_line: false,
+        }
     }
 
     /// The program was called in a way that cannot work.
@@ -35,20 +41,20 @@ impl Failure {
 
     /// The same, with what it is about in front.
     pub(crate) fn about(self, what: impl Display) -> Failure {
-        let messages = self.messages.into_iter().map(|message| format!("{what}: {message}"));
-        Failure { messages: messages.collect(), code: self.code }
+        let messages = self.messages.iter().map(|message| format!("{what}: {message}"));
+        Failure { messages: messages.collect(), ..self }
     }
 
     pub(crate) fn report(self) -> ExitCode {
         for message in self.messages {
-            terminal::error(&message);
+            terminal::error(&if self.is_one_line { terminal::visible(&message) } else { message });
         }
         ExitCode::from(self.code)
     }
 
     /// The same for a program that waits for a document: `{"error": "…"}`.
     pub(crate) fn report_as_json(self) -> ExitCode {
-        terminal::tell(&format!("{}\n", json!({ "error": self.to_string() })));
+        terminal::tell(&terminal::json(format!("{}\n", json!({ "error": self.to_string() }))));
         self.report()
     }
 }
@@ -62,9 +68,13 @@ impl Display for Failure {
 impl<E: std::error::Error + 'static> From<E> for Failure {
     fn from(error: E) -> Failure {
         // What a cluster refuses is said in the same words, whether it refuses all or a part.
-        match (&error as &dyn std::error::Error).downcast_ref::<AdminError>() {
-            Some(refused) => Failure::new(explain(refused)),
-            None => Failure::new(error),
-        }
+        let error: &(dyn std::error::Error + 'static) = &error;
+        let failure =
+            error.downcast_ref().map_or_else(|| Failure::new(error), |refused| Failure::new(explain(refused)));
+        let is_one_line = error.is::<AdminError>()
+            || error.is::<ConsumerError>()
+            || error.is::<CommitError>()
+            || error.is::<SendError>();
+        Failure { is_one_line, ..failure }
     }
 }

@@ -8,7 +8,7 @@ use vltava_client::{Admin, LogDir};
 
 use crate::connect::Connect;
 use crate::exit::Failure;
-use crate::output::{Report, Table, dash};
+use crate::output::{Report, Table, dash, size};
 
 /// Inspect the brokers' log directories.
 #[derive(Debug, Args)]
@@ -36,6 +36,9 @@ struct Describe {
     /// Show the replicas of this topic; may be repeated.
     #[arg(long, value_name = "TOPIC")]
     topic: Vec<String>,
+    /// Print sizes as numbers of bytes.
+    #[arg(long)]
+    bytes: bool,
 }
 
 impl LogDirs {
@@ -54,7 +57,8 @@ pub(crate) async fn brokers(admin: &Admin, named: &[i32]) -> Result<Vec<i32>, Fa
 }
 
 impl Describe {
-    async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+    async fn run(mut self, admin: &Admin) -> Result<Report, Failure> {
+        self.topic.sort();
         let mut report = Report::new();
         let mut directories = Table::new(&["BROKER", "DIRECTORY", "REPLICAS", "BYTES", "FREE", "TOTAL"]);
         let mut replicas = Table::new(&["BROKER", "TOPIC", "PARTITION", "BYTES", "BEHIND", "DIRECTORY"]);
@@ -75,9 +79,9 @@ impl Describe {
                             broker.to_string(),
                             path.clone(),
                             directory.replicas.len().to_string(),
-                            bytes.to_string(),
-                            dash(directory.usable_bytes),
-                            dash(directory.total_bytes),
+                            self.size(bytes.unsigned_abs()),
+                            dash(directory.usable_bytes.map(|bytes| self.size(bytes))),
+                            dash(directory.total_bytes.map(|bytes| self.size(bytes))),
                         ]);
                         self.replicas(broker, &path, &directory, &mut replicas);
                         rows.push(self.document(broker, &path, &directory));
@@ -96,7 +100,11 @@ impl Describe {
     }
 
     fn shows(&self, topic: &str) -> bool {
-        self.topic.is_empty() || self.topic.iter().any(|name| name == topic)
+        self.topic.is_empty() || self.topic.binary_search_by(|name| name.as_str().cmp(topic)).is_ok()
+    }
+
+    fn size(&self, bytes: u64) -> String {
+        if self.bytes { bytes.to_string() } else { size::format(bytes) }
     }
 
     fn replicas(&self, broker: i32, path: &str, directory: &LogDir, table: &mut Table) {
@@ -105,7 +113,7 @@ impl Describe {
                 broker.to_string(),
                 key.topic.to_string(),
                 key.partition.to_string(),
-                replica.size.to_string(),
+                self.size(replica.size.unsigned_abs()),
                 replica.offset_lag.to_string(),
                 if replica.is_future { format!("{path} (future replica)") } else { path.to_owned() },
             ]);

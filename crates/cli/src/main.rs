@@ -17,6 +17,7 @@ mod exit;
 mod features;
 mod format;
 mod groups;
+mod input;
 mod kafka;
 mod log;
 mod logdirs;
@@ -25,9 +26,11 @@ mod output;
 mod parse;
 mod partitions;
 mod password;
+mod profile;
 mod quorum;
 mod quotas;
 mod serve;
+mod settings;
 mod stdio;
 mod tokens;
 mod topics;
@@ -78,6 +81,7 @@ enum Command {
     Users(users::Users),
     Quotas(quotas::Quotas),
     Tokens(tokens::Tokens),
+    Profile(profile::Profile),
     Certs(certs::Certs),
     Log(log::Log),
     Bench(bench::Bench),
@@ -119,6 +123,7 @@ fn main() -> ExitCode {
         Command::Users(command) => command.run(),
         Command::Quotas(command) => command.run(),
         Command::Tokens(command) => command.run(),
+        Command::Profile(command) => command.run(),
         Command::Certs(command) => command.run(),
         Command::Log(command) => command.run(),
         Command::Bench(command) => command.run(),

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use types::TopicPartition;
 use vltava_client::OffsetSpec;
 
-use crate::output::time;
+use crate::output::{size, time};
 
 /// `KEY=VALUE`; the value may be empty and may contain `=`.
 pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
@@ -15,6 +15,23 @@ pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
         Some((key, value)) if !key.trim().is_empty() => Ok((key.trim().to_owned(), value.trim().to_owned())),
         _ => Err("expected KEY=VALUE".to_owned()),
     }
+}
+
+/// `KEY=VALUE` of a configuration key. A size may have a unit, as in `retention.bytes=10GiB`.
+pub(crate) fn setting(text: &str) -> Result<(String, String), String> {
+    pair(text).map(with_bytes)
+}
+
+/// Replaces a size with a unit by its number of bytes. Other values are left for the key's own check.
+pub(crate) fn with_bytes((key, value): (String, String)) -> (String, String) {
+    let bytes = size::parse(&value).filter(|_| size::is_size_key(&key));
+    (key, bytes.map_or(value, |bytes| bytes.to_string()))
+}
+
+/// A number of bytes, with or without a unit.
+pub(crate) fn bytes(text: &str) -> Result<usize, String> {
+    let bytes = size::parse(text).and_then(|bytes| usize::try_from(bytes).ok());
+    bytes.ok_or_else(|| "expected a size such as 100, 64KiB or 1MB".to_owned())
 }
 
 /// `KEY=VALUE`, where spaces of the value count: separators are given so.

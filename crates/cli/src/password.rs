@@ -1,12 +1,12 @@
 //! Passwords come from a file or from the environment: other users of a machine see the arguments of its programs.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use vltava_client::config::Secret;
 
-use crate::connect::read;
 use crate::exit::Failure;
+use crate::input;
 
 /// The source of a password.
 #[derive(Debug, Args)]
@@ -24,9 +24,7 @@ impl Password {
     #[expect(clippy::disallowed_methods, reason = "the command line may read the environment")]
     pub(crate) fn read(&self) -> Result<Secret, Failure> {
         let text = match (&self.password_file, &self.password_env) {
-            (Some(file), _) if file.as_os_str() == "-" => std::io::read_to_string(std::io::stdin())?,
-            (Some(file), _) => String::from_utf8(read(file)?)
-                .map_err(|_| Failure::new(format!("the password in {} is not valid UTF-8", file.display())))?,
+            (Some(file), _) => in_file(file)?,
             (None, Some(variable)) => std::env::var(variable).map_err(|_| {
                 Failure::new(format!("the environment variable {variable} is not set or is not valid UTF-8"))
             })?,
@@ -36,5 +34,15 @@ impl Password {
             Some(password) if !password.is_empty() => Ok(Secret::from(password)),
             _ => Err(Failure::new("the password is empty".to_owned())),
         }
+    }
+}
+
+/// The first line of a file; `-` is standard input.
+pub(crate) fn in_file(file: &Path) -> Result<String, Failure> {
+    match config::text::first_line(&input::secret_bytes(file)?) {
+        Ok(password) if password.is_empty() => {
+            Err(Failure::new(format!("the password is empty: it must be on the first line of {}", file.display())))
+        }
+        outcome => outcome.map_err(|error| Failure::new(error).about(file.display())),
     }
 }

@@ -9,7 +9,7 @@ use vltava_client::{Admin, Execution, QuotaEntity, QuotaEntityKind, QuotaFilter,
 
 use crate::connect::Connect;
 use crate::exit::Failure;
-use crate::output::{Report, Table, terminal};
+use crate::output::{Report, Table, size, terminal};
 use crate::parse;
 
 /// Manage quotas for users, client ids and IP addresses.
@@ -46,7 +46,7 @@ controller_mutation_rate (partitions created and deleted per second),
 connection_creation_rate (connections per second, for IP addresses).
 
 Examples:
-  vltava quotas alter --user alice --set producer_byte_rate=1048576
+  vltava quotas alter --user alice --set producer_byte_rate=1MiB
   vltava quotas alter --user-default --client-id batch --set request_percentage=50 --delete producer_byte_rate
   vltava quotas alter --ip 10.0.0.7 --set connection_creation_rate=5")]
 struct Alter {
@@ -113,7 +113,7 @@ fn warn_of_unknown(key: &str) {
 }
 
 fn limit(text: &str) -> Result<(String, f64), String> {
-    let (key, value) = parse::pair(text)?;
+    let (key, value) = parse::setting(text)?;
     let number = value.parse().map_err(|_| format!("'{value}' is not a number"))?;
     Ok((key, number))
 }
@@ -148,7 +148,9 @@ impl Describe {
         let (mut report, mut documents) = (Report::new(), Vec::new());
         let mut table = Table::new(&["WHOM", "KEY", "LIMIT"]);
         for (entity, quotas) in admin.describe_client_quotas(&filter).await? {
-            quotas.iter().for_each(|(key, value)| table.row([entity.to_string(), key.clone(), value.to_string()]));
+            quotas.iter().for_each(|(key, value)| {
+                table.row([entity.to_string(), key.clone(), size::annotated(key, &value.to_string())])
+            });
             documents.push(json!({ "entity": document(&entity), "quotas": quotas }));
         }
         report.table(&table, "no quotas");

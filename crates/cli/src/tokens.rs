@@ -10,8 +10,9 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use vltava_client::{Admin, DelegationToken, NewDelegationToken};
 
-use crate::connect::{Connect, read};
+use crate::connect::Connect;
 use crate::exit::Failure;
+use crate::input;
 use crate::output::{Report, Table, time};
 
 /// Manage delegation tokens, which let a client act as a user without the user's password.
@@ -93,12 +94,10 @@ struct Secret {
 
 impl Secret {
     fn read(&self) -> Result<Vec<u8>, Failure> {
-        let text = if self.secret_file.as_os_str() == "-" {
-            std::io::read_to_string(std::io::stdin())?.into_bytes()
-        } else {
-            read(&self.secret_file)?
-        };
-        STANDARD.decode(text.trim_ascii()).map_err(|_| {
+        let bytes = input::secret_bytes(&self.secret_file)?;
+        let text =
+            config::text::decode(&bytes).map_err(|error| Failure::new(error).about(self.secret_file.display()))?;
+        STANDARD.decode(text.split_whitespace().collect::<String>()).map_err(|_| {
             Failure::new(format!("{} does not contain a token secret: expected Base64", self.secret_file.display()))
         })
     }
@@ -135,7 +134,7 @@ impl Create {
         let new = NewDelegationToken { owner: self.owner, renewers: self.renewer, max_lifetime };
         let token = admin.create_delegation_token(new).await?;
         let mut report = Report::new();
-        report.line(format!("token of {}, valid until {}\n", token.owner, time::format(token.expires_ms)));
+        report.lines(format!("token of {}, valid until {}\n", token.owner, time::format(token.expires_ms)));
         report.line("sasl.mechanism=SCRAM-SHA-256");
         report.line(format!(
             "sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username=\"{}\" password=\"{}\" tokenauth=\"true\";",

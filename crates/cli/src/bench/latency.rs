@@ -35,7 +35,7 @@ pub(crate) struct Latency {
     #[arg(long, default_value = "10", value_parser = positive)]
     seconds: f64,
     /// Record size in bytes, at least 8.
-    #[arg(long, value_name = "BYTES", default_value_t = 1024)]
+    #[arg(long, value_name = "BYTES", default_value_t = 1024, value_parser = crate::parse::bytes)]
     size: usize,
 }
 

@@ -29,9 +29,8 @@ use types::Uuid;
 use vltava_client::{Admin, Execution, NewTopic};
 
 use self::times::Times;
-use crate::connect::{Connect, block_on_workers, set};
+use crate::connect::{Connect, block_on_workers};
 use crate::exit::Failure;
-use crate::login_file;
 use crate::output::{Report, terminal};
 use crate::parse;
 use crate::stdio::stop::Stop;
@@ -83,17 +82,14 @@ struct Subject {
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(i32).range(1..))]
     partitions: i32,
     /// A client property, such as acks=all or compression.type=lz4; may be repeated.
-    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::pair)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::setting)]
     client: Vec<(String, String)>,
 }
 
 impl Subject {
     /// The settings of a client: those of the connection, and on top what was given for this measurement.
     fn pairs(&self, connect: &Connect) -> Result<Vec<(String, String)>, Failure> {
-        let mut pairs = connect.pairs()?;
-        self.client.iter().for_each(|(key, value)| set(&mut pairs, key, value));
-        login_file::add_to_client(&mut pairs)?;
-        Ok(pairs)
+        Ok(connect.settings(&self.client)?.pairs)
     }
 
     /// Works on the topic. One that was made for it is removed in the end, also when the work is interrupted.

@@ -46,7 +46,7 @@ pub(super) struct Load {
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) records: u64,
     /// Record size in bytes.
-    #[arg(long, value_name = "BYTES", default_value_t = 100)]
+    #[arg(long, value_name = "BYTES", default_value_t = 100, value_parser = crate::parse::bytes)]
     pub(super) size: usize,
 }
 

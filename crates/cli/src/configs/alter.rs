@@ -32,7 +32,7 @@ pub(crate) struct Alter {
 #[group(required = true, multiple = true)]
 struct Changes {
     /// Set a key. This flag and the following ones may be repeated.
-    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::pair)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::setting)]
     set: Vec<(String, String)>,
     /// Reset a key to its default.
     #[arg(long, value_name = "KEY")]

@@ -7,7 +7,7 @@ use vltava_client::{Admin, ConfigEntry, ConfigSource, DescribeConfigs};
 use super::alter::warn_of_unknown;
 use super::{Owner, kind_name, title};
 use crate::exit::Failure;
-use crate::output::{Report, Table};
+use crate::output::{Report, Table, size};
 
 /// Show configuration values and their sources.
 #[derive(Debug, Args)]
@@ -70,7 +70,7 @@ impl Describe {
                 (Some(value), _) => value,
                 (None, _) => "(none)",
             };
-            table.row([entry.name.as_str(), value, origin(entry.source)]);
+            table.row([entry.name.as_str(), &size::annotated(&entry.name, value), origin(entry.source)]);
         }
         let empty = match self.key.is_empty() {
             true => "no overrides are set; --all shows all effective values",
@@ -80,7 +80,7 @@ impl Describe {
         if self.documentation {
             for entry in entries {
                 if let Some(text) = &entry.documentation {
-                    report.line(format!("\n{}\n  {text}", entry.name));
+                    report.lines(format!("\n{}\n  {text}", entry.name));
                 }
             }
         }

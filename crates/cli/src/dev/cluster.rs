@@ -96,7 +96,7 @@ fn report(layout: &Layout, nodes: &Nodes<'_>) -> Report {
     let bootstrap = layout.ids().map(|id| layout.address(id)).collect::<Vec<_>>().join(",");
     let mut report = Report::new();
     report.line(format!("Vltava {}, cluster {}", env!("CARGO_PKG_VERSION"), layout.cluster_id()));
-    report.line(format!("bootstrap.servers={bootstrap}\n"));
+    report.lines(format!("bootstrap.servers={bootstrap}\n"));
     // Not fitted to the terminal: a truncated path cannot be copied.
     report.data(table.text(None));
     report.line("Stop with Ctrl-C.");

@@ -5,6 +5,7 @@ pub(crate) mod delete;
 pub(crate) mod delete_offsets;
 pub(crate) mod describe;
 pub(crate) mod list;
+pub(crate) mod offsets_file;
 pub(crate) mod reset_offsets;
 
 use std::process::ExitCode;

@@ -6,13 +6,13 @@ use std::path::PathBuf;
 use clap::Args;
 use runtime::Clock;
 use serde_json::{Value, json};
-use types::TopicPartition;
+use types::{ErrorCode, TopicPartition};
 use vltava_client::{Admin, CommittedOffset, OffsetTarget, PlannedOffset};
 
+use super::offsets_file::OffsetsFile;
 use super::{csv, named_or_all, partitions_of};
-use crate::connect::read;
 use crate::exit::Failure;
-use crate::output::{Report, Table, dash};
+use crate::output::{Report, Table, dash, terminal};
 use crate::parse;
 
 /// Reset a group's offsets, to reprocess or skip records.
@@ -107,9 +107,6 @@ impl Target {
     }
 }
 
-/// Group, partition and offset of a line of `--from-file`.
-type Line = (Option<String>, TopicPartition, i64);
-
 /// An offset that is to be set, or was.
 struct Row {
     group: String,
@@ -120,17 +117,25 @@ struct Row {
 impl ResetOffsets {
     pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         let (mut report, mut rows) = (Report::new(), Vec::new());
-        let lines = self.lines_of_file()?;
+        let file = self.target.from_file.as_deref().map(OffsetsFile::read).transpose()?;
+        let file = file.as_ref();
         match &self.group {
-            Some(group) => rows = self.reset(admin, group, &lines, &mut report).await?,
-            None if lines.iter().any(|(group, ..)| group.is_none()) => {
+            Some(group) => {
+                file.map_or(Ok(()), |file| file.check_use(std::slice::from_ref(group)))?;
+                let is_new = is_unknown(admin, group).await;
+                rows = self.reset(admin, group, file, &mut report).await?;
+                self.tell_of_new_group(&mut report, group, is_new && !rows.is_empty());
+            }
+            None if file.is_some_and(OffsetsFile::has_rows_without_group) => {
                 return Err(Failure::usage(
                     "with --all-groups, each line must include the group: GROUP,TOPIC,PARTITION,OFFSET",
                 ));
             }
             None => {
-                for group in named_or_all(admin, &[], &mut report).await? {
-                    match self.reset(admin, &group, &lines, &mut report).await {
+                let groups = named_or_all(admin, &[], &mut report).await?;
+                file.map_or(Ok(()), |file| file.check_use(&groups))?;
+                for group in groups {
+                    match self.reset(admin, &group, file, &mut report).await {
                         Ok(reset) => rows.extend(reset),
                         Err(failure) => report.refuse("group", group, failure),
                     }
@@ -145,10 +150,10 @@ impl ResetOffsets {
         &self,
         admin: &Admin,
         group: &str,
-        lines: &[Line],
+        file: Option<&OffsetsFile>,
         report: &mut Report,
     ) -> Result<Vec<Row>, Failure> {
-        let targets = self.targets(admin, group, lines, report).await?;
+        let targets = self.targets(admin, group, file, report).await?;
         let planned = admin.plan_group_offsets(group, targets).await?;
         let offsets = planned.iter().filter_map(|(key, it)| Some((key.clone(), it.as_ref().ok()?.offset)));
         let offsets: BTreeMap<TopicPartition, i64> = offsets.collect();
@@ -166,10 +171,22 @@ impl ResetOffsets {
         Ok(rows)
     }
 
+    /// A mistyped name creates a group, so the user is told.
+    fn tell_of_new_group(&self, report: &mut Report, group: &str, is_new: bool) {
+        report.set("new_group", is_new);
+        let group = terminal::visible(group);
+        match (is_new, self.execute) {
+            (true, true) => terminal::warn(&format!("the group {group} did not exist; a new group was created")),
+            (true, false) => terminal::warn(&format!("the group {group} does not exist; --execute would create it")),
+            (false, _) => {}
+        }
+    }
+
     fn tell(&self, report: &mut Report, rows: &[Row]) {
         if self.export {
             let group = |row: &Row| self.all_groups.then(|| row.group.clone());
-            rows.iter().for_each(|row| report.data(csv::line(group(row).as_deref(), &row.key, row.planned.offset)));
+            let line = |row: &Row| csv::line(group(row).as_deref(), &row.key, row.planned.offset);
+            rows.iter().for_each(|row| report.data(terminal::name(&line(row))));
         } else {
             report.table(&self.table(rows), "no offsets to reset");
             if !self.execute && !self.dry_run {
@@ -205,24 +222,18 @@ impl ResetOffsets {
         table
     }
 
-    fn lines_of_file(&self) -> Result<Vec<Line>, Failure> {
-        let Some(file) = &self.target.from_file else { return Ok(Vec::new()) };
-        csv::offsets(&read(file)?).map_err(|why| Failure::new(format!("{}: {why}", file.display())))
-    }
-
     async fn targets(
         &self,
         admin: &Admin,
         group: &str,
-        lines: &[Line],
+        file: Option<&OffsetsFile>,
         report: &mut Report,
     ) -> Result<BTreeMap<TopicPartition, OffsetTarget>, Failure> {
         let Some(target) = self.target.shared(Clock::system().now_ms()) else {
             if !self.scope.topics.is_empty() {
                 return Err(Failure::usage("--from-file already selects the partitions: remove --topic"));
             }
-            let rows = lines.iter().filter(|(of, ..)| of.as_ref().is_none_or(|of| of == group));
-            return Ok(rows.map(|(_, key, offset)| (key.clone(), OffsetTarget::Offset(*offset))).collect());
+            return Ok(file.map(|file| file.targets(group)).unwrap_or_default());
         };
         let partitions = if self.scope.all_topics {
             admin.list_group_offsets(group, None).await?.into_keys().collect()
@@ -233,6 +244,14 @@ impl ResetOffsets {
         };
         Ok(partitions.into_iter().map(|key| (key, target)).collect())
     }
+}
+
+/// True if the coordinator does not know the group. Older brokers describe such a group as dead.
+async fn is_unknown(admin: &Admin, group: &str) -> bool {
+    admin.describe_groups([group]).await.into_values().any(|outcome| match outcome {
+        Ok(described) => described.state == "Dead",
+        Err(error) => error.code() == Some(ErrorCode::GroupIdNotFound),
+    })
 }
 
 /// Offsets to commit.

@@ -69,7 +69,14 @@ pub(crate) fn connect(
     command_config: Option<PathBuf>,
 ) -> Connect {
     let timeout_ms = Some(KAFKA_TIMEOUT_MS);
-    Connect { bootstrap_server, bootstrap_controller, command_config, timeout_ms, json: false }
+    Connect {
+        bootstrap_server,
+        bootstrap_controller,
+        command_config,
+        timeout_ms,
+        is_kafka_tool: true,
+        ..Connect::default()
+    }
 }
 
 /// A tool as a command, with Kafka's ways.

@@ -11,7 +11,7 @@ use vltava_client::{Consumer, ConsumerConfig};
 use super::arguments::connect;
 use super::formatter::Formatter;
 use super::printed::Printed;
-use crate::connect::{default, properties, set};
+use crate::connect::{default, properties, set, warn_while_unreachable};
 use crate::exit::Failure;
 use crate::login_file;
 use crate::output::terminal;
@@ -84,11 +84,12 @@ pub(crate) struct ConsoleConsumer {
 
 impl ConsoleConsumer {
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
-        let formatter = self.formatter()?;
+        let formatter = self.formatter()?.for_standard_output();
         let config = self.config()?;
         // What a group reads is committed unless that was turned off; then it is only what was printed.
         let commits = config.auto_commit && self.partition.is_none();
         let mut consumer = Consumer::new(ConsumerConfig { auto_commit: false, ..config })?;
+        warn_while_unreachable(consumer.admin());
         self.begin(&mut consumer)?;
         let ends = Ends {
             count: self.max_messages,

@@ -4,18 +4,20 @@ use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use clap::{ArgAction, Parser};
+use config::text::Content;
+use vltava_client::ProducerConfig;
 
 use super::arguments::connect;
 use super::printed::Printed;
 use crate::connect::{default, properties, set};
 use crate::exit::Failure;
 use crate::output::terminal;
-use crate::parse;
 use crate::stdio::line_format::LineFormat;
-use crate::stdio::lines::{self, Source};
+use crate::stdio::lines::{self, Source, Unread};
 use crate::stdio::produce::CODECS;
 use crate::stdio::sending::Sending;
 use crate::stdio::stop::Stop;
+use crate::{login_file, parse};
 
 /// Write the lines of standard input to a topic.
 #[derive(Debug, Parser)]
@@ -97,12 +99,15 @@ impl ConsoleProducer {
         }
         let format = self.format()?;
         let where_to = connect(Some(self.bootstrap_server.clone()), None, self.command_config.clone());
-        let mut sending =
-            Sending::new(self.pairs(where_to.pairs()?), self.topic.clone(), |error| where_to.explain(error))?;
+        let mut pairs = self.pairs(where_to.pairs()?);
+        login_file::add_to_client(&mut pairs)?;
+        let (config, warnings) = ProducerConfig::from_properties(pairs).map_err(|error| where_to.explain(&error))?;
+        warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
+        let max_request_size = config.max_request_size;
+        let mut sending = Sending::new(config, self.topic.clone(), true)?;
         let prompt = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
-        let mut lines = lines::read(Source::Input { prompt })?;
+        let mut lines = lines::read(Source::Input { prompt }, Content::Bytes, max_request_size)?;
         let mut stop = Stop::new()?;
-        let mut number = 0;
         let failed = loop {
             let line = tokio::select! {
                 biased;
@@ -110,10 +115,10 @@ impl ConsoleProducer {
                 line = lines.recv() => line,
             };
             let Some(line) = line else { break None };
-            number += 1;
-            let sent = match line.and_then(|line| format.record(&line, number)) {
-                Ok(record) => sending.send(&record, &mut stop).await,
-                Err(words) => break Some(Failure::new(words)),
+            let sent = match line.map(|line| format.record(&line.bytes, line.number)) {
+                Ok(Ok(record)) => sending.send(&record, &mut stop).await,
+                Err(Unread::TooLong(words)) => Err(Failure::new(words)),
+                Ok(Err(words)) | Err(Unread::Failed(words)) => break Some(Failure::new(words)),
             };
             // Without --sync a record that cannot be sent does not keep the others from it, as in Kafka's tool.
             let settled = match (sent, self.sync) {

@@ -17,6 +17,7 @@ use super::java;
 use super::printed::Printed;
 use crate::exit::Failure;
 use crate::groups::reset_offsets::Target;
+use crate::output::terminal;
 use crate::parse;
 
 /// List, describe and delete consumer groups; reset and delete their offsets.
@@ -180,7 +181,8 @@ impl ConsumerGroups {
             kinds: kinds(self.r#type.as_deref().unwrap_or_default())?,
             protocol_types: Vec::new(),
         };
-        let groups = listed(admin, &filter).await?;
+        let mut groups = listed(admin, &filter).await?;
+        groups.iter_mut().for_each(|group| group.group_id = terminal::name(&group.group_id));
         if self.state.is_none() && self.r#type.is_none() {
             groups.iter().for_each(|group| printed.line(&group.group_id));
             return Ok(());
@@ -201,7 +203,7 @@ impl ConsumerGroups {
         let outcomes = admin.delete_groups(names).await;
         let quoted = |groups: Vec<&String>| {
             let groups = java::texts(groups);
-            groups.iter().map(|group| format!("'{group}'")).collect::<Vec<_>>().join(", ")
+            groups.iter().map(|group| format!("'{}'", terminal::name(group))).collect::<Vec<_>>().join(", ")
         };
         let deleted: Vec<&String> = outcomes.iter().filter(|(_, it)| it.is_ok()).map(|(group, _)| group).collect();
         if deleted.len() == outcomes.len() {
@@ -211,6 +213,7 @@ impl ConsumerGroups {
         complain(printed, "Deletion of some consumer groups failed:");
         for (group, outcome) in &outcomes {
             if let Err(error) = outcome {
+                let group = terminal::name(group);
                 printed.line(format!("* Group '{group}' could not be deleted due to: {}", exception(error)));
             }
         }
@@ -234,7 +237,7 @@ impl From<AdminError> for Trouble {
 }
 
 fn complain(printed: &mut Printed, words: &str) {
-    printed.line(format!("\nError: {words}"));
+    printed.line(format!("\nError: {}", terminal::name(words)));
 }
 
 /// Groups of consumers, in the order in which Kafka's tool has them.

@@ -24,16 +24,15 @@ impl DateFormat {
 
     /// A time in this format.
     pub(crate) fn text(&self, timestamp_ms: i64) -> String {
-        // YYYY-MM-DDTHH:MM:SS.sssZ
-        let iso = time::format(timestamp_ms);
+        let time = time::in_utc(timestamp_ms);
         let part = |letter: char| match letter {
-            'y' => &iso[0..4],
-            'M' => &iso[5..7],
-            'd' => &iso[8..10],
-            'H' => &iso[11..13],
-            'm' => &iso[14..16],
-            's' => &iso[17..19],
-            _ => &iso[20..23],
+            'y' => time.year(),
+            'M' => time.month().into(),
+            'd' => time.day().into(),
+            'H' => time.hour().into(),
+            'm' => time.minute().into(),
+            's' => time.second().into(),
+            _ => time.millisecond(),
         };
         let mut text = String::new();
         let mut rest = self.0.chars().peekable();
@@ -48,14 +47,8 @@ impl DateFormat {
                 while rest.next_if_eq(&letter).is_some() {
                     count += 1;
                 }
-                let digits = part(letter);
-                match (letter, count) {
-                    ('y', 2) => text.push_str(&digits[2..]),
-                    _ => {
-                        let number = digits.trim_start_matches('0');
-                        text.push_str(&format!("{:0>count$}", if number.is_empty() { "0" } else { number }));
-                    }
-                }
+                let number = if (letter, count) == ('y', 2) { part(letter) % 100 } else { part(letter) };
+                text.push_str(&format!("{number:0count$}"));
             }
         }
         text

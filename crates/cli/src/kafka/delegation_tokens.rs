@@ -124,7 +124,7 @@ fn period(ms: i64) -> Option<Duration> {
 
 /// `yyyy-MM-dd'T'HH:mm`.
 fn date(timestamp_ms: i64) -> String {
-    time::format(timestamp_ms).chars().take("yyyy-MM-ddTHH:mm".len()).collect()
+    time::in_utc(timestamp_ms).strftime("%Y-%m-%dT%H:%M").to_string()
 }
 
 fn table(tokens: &[DelegationToken], printed: &mut Printed) {

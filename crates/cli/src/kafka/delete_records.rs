@@ -8,8 +8,8 @@ use super::arguments::Bootstrap;
 use super::exceptions::exception;
 use super::java;
 use super::printed::Printed;
-use crate::connect::read;
 use crate::exit::Failure;
+use crate::input;
 use crate::topics::delete_records::from_json;
 
 /// Delete the records of partitions before an offset.
@@ -24,7 +24,7 @@ pub(crate) struct DeleteRecords {
 
 impl DeleteRecords {
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
-        let before = from_json(&read(&self.offset_json_file)?).map_err(Failure::new)?;
+        let before = input::parsed(&self.offset_json_file, from_json)?;
         let admin = self.bootstrap.connect().admin()?;
         let keys = java::partitions(before.iter().map(|(key, _)| key.clone()).collect());
         let mut printed = Printed::new();

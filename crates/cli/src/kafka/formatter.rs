@@ -35,6 +35,8 @@ const OF_COORDINATORS: &[(&str, CoordinatorLog, &[i16])] = &[
 /// The columns of the default formatter.
 #[derive(Clone, Debug)]
 pub(crate) struct Columns {
+    /// True if control characters in records are escaped.
+    escapes: bool,
     timestamp: bool,
     partition: bool,
     offset: bool,
@@ -90,6 +92,14 @@ impl Formatter {
         })
     }
 
+    /// Escapes the control characters of records if standard output is a terminal.
+    pub(crate) fn for_standard_output(mut self) -> Formatter {
+        if let Formatter::Default(columns) | Formatter::Logging(columns) = &mut self {
+            columns.escapes = terminal::is_displayed();
+        }
+        self
+    }
+
     /// Prints a record.
     pub(crate) fn print(&self, record: &ConsumerRecord, output: &mut Vec<u8>) -> Result<(), String> {
         match self {
@@ -101,13 +111,13 @@ impl Formatter {
                 let told =
                     told.map_err(|error| format!("Could not read record at offset {} due to: {error}", record.offset))?;
                 // No line's end, as with Kafka's.
-                output.extend(told.unwrap_or_default().into_bytes());
+                output.extend(terminal::json(told.unwrap_or_default()).into_bytes());
                 Ok(())
             }
             Formatter::Default(columns) => columns.print(record, output),
             Formatter::Logging(columns) => {
                 let text = |bytes: &Option<bytes::Bytes>| match bytes {
-                    Some(bytes) => String::from_utf8_lossy(bytes).into_owned(),
+                    Some(bytes) => terminal::visible(&String::from_utf8_lossy(bytes)),
                     None => "null".to_owned(),
                 };
                 terminal::warn(&format!(
@@ -133,6 +143,7 @@ fn timestamp_type(record: &ConsumerRecord) -> &'static str {
 impl Columns {
     fn new(properties: &[(String, String)]) -> Result<Columns, String> {
         let mut columns = Columns {
+            escapes: false,
             timestamp: false,
             partition: false,
             offset: false,
@@ -214,7 +225,7 @@ impl Columns {
             if place > 0 {
                 output.extend_from_slice(self.headers_separator.as_bytes());
             }
-            output.extend_from_slice(&header.key);
+            self.text(Deserializer::Bytes, Some(&header.key[..]), output)?;
             output.push(b':');
             self.text(self.headers_deserializer, header.value.as_deref(), output)?;
         }
@@ -224,6 +235,11 @@ impl Columns {
     fn text(&self, deserializer: Deserializer, bytes: Option<&[u8]>, output: &mut Vec<u8>) -> Result<(), String> {
         match bytes {
             None => output.extend_from_slice(self.null_literal.as_bytes()),
+            Some(bytes) if self.escapes => {
+                let mut text = Vec::new();
+                deserializer.text(bytes, &mut text)?;
+                terminal::append_escaped(output, &text);
+            }
             Some(bytes) => deserializer.text(bytes, output)?,
         }
         Ok(())

@@ -42,7 +42,7 @@ struct Rule {
 
 #[derive(Debug, PartialEq)]
 enum Numbers {
-    /// These; none means all.
+    /// These, sorted; none means all.
     Listed(Vec<i32>),
     /// From the first to before the second.
     Between(i32, i32),
@@ -51,7 +51,7 @@ enum Numbers {
 impl Rule {
     fn fits(&self, topic: &str, partition: i32) -> bool {
         let fits = match &self.partitions {
-            Numbers::Listed(listed) => listed.is_empty() || listed.contains(&partition),
+            Numbers::Listed(listed) => listed.is_empty() || listed.binary_search(&partition).is_ok(),
             Numbers::Between(first, end) => (*first..*end).contains(&partition),
         };
         fits && self.topics.is_match(topic)
@@ -78,7 +78,7 @@ impl GetOffsets {
             return Err(Failure::new("Could not match any topic-partitions with the specified filters"));
         }
         // Kafka sorts by the partition's name as text.
-        partitions.sort_by_key(ToString::to_string);
+        partitions.sort_by_cached_key(ToString::to_string);
         let asked = partitions.iter().map(|key| (key.clone(), spec));
         let mut offsets = admin.list_offsets(asked, IsolationLevel::ReadUncommitted).await;
         let mut printed = Printed::new();
@@ -103,12 +103,13 @@ impl GetOffsets {
         let numbers = self.partitions.as_deref().filter(|text| !text.is_empty());
         let numbers: Result<Vec<i32>, _> =
             numbers.into_iter().flat_map(|text| text.split(',')).map(str::parse).collect();
-        let numbers = numbers.map_err(|_| {
+        let mut numbers = numbers.map_err(|_| {
             let given = self.partitions.as_deref().unwrap_or_default();
             Failure::new(format!(
                 "--partitions expects a comma separated list of numeric partition ids, but received: {given}"
             ))
         })?;
+        numbers.sort_unstable();
         let topics = include_list(self.topic.as_deref().unwrap_or(".*"))?;
         Ok(vec![Rule { topics, partitions: Numbers::Listed(numbers) }])
     }

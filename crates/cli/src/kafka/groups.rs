@@ -7,6 +7,7 @@ use super::arguments::Bootstrap;
 use super::java;
 use super::printed::Printed;
 use crate::exit::Failure;
+use crate::output::terminal;
 
 /// List groups of all types.
 #[derive(Debug, Parser)]
@@ -56,7 +57,7 @@ impl Groups {
         printed.line(format!("{:<width$} {:<width$} {:<width$}", "GROUP", "TYPE", "PROTOCOL"));
         for group in &groups {
             let cells = [group.group_id.as_str(), group.kind.name(), group.protocol_type.as_str()];
-            printed.line(cells.map(|cell| format!("{cell:<width$} ")).concat());
+            printed.line(cells.map(|cell| format!("{:<width$} ", terminal::name(cell))).concat());
         }
         Ok(printed)
     }

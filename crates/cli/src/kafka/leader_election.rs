@@ -10,8 +10,8 @@ use super::arguments::Bootstrap;
 use super::exceptions::exception;
 use super::java;
 use super::printed::Printed;
-use crate::connect::read;
 use crate::exit::Failure;
+use crate::input;
 use crate::partitions::elect::partitions_of_json;
 
 /// Elect partition leaders.
@@ -48,7 +48,7 @@ enum Election {
 impl LeaderElection {
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
         let partitions: Option<Vec<TopicPartition>> = match (&self.path_to_json_file, &self.topic, self.partition) {
-            (Some(file), ..) => Some(partitions_of_json(&read(file)?).map_err(Failure::new)?),
+            (Some(file), ..) => Some(input::parsed(file, partitions_of_json)?),
             (None, Some(topic), Some(partition)) => Some(vec![TopicPartition::new(topic.as_str(), partition)]),
             _ if self.all_topic_partitions => None,
             _ => {

@@ -36,7 +36,7 @@ impl Printed {
         self.out.push_str(&format!("{line}\n"));
         if self.streams && self.out.len() >= GATHERED_BYTES {
             // What cannot be written now cannot be written at the end either, and is told there.
-            let _ = terminal::print(&self.out);
+            let _ = terminal::print(&terminal::data(&self.out));
             self.out.clear();
         }
     }
@@ -58,13 +58,15 @@ impl Printed {
 
     /// `ToolsUtils.prettyPrintTable`: each column padded to its widest cell, and a tab after it.
     pub(crate) fn table(&mut self, header: &[&str], rows: &[Vec<String>]) {
+        let rows: Vec<Vec<String>> =
+            rows.iter().map(|row| row.iter().map(|cell| terminal::name(cell)).collect()).collect();
         let widest = |column: usize| {
             let cells = rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count());
             cells.max().unwrap_or(0).max(header[column].chars().count())
         };
         let widths: Vec<usize> = (0..header.len()).map(widest).collect();
         let header: Vec<String> = header.iter().map(|name| (*name).to_owned()).collect();
-        for row in std::iter::once(&header).chain(rows) {
+        for row in std::iter::once(&header).chain(&rows) {
             let cells = row.iter().zip(&widths).map(|(cell, &width)| format!("{cell:<width$}\t"));
             self.line(cells.collect::<String>());
         }
@@ -72,8 +74,8 @@ impl Printed {
 
     /// Prints it.
     pub(crate) fn print(self) -> Result<ExitCode, Failure> {
-        eprint_all(&self.err);
-        terminal::print(&self.out)?;
+        eprint_all(&terminal::inert(&self.err));
+        terminal::print(&terminal::data(&self.out))?;
         Ok(if self.failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
     }
 }
@@ -87,7 +89,7 @@ fn eprint_all(text: &str) {
 /// The words of an error for Kafka's tools: the server's own where it gave some. They do not advise: that is said of our verbs.
 pub(crate) fn message(error: &AdminError) -> String {
     match error {
-        AdminError::Refused { message: Some(message), .. } if !message.is_empty() => message.clone(),
+        AdminError::Refused { message: Some(message), .. } if !message.is_empty() => terminal::name(message),
         AdminError::Refused { code, .. } => meaning(*code).map_or_else(|| code.to_string(), str::to_owned),
         error => explain(error),
     }

@@ -13,9 +13,9 @@ use super::arguments::connect;
 use super::printed::Printed;
 use crate::connect::{client_properties, default, set};
 use crate::exit::Failure;
-use crate::login_file;
 use crate::output::terminal;
 use crate::parse;
+use crate::{input, login_file};
 
 /// Measure producer performance, at full speed or at a given rate.
 #[derive(Debug, Parser)]
@@ -173,9 +173,9 @@ impl ProducerPerfTest {
     fn payloads(&self) -> Result<Payloads, Failure> {
         if let Some(file) = &self.payload_file {
             terminal::print(&format!("Reading payloads from: {}\n", std::path::absolute(file)?.display()))?;
-            let content = Disk::os().read(file).unwrap_or_default();
+            let content = if Disk::os().exists(file) { input::bytes(file, MAX_PAYLOAD_BYTES)? } else { Vec::new() };
             let text =
-                String::from_utf8(content).map_err(|_| Failure::new("--payload-file: the file is not valid UTF-8"))?;
+                config::text::decode_exactly(&content).map_err(|error| Failure::new(error).about(file.display()))?;
             let all: Vec<Vec<u8>> = text
                 .trim_end_matches(&self.payload_delimiter)
                 .split(&self.payload_delimiter)
@@ -193,6 +193,9 @@ impl ProducerPerfTest {
         })
     }
 }
+
+/// The largest `--payload-file`, which is held in memory.
+const MAX_PAYLOAD_BYTES: usize = 512 * 1024 * 1024;
 
 /// What records hold.
 enum Payloads {

@@ -16,8 +16,8 @@ use vltava_client::{Admin, Node, TopicPartitionReplica, propose_reassignment};
 
 use super::arguments::EitherBootstrap;
 use super::printed::{Printed, message};
-use crate::connect::read;
 use crate::exit::Failure;
+use crate::input;
 use crate::output::list;
 use crate::parse;
 use crate::partitions::reassign::{Plan, PlanFile, plan_of_json};
@@ -112,7 +112,7 @@ impl ReassignPartitions {
 
     fn plan(&self) -> Result<(Plan, Directories), Failure> {
         let file = named(&self.reassignment_json_file, "reassignment-json-file")?;
-        let PlanFile { replicas, directories } = plan_of_json(&read(file)?).map_err(Failure::new)?;
+        let PlanFile { replicas, directories } = input::parsed(file, plan_of_json)?;
         if let Some((key, twice)) =
             replicas.iter().find(|(_, nodes)| nodes.iter().collect::<BTreeSet<_>>().len() != nodes.len())
         {
@@ -128,7 +128,7 @@ impl ReassignPartitions {
     }
 
     async fn generate(&self, admin: &Admin, printed: &mut Printed) -> Result<(), Failure> {
-        let topics = topics(&read(named(&self.topics_to_move_json_file, "topics-to-move-json-file")?)?)?;
+        let topics = input::parsed(named(&self.topics_to_move_json_file, "topics-to-move-json-file")?, topics)?;
         let ids = parse::nodes(named(&self.broker_list, "broker-list")?)
             .ok_or_else(|| Failure::new("--broker-list expects broker ids, separated by commas"))?;
         if ids.iter().collect::<BTreeSet<_>>().len() != ids.len() {
@@ -155,17 +155,16 @@ fn named<'a, T: ?Sized, U: AsRef<T>>(value: &'a Option<U>, flag: &str) -> Result
 }
 
 /// The topics of a file, each once.
-fn topics(bytes: &[u8]) -> Result<BTreeSet<String>, Failure> {
-    let document: Value =
-        serde_json::from_slice(bytes).map_err(|error| Failure::new(format!("the file is not valid JSON: {error}")))?;
+fn topics(bytes: &[u8]) -> Result<BTreeSet<String>, String> {
+    let document = input::json(bytes)?;
     let entries = document.get("topics").and_then(Value::as_array);
-    let entries = entries.ok_or_else(|| Failure::new("the list `topics` is missing"))?;
+    let entries = entries.ok_or("the list `topics` is missing")?;
     let mut topics = BTreeSet::new();
     for entry in entries {
         let name = entry.get("topic").and_then(Value::as_str);
-        let name = name.ok_or_else(|| Failure::new(format!("{entry}: expected a topic")))?;
+        let name = name.ok_or_else(|| format!("{}: expected a topic", input::excerpt(entry)))?;
         if !topics.insert(name.to_owned()) {
-            return Err(Failure::new(format!("List of topics to reassign contains duplicate entries: {name}")));
+            return Err(format!("List of topics to reassign contains duplicate entries: {name}"));
         }
     }
     Ok(topics)

@@ -148,7 +148,7 @@ impl Node {
     fn settings(&self) -> Option<Vec<(String, String)>> {
         let Some(file) = &self.file else { return Some(self.set.clone()) };
         let directory = Path::new("/proc").join(&self.pid).join("cwd");
-        let bytes = Disk::os().read(&if directory.exists() { directory.join(file) } else { file.clone() }).ok()?;
+        let bytes = crate::connect::read(&if directory.exists() { directory.join(file) } else { file.clone() }).ok()?;
         Some([Properties::parse("server.properties", &bytes).ok()?.effective().0, self.set.clone()].concat())
     }
 }

@@ -4,6 +4,7 @@
 
 mod advice;
 mod report;
+pub(crate) mod size;
 mod table;
 pub(crate) mod terminal;
 pub(crate) mod time;

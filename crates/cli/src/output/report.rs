@@ -39,11 +39,13 @@ impl Report {
 
     /// A line of the text. Names in it may be a client's choice: they command no terminal.
     pub(crate) fn line(&mut self, line: impl Display) {
-        let line = line.to_string();
-        for part in line.split('\n') {
-            self.text.push_str(&terminal::visible(part));
-            self.text.push('\n');
-        }
+        self.text.push_str(&terminal::visible(&line.to_string()));
+        self.text.push('\n');
+    }
+
+    /// Several lines that contain no name of a client's choice.
+    pub(crate) fn lines(&mut self, lines: impl Display) {
+        lines.to_string().split('\n').for_each(|line| self.line(line));
     }
 
     /// A line for another program, as it is.
@@ -79,11 +81,11 @@ impl Report {
                 .map(|it| json!({ "kind": it.kind, "name": it.name, "code": it.code, "message": it.message }));
             self.document.insert("errors".to_owned(), errors.collect());
             let document = serde_json::to_string_pretty(&Value::Object(self.document)).map_err(io::Error::other)?;
-            terminal::print(&format!("{document}\n"))?;
+            terminal::print(&terminal::json(format!("{document}\n")))?;
         } else {
             terminal::print(&self.text)?;
             for it in &self.failures {
-                terminal::error(&format!("{} {}: {}", it.kind, it.name, it.message));
+                terminal::error(&terminal::visible(&format!("{} {}: {}", it.kind, it.name, it.message)));
             }
         }
         Ok(if self.failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })

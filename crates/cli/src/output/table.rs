@@ -3,7 +3,9 @@
 //! Columns are as wide as their widest cell. Where the terminal is narrower, the widest columns give way and what is cut off
 //! ends in `…`; in a pipe or a file nothing is cut.
 
-use super::terminal;
+use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
+
+use super::{size, terminal};
 
 /// Between two columns.
 const GAP: usize = 2;
@@ -61,12 +63,14 @@ impl Table {
     /// Numbers stand under each other at their ends.
     fn is_numeric(&self, column: usize) -> bool {
         let mut numbers = self.cells(column).filter(|cell| *cell != "-").peekable();
-        numbers.peek().is_some() && numbers.all(|cell| cell.parse::<f64>().is_ok())
+        numbers.peek().is_some()
+            && numbers.all(|cell| cell.parse::<f64>().is_ok() || (cell.contains(' ') && size::parse(cell).is_some()))
     }
 }
 
+/// The number of terminal columns that the text takes.
 fn length(text: &str) -> usize {
-    text.chars().count()
+    text.width()
 }
 
 /// Takes from the widest columns until all fit, or nothing is left to take.
@@ -87,7 +91,7 @@ fn line(cells: &[String], widths: &[usize], numeric: &[bool]) -> String {
     for (column, cell) in cells.iter().enumerate() {
         let (width, numeric) = (widths[column], numeric[column]);
         let cell = cut(cell, width);
-        let padding = " ".repeat(width - length(&cell));
+        let padding = " ".repeat(width.saturating_sub(length(&cell)));
         if column > 0 {
             line.push_str("  ");
         }
@@ -104,7 +108,12 @@ fn cut(cell: &str, width: usize) -> String {
     if length(cell) <= width {
         return cell.to_owned();
     }
-    cell.chars().take(width.saturating_sub(1)).chain(['…']).collect()
+    let mut used = 0;
+    let fits = |character: &char| {
+        used += character.width().unwrap_or(0);
+        used < width
+    };
+    cell.chars().take_while(fits).chain(['…']).collect()
 }
 
 #[cfg(test)]
@@ -138,5 +147,14 @@ mod tests {
         assert_eq!(table().text(Some(20)), "NAME           COUNT\na-rather-l…        7\nshort        1234567\n");
         let narrow = table().text(Some(1));
         assert!(narrow.lines().all(|line| length(line) <= NARROWEST * 2 + GAP), "{narrow}");
+    }
+
+    #[test]
+    fn wide_and_combining_characters_are_measured_in_columns() {
+        let mut table = Table::new(&["NAME", "SIZE"]);
+        table.row(["注文処理班", "7 B"]);
+        table.row(["e\u{301}", "1.5 GiB"]);
+        assert_eq!(table.text(None), "NAME           SIZE\n注文処理班      7 B\ne\u{301}           1.5 GiB\n");
+        assert_eq!(table.text(Some(17)).lines().nth(1), Some("注文処…       7 B"));
     }
 }

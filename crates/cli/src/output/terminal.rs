@@ -1,14 +1,20 @@
 //! Writing to the terminal, to a file or into a pipe: colours only for people, and a reader that went away ends the program
 //! quietly.
 
+use std::borrow::Cow;
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
+use std::sync::LazyLock;
+
+use observe::escape::{self, escaped, is_invisible, is_unsafe};
 
 /// Bold, as the headers of tables are.
 const BOLD: &str = "\x1b[1m";
 const RED: &str = "\x1b[1;31m";
 const PLAIN: &str = "\x1b[0m";
+/// An error or warning may quote a value of any length. It is truncated to this number of bytes.
+const MAX_MESSAGE_BYTES: usize = 8 * 1024;
 
 /// Writes text to standard output. `head` of them got what they wanted and closed the pipe: that is no failure.
 pub(crate) fn print(text: &str) -> io::Result<()> {
@@ -49,20 +55,54 @@ pub(crate) fn note(message: &str) {
 
 fn say(word: &str, message: &str) {
     let word = if colours(&io::stderr()) { format!("{RED}{word}{PLAIN}") } else { word.to_owned() };
-    let lines: Vec<String> = message.split('\n').map(visible).collect();
-    note(&format!("{word} {}", lines.join("\n")));
+    let shown = &message[..message.floor_char_boundary(MAX_MESSAGE_BYTES)];
+    let more = if shown.len() < message.len() { "…" } else { "" };
+    note(&format!("{word} {}{more}", escaped(shown, |character| character != '\n' && is_invisible(character))));
 }
 
-/// Text from elsewhere as it may be printed: its control characters can be seen, and command nothing.
+/// Text from elsewhere as one line in which every character can be seen.
 pub(crate) fn visible(text: &str) -> String {
-    let mut visible = String::with_capacity(text.len());
-    for character in text.chars() {
-        match character.is_control() {
-            true => visible.extend(character.escape_default()),
-            false => visible.push(character),
-        }
+    escape::visible(text).into_owned()
+}
+
+/// True if standard output is a terminal. A pipe or a file gets data unchanged.
+pub(crate) fn is_displayed() -> bool {
+    static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| io::stdout().is_terminal());
+    *IS_TERMINAL
+}
+
+/// A name in the output of Kafka's tools: escaped on a terminal, and unchanged for a script.
+pub(crate) fn name(text: &str) -> String {
+    if is_displayed() { visible(text) } else { text.to_owned() }
+}
+
+/// Lines for standard output. On a terminal, control characters other than line feeds and tabs are escaped.
+pub(crate) fn data(text: &str) -> Cow<'_, str> {
+    if is_displayed() { inert(text) } else { text.into() }
+}
+
+/// Escapes control characters other than line feeds and tabs.
+pub(crate) fn inert(text: &str) -> Cow<'_, str> {
+    escaped(text, |character| !matches!(character, '\n' | '\t') && is_unsafe(character))
+}
+
+/// JSON for standard output. On a terminal, the control characters that JSON allows in strings are escaped as well.
+pub(crate) fn json(text: String) -> String {
+    let is_selected = |character: char| character > '~' && is_unsafe(character);
+    if !is_displayed() || !text.contains(is_selected) {
+        return text;
     }
-    visible
+    let written = |it: char| if is_selected(it) { format!("\\u{:04x}", u32::from(it)) } else { it.to_string() };
+    text.chars().map(written).collect()
+}
+
+/// Appends a key, value or header of a record for a terminal. Control characters other than tabs are escaped, and
+/// bytes that are not UTF-8 are written as `\xHH`.
+pub(crate) fn append_escaped(output: &mut Vec<u8>, bytes: &[u8]) {
+    for chunk in bytes.utf8_chunks() {
+        output.extend_from_slice(escaped(chunk.valid(), |it| it != '\t' && is_unsafe(it)).as_bytes());
+        output.extend(chunk.invalid().escape_ascii());
+    }
 }
 
 /// How far a long work has come: a line on standard error that is written over, only where somebody looks.

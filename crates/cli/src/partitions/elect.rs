@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use types::{ErrorCode, TopicPartition};
 use vltava_client::{Admin, ElectionType};
 
-use crate::connect::read;
 use crate::exit::Failure;
+use crate::input;
 use crate::output::{Report, Table};
 use crate::parse;
 
@@ -36,9 +36,7 @@ pub(crate) struct Elect {
 impl Elect {
     pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         let partitions = match (&self.file, self.all) {
-            (Some(file), _) => Some(
-                partitions_of_json(&read(file)?).map_err(|why| Failure::new(format!("{}: {why}", file.display())))?,
-            ),
+            (Some(file), _) => Some(input::parsed(file, partitions_of_json)?),
             (None, true) => None,
             (None, false) => Some(self.partitions),
         };
@@ -66,18 +64,17 @@ impl Elect {
 
 /// Partitions in the form that Kafka's tool reads; each once.
 pub(crate) fn partitions_of_json(bytes: &[u8]) -> Result<Vec<TopicPartition>, String> {
-    let document: Value =
-        serde_json::from_slice(bytes).map_err(|error| format!("the file is not valid JSON: {error}"))?;
+    let document = input::json(bytes)?;
     let entries = document.get("partitions").and_then(Value::as_array);
     let entries = entries.ok_or("Replica election data is missing \"partitions\" field")?;
-    let mut partitions = Vec::new();
+    let (mut partitions, mut seen) = (Vec::new(), std::collections::BTreeSet::new());
     for entry in entries {
         let read = || {
             let partition = i32::try_from(entry.get("partition")?.as_i64()?).ok()?;
             Some(TopicPartition::new(entry.get("topic")?.as_str()?, partition))
         };
-        let key = read().ok_or_else(|| format!("{entry}: expected a topic and a partition"))?;
-        if partitions.contains(&key) {
+        let key = read().ok_or_else(|| format!("{}: expected a topic and a partition", input::excerpt(entry)))?;
+        if !seen.insert(key.clone()) {
             return Err(format!("Replica election data contains duplicate partitions: {key}"));
         }
         partitions.push(key);

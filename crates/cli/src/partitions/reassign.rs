@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use types::TopicPartition;
 use vltava_client::{Admin, Each};
 
-use crate::connect::read;
 use crate::exit::Failure;
+use crate::input;
 use crate::output::{Report, Table, list, terminal};
 use crate::parse;
 
@@ -62,8 +62,7 @@ impl Reassign {
         }
         let moves: Vec<(TopicPartition, Option<Vec<i32>>)> = match &self.file {
             Some(file) => {
-                let plan =
-                    plan_of_json(&read(file)?).map_err(|why| Failure::new(format!("{}: {why}", file.display())))?;
+                let plan = input::parsed(file, plan_of_json)?;
                 if !plan.directories.is_empty() {
                     terminal::warn(
                         "`log_dirs` is ignored: use kafka-reassign-partitions to move replicas between log \
@@ -153,15 +152,14 @@ pub(crate) struct PlanFile {
 
 /// A plan in the form that Kafka's tool reads and writes.
 pub(crate) fn plan_of_json(bytes: &[u8]) -> Result<PlanFile, String> {
-    let document: Value =
-        serde_json::from_slice(bytes).map_err(|error| format!("the file is not valid JSON: {error}"))?;
+    let document = input::json(bytes)?;
     if let Some(version) = document.get("version").filter(|version| version.as_i64() != Some(1)) {
         return Err(format!("Not supported version field value {version}"));
     }
     let entries = document.get("partitions").and_then(Value::as_array).ok_or("the list `partitions` is missing")?;
     let mut plan = PlanFile::default();
     for entry in entries {
-        let wrong = || format!("{entry}: expected a topic, a partition and replicas");
+        let wrong = || format!("{}: expected a topic, a partition and replicas", input::excerpt(entry));
         let read = || {
             let partition = i32::try_from(entry.get("partition")?.as_i64()?).ok()?;
             let replicas = entry.get("replicas")?.as_array()?;

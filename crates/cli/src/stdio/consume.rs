@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use clap::Args;
-use types::TopicPartition;
-use vltava_client::{Consumer, ConsumerConfig, ConsumerRecord, IsolationLevel, OffsetSpec};
+use types::{ErrorCode, TopicPartition};
+use vltava_client::{AdminError, Consumer, ConsumerConfig, ConsumerRecord, IsolationLevel, OffsetSpec};
 
-use super::json;
 use super::produce::PROGRESS;
 use super::reading::{self, Ends};
 use super::template::Template;
-use crate::connect::{Connect, block_on_workers, default, set};
+use super::{json, last};
+use crate::connect::{Connect, DEFAULT_TIMEOUT_MS, block_on_workers, default, set, warn_while_unreachable};
 use crate::exit::Failure;
-use crate::login_file;
 use crate::output::terminal;
 use crate::parse;
+use crate::settings::{self, Settings};
 
 /// Consume records from topics.
 #[derive(Debug, Args)]
@@ -25,6 +25,7 @@ commits only the offsets of records that it has printed.
 Examples:
   vltava consume orders                                   all existing records
   vltava consume orders --follow                          new records only
+  vltava consume orders --last 10                         the last 10 records of each partition
   vltava consume orders --from 2026-01-31T12:00:00 --to 2026-01-31T13:00:00 --json
   vltava consume orders --partition 0 --from 4711 --count 1
   vltava consume orders --format '%p:%o %k=%s\\n'
@@ -41,6 +42,9 @@ pub(crate) struct Consume {
     /// Where to start: earliest, latest, an offset or a time. A group's committed offsets take precedence.
     #[arg(long, value_name = "POINT", value_parser = point)]
     from: Option<Point>,
+    /// Start with the last N records of each partition.
+    #[arg(long, value_name = "N", conflicts_with_all = ["from", "to", "group"])]
+    last: Option<usize>,
     /// Where to stop: before this offset or time, or at latest.
     #[arg(long, value_name = "POINT", value_parser = point, conflicts_with = "follow")]
     to: Option<Point>,
@@ -61,7 +65,7 @@ pub(crate) struct Consume {
     #[arg(long, value_name = "FORMAT", value_parser = Template::parse, conflicts_with = "json")]
     format: Option<Template>,
     /// A consumer property; may be repeated.
-    #[arg(long = "set", value_name = "KEY=VALUE", value_parser = parse::pair)]
+    #[arg(long = "set", value_name = "KEY=VALUE", value_parser = parse::setting)]
     set: Vec<(String, String)>,
 }
 
@@ -92,20 +96,33 @@ impl Consume {
         };
         let as_json = self.connect.json;
         let (into_file, mut count) = (terminal::output_is_file(), 0_u64);
+        let append = if terminal::is_displayed() { terminal::append_escaped } else { Vec::extend_from_slice };
         let print = move |record: &ConsumerRecord, output: &mut Vec<u8>| {
             count += 1;
             if into_file && count.is_multiple_of(PROGRESS) {
                 terminal::progress(&format!("{count} records read"));
             }
             match as_json {
-                true => output.extend_from_slice(format!("{}\n", json::of_record(record)).as_bytes()),
-                false => template.render(record, output),
+                true => output.extend_from_slice(terminal::json(format!("{}\n", json::of_record(record))).as_bytes()),
+                false => template.render(record, output, append),
             }
             Ok(())
         };
         let read = block_on_workers(async {
-            let (consumer, ends) = self.begin().await?;
-            reading::run(consumer, ends, self.group.is_some(), print).await
+            let settings = self.connect.settings(&self.set)?;
+            let config = self.config(&settings)?;
+            let consumer = Consumer::new(config.clone())?;
+            if settings.is_patient {
+                warn_while_unreachable(consumer.admin());
+            }
+            let commits = self.group_to_join(&config).is_some();
+            if !commits && config.group_id.is_some() {
+                terminal::warn(
+                    "with --partition, --last or --from, the group in `group.id` is not joined and gets no commits",
+                );
+            }
+            let (consumer, ends) = self.begin(consumer, config).await?;
+            reading::run(consumer, ends, commits, print).await
         });
         if into_file {
             terminal::end_progress();
@@ -113,48 +130,72 @@ impl Consume {
         read.map(|_| ExitCode::SUCCESS)
     }
 
-    fn config(&self) -> Result<ConsumerConfig, Failure> {
-        let mut pairs = self.connect.pairs()?;
-        let timeout_ms = self.connect.timeout_ms.unwrap_or(15_000);
-        default(&mut pairs, "default.api.timeout.ms", &timeout_ms.to_string());
-        // Commits name what was printed; nothing else may commit.
-        set(&mut pairs, "enable.auto.commit", "false");
-        set(&mut pairs, "isolation.level", if self.committed { "read_committed" } else { "read_uncommitted" });
-        if let Some(group) = &self.group {
-            set(&mut pairs, "group.id", group);
-        }
+    fn config(&self, settings: &Settings) -> Result<ConsumerConfig, Failure> {
+        let mut pairs = settings.pairs.clone();
+        default(&mut pairs, "default.api.timeout.ms", &DEFAULT_TIMEOUT_MS.to_string());
         let reset = match (self.from, self.follow) {
-            (Some(Point::Spec(OffsetSpec::Latest)), _) | (None, true) => "latest",
+            (Some(Point::Spec(OffsetSpec::Latest)), _) | (None, true) if self.last.is_none() => "latest",
             _ => "earliest",
         };
-        set(&mut pairs, "auto.offset.reset", reset);
-        self.set.iter().for_each(|(key, value)| set(&mut pairs, key, value));
-        login_file::add_to_client(&mut pairs)?;
+        let flags = [
+            ("default.api.timeout.ms", settings.timeout_ms.map(|ms| ms.to_string())),
+            // Commits name what was printed; nothing else may commit.
+            ("enable.auto.commit", Some("false".to_owned())),
+            ("isolation.level", Some(if self.committed { "read_committed" } else { "read_uncommitted" }.to_owned())),
+            ("group.id", self.group.clone()),
+            ("auto.offset.reset", Some(reset.to_owned())),
+        ];
+        // `--set` overrides every flag. `-X` overrides only what no flag was given for.
+        let is_default = |key: &str| match key {
+            "isolation.level" => !self.committed,
+            "auto.offset.reset" => self.from.is_none(),
+            _ => false,
+        };
+        let has = |pairs: &[(String, String)], key: &str| settings::value(pairs, key).is_some();
+        let is_overridden = |key: &str| has(&self.set, key) || (is_default(key) && has(&self.connect.setting, key));
+        for (key, value) in flags.into_iter().filter(|(key, _)| !is_overridden(key)) {
+            value.iter().for_each(|value| set(&mut pairs, key, value));
+        }
         let (config, warnings) =
             ConsumerConfig::from_properties(pairs).map_err(|error| self.connect.explain(&error))?;
-        warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
+        settings.warn(&warnings);
         Ok(config)
     }
 
+    /// The group of `--group`, or that of `group.id` unless the flags exclude a group.
+    fn group_to_join<'a>(&self, config: &'a ConsumerConfig) -> Option<&'a str> {
+        config.group_id.as_deref().filter(|_| self.group.is_some() || !self.selects_records())
+    }
+
+    /// True if a flag chooses the partitions or the offsets, which a group would choose itself.
+    fn selects_records(&self) -> bool {
+        let is_an_end = matches!(self.from, None | Some(Point::Spec(OffsetSpec::Earliest | OffsetSpec::Latest)));
+        !is_an_end || self.last.is_some() || !self.partition.is_empty()
+    }
+
     /// A consumer at its first record, and where it ends.
-    async fn begin(&self) -> Result<(Consumer, Ends), Failure> {
-        let mut consumer = Consumer::new(self.config()?)?;
+    async fn begin(&self, mut consumer: Consumer, config: ConsumerConfig) -> Result<(Consumer, Ends), Failure> {
         let partitions = self.partitions(&consumer).await?;
-        if self.group.is_some() {
-            let word = |point: Option<Point>| {
-                !matches!(point, None | Some(Point::Spec(OffsetSpec::Earliest | OffsetSpec::Latest)))
-            };
-            if word(self.from) {
+        let mut ends = Ends { count: self.count, ..Ends::default() };
+        if let Some(group) = self.group_to_join(&config) {
+            if self.selects_records() {
                 let words = "--from: a group resumes from its committed offsets; only earliest and latest are \
                      allowed, and they apply when it has none. Use `vltava groups reset-offsets` to change its offsets";
                 return Err(Failure::usage(words));
             }
+            find_coordinator(&consumer, group).await?;
             consumer.subscribe(self.topics.clone())?;
+        } else if let Some(count) = self.last {
+            consumer.assign(partitions.clone())?;
+            let present = consumer.end_offsets(partitions.clone()).await?;
+            for (partition, start) in last::start_offsets(config, &present, count).await? {
+                consumer.seek(&partition, start)?;
+            }
+            ends.offsets = if self.follow { BTreeMap::new() } else { present };
         } else {
             consumer.assign(partitions.clone())?;
             self.seek(&mut consumer, &partitions).await?;
         }
-        let mut ends = Ends { count: self.count, ..Ends::default() };
         match self.to {
             Some(Point::Spec(OffsetSpec::Timestamp(before_ms))) => {
                 // Records need not be in the order of their times: both the first that is too young and the present end count.
@@ -180,7 +221,7 @@ impl Consume {
                 .iter()
                 .map(|it| it.partition)
                 .collect();
-            if let Some(missing) = self.partition.iter().find(|partition| !there.contains(partition)) {
+            if let Some(missing) = self.partition.iter().find(|partition| there.binary_search(partition).is_err()) {
                 let count = there.len();
                 return Err(Failure::new(format!(
                     "{topic} has no partition {missing}: it has {count}, numbered from 0"
@@ -232,6 +273,24 @@ impl Consume {
             }
         })
     }
+}
+
+/// Fails if the group has no coordinator within the timeout. A consumer would wait for one forever.
+async fn find_coordinator(consumer: &Consumer, group: &str) -> Result<(), Failure> {
+    let Err(AdminError::TimedOut { after, last, .. }) = consumer.admin().list_group_offsets(group, Some(&[])).await
+    else {
+        return Ok(());
+    };
+    let advice = match last.as_ref().and_then(|error| error.code()) {
+        Some(ErrorCode::CoordinatorNotAvailable) => {
+            ". The topic __consumer_offsets has no leader or cannot be created: check that the cluster has at least \
+             `offsets.topic.replication.factor` brokers"
+        }
+        _ => "",
+    };
+    let cause = last.map(|error| format!(" ({error})")).unwrap_or_default();
+    let message = format!("the coordinator of the group {group} was not available within {after:?}{cause}{advice}");
+    Err(Failure::new(terminal::visible(&message)))
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use config::text::excerpt;
 use serde_json::value::RawValue;
 use serde_json::{Value, from_str, json};
 use vltava_client::{ConsumerRecord, TimestampType};
@@ -60,14 +61,18 @@ pub(super) fn to_record(line: &[u8]) -> Result<Outgoing, String> {
             "partition" => {
                 record.partition = number()?.map(i32::try_from).transpose().map_err(|_| "partition is too large")?
             }
-            "timestamp_ms" => record.timestamp_ms = number()?,
+            "timestamp_ms" => match number()? {
+                // -1 is what `consume --json` prints for a record without a timestamp.
+                Some(time) if time < -1 => return Err(format!("timestamp_ms is {time}; it cannot be negative")),
+                time => record.timestamp_ms = time,
+            },
             "headers" => record.headers = to_headers(value)?,
             // Where a record was says nothing of where it goes.
             "topic" | "offset" | "timestamp_type" | "leader_epoch" => {}
             other => {
                 let known = ["key", "value", "headers", "partition", "timestamp_ms"];
                 let nearest = config::nearest_of(known.into_iter(), other).unwrap_or("value");
-                return Err(format!("'{other}' is not a record field: did you mean '{nearest}'?"));
+                return Err(format!("'{}' is not a record field: did you mean '{nearest}'?", excerpt(other)));
             }
         }
     }
@@ -80,7 +85,9 @@ fn to_bytes(value: &RawValue) -> Result<Option<Vec<u8>>, String> {
         return Ok(text.map(String::into_bytes));
     }
     match encoded(value) {
-        Some(text) => STANDARD.decode(&text).map(Some).map_err(|error| format!("'{text}' is not base64: {error}")),
+        Some(text) => {
+            STANDARD.decode(&text).map(Some).map_err(|error| format!("'{}' is not base64: {error}", excerpt(&text)))
+        }
         None => Ok(Some(value.get().into())),
     }
 }

@@ -4,6 +4,8 @@
 //! h1:v1,h2:v2 <tab> key <tab> value          headers and key only where they are asked for
 //! ```
 
+use config::text::excerpt;
+
 /// What stands where in a line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LineFormat {
@@ -102,7 +104,7 @@ impl LineFormat {
         match split(line, separator.as_bytes()) {
             Some((before, after)) => Ok((Some(before), after)),
             None if self.ignore_error => Ok((None, line)),
-            None => Err(format!("No {name} found on line number {number}: '{}'", String::from_utf8_lossy(line))),
+            None => Err(format!("No {name} found on line number {number}: '{}'", excerpt(line))),
         }
     }
 
@@ -119,7 +121,7 @@ impl LineFormat {
                 None => (text, None),
             };
             rest = after;
-            let shown = String::from_utf8_lossy(pair);
+            let shown = excerpt(pair);
             match split(pair, self.headers_key_separator.as_bytes()) {
                 Some((key, _)) if self.is_null(key) => {
                     return Err(format!("a header key cannot be null: '{shown}' on line number {number}"));
@@ -128,7 +130,7 @@ impl LineFormat {
                     let value = (!self.is_null(value)).then(|| value.to_vec());
                     headers.push((String::from_utf8_lossy(key).into_owned(), value));
                 }
-                None if self.ignore_error => headers.push((shown.into_owned(), None)),
+                None if self.ignore_error => headers.push((String::from_utf8_lossy(pair).into_owned(), None)),
                 None => return Err(format!("No header key separator found in pair '{shown}' on line number {number}")),
             }
         }

@@ -7,11 +7,13 @@
 //! | How is a record written as JSON, and read from it? | `json.rs` |
 //! | How are records sent, and what if one fails? | `sending.rs` |
 //! | What is read, where does it end, what is committed? | `reading.rs` |
+//! | Where do the last N records start? | `last.rs` |
 //! | What does Ctrl-C do to work that should end well? | `stop.rs` |
 //! | What do the words of `--format` mean? | `template.rs` |
 
 pub(crate) mod consume;
 mod json;
+mod last;
 pub(crate) mod line_format;
 pub(crate) mod lines;
 pub(crate) mod produce;

@@ -3,19 +3,23 @@
 use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Args;
+use config::text::Content;
+use vltava_client::ProducerConfig;
 
 use super::json;
 use super::line_format::{LineFormat, Outgoing};
-use super::lines::{self, Source};
+use super::lines::{self, Line, Source};
 use super::sending::Sending;
 use super::stop::Stop;
 use super::template::unescaped;
-use crate::connect::{Connect, block_on_workers, default, set};
+use crate::connect::{Connect, DEFAULT_TIMEOUT_MS, block_on_workers, default, set};
 use crate::exit::Failure;
 use crate::output::{Report, terminal};
 use crate::parse;
+use crate::settings::{self, Settings};
 
 /// So often the progress is shown, in records.
 pub(super) const PROGRESS: u64 = 10_000;
@@ -30,7 +34,7 @@ pub(crate) const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
   vltava produce orders --key-separator : < keys-and-values.txt
   vltava produce orders --key customer-7 --header trace=7f3a --partition 2 message.txt
   vltava produce orders --json-lines records.jsonl        lines such as {\"key\": \"k\", \"value\": \"v\", \"headers\": {\"a\": \"1\"}}
-  vltava consume orders --json | vltava produce copy --json-lines
+  vltava consume orders --json | vltava produce copy --json-lines --ignore-partitions
   vltava produce photos --whole-files *.jpg               each file is one record")]
 pub(crate) struct Produce {
     #[command(flatten)]
@@ -46,6 +50,9 @@ pub(crate) struct Produce {
     /// consume --json` prints this format.
     #[arg(long, conflicts_with_all = ["key_separator", "header_separator", "null"])]
     json_lines: bool,
+    /// Ignore the partitions in JSON lines, as when the topic has fewer partitions than their source.
+    #[arg(long, requires = "json_lines")]
+    ignore_partitions: bool,
     /// Each line starts with a key, followed by this separator: \\t, or any text.
     #[arg(long, value_name = "TEXT", value_parser = unescaped)]
     key_separator: Option<String>,
@@ -71,7 +78,7 @@ pub(crate) struct Produce {
     #[arg(long, value_name = "CODEC", value_parser = CODECS)]
     compression: Option<String>,
     /// A producer property; may be repeated.
-    #[arg(long = "set", value_name = "KEY=VALUE", value_parser = parse::pair)]
+    #[arg(long = "set", value_name = "KEY=VALUE", value_parser = parse::setting)]
     set: Vec<(String, String)>,
 }
 
@@ -93,25 +100,44 @@ impl Produce {
         }
     }
 
+    fn config(&self, settings: &Settings) -> Result<ProducerConfig, Failure> {
+        let mut pairs = settings.pairs.clone();
+        let is_set = |key: &str| self.set.iter().any(|(name, _)| name == key);
+        let mut overrides = Vec::new();
+        overrides.extend(self.compression.clone().map(|codec| ("compression.type".to_owned(), codec)));
+        overrides.extend(settings.timeout_ms.map(|ms| ("max.block.ms".to_owned(), ms.to_string())));
+        overrides.retain(|(key, _)| !is_set(key));
+        settings::overlay(&mut pairs, overrides);
+        default(&mut pairs, "max.block.ms", &DEFAULT_TIMEOUT_MS.to_string());
+        // The library rejects a delivery timeout below the request timeout, so both are set after its check.
+        let given_ms = settings::value(&pairs, "delivery.timeout.ms").and_then(|ms| ms.parse().ok());
+        let delivery_ms = settings.timeout_ms.filter(|_| !is_set("delivery.timeout.ms")).or(given_ms);
+        if delivery_ms.is_some() {
+            set(&mut pairs, "delivery.timeout.ms", &i32::MAX.to_string());
+        }
+        let (mut config, warnings) =
+            ProducerConfig::from_properties(pairs).map_err(|error| self.connect.explain(&error))?;
+        settings.warn(&warnings);
+        if let Some(timeout) = delivery_ms.map(Duration::from_millis) {
+            config.client.request_timeout = config.client.request_timeout.min(timeout);
+            config.delivery_timeout = timeout.max(config.client.request_timeout + config.linger);
+        }
+        Ok(config)
+    }
+
     async fn send_all(self) -> Result<(String, u64, Option<Failure>), Failure> {
-        let mut pairs = self.connect.pairs()?;
-        if let Some(timeout_ms) = self.connect.timeout_ms {
-            default(&mut pairs, "max.block.ms", &timeout_ms.to_string());
-        }
-        default(&mut pairs, "max.block.ms", "15000");
-        if let Some(codec) = &self.compression {
-            set(&mut pairs, "compression.type", codec);
-        }
-        self.set.iter().for_each(|(key, value)| set(&mut pairs, key, value));
-        let mut sending = Sending::new(pairs, self.topic.clone(), |error| self.connect.explain(error))?;
+        let settings = self.connect.settings(&self.set)?;
+        let config = self.config(&settings)?;
+        let max_request_size = config.max_request_size;
+        let mut sending = Sending::new(config, self.topic.clone(), settings.is_patient)?;
         let mut stop = Stop::new()?;
-        let failed = self.send_lines(&mut sending, &mut stop).await.err();
+        let failed = self.send_lines(&mut sending, max_request_size, &mut stop).await.err();
         let (written, settled) = sending.end(&mut stop).await;
         terminal::end_progress();
         Ok((self.topic, written, failed.or(settled.err())))
     }
 
-    async fn send_lines(&self, sending: &mut Sending, stop: &mut Stop) -> Result<(), Failure> {
+    async fn send_lines(&self, sending: &mut Sending, max_request_size: usize, stop: &mut Stop) -> Result<(), Failure> {
         let format = LineFormat {
             key: self.key_separator.is_some(),
             key_separator: self.key_separator.clone().unwrap_or_default(),
@@ -125,22 +151,20 @@ impl Produce {
             (false, true) => Source::Whole(self.files.clone()),
             (false, false) => Source::Files(self.files.clone()),
         };
-        let mut lines = lines::read(source)?;
-        let mut number = 0;
+        let content = if self.json_lines { Content::Text } else { Content::Bytes };
+        let mut lines = lines::read(source, content, max_request_size)?;
+        let mut number = 0_u64;
         loop {
             let line = tokio::select! {
                 biased;
                 () = stop.asked() => return Ok(()),
                 line = lines.recv() => line,
+                failure = sending.failure() => return Err(failure),
             };
             let Some(line) = line else { return Ok(()) };
             let line = line.map_err(Failure::new)?;
             number += 1;
-            let record = match (self.whole_files, self.json_lines) {
-                (true, _) => Outgoing { value: Some(line), ..Outgoing::default() },
-                (false, true) => json::to_record(&line).map_err(|why| Failure::new(format!("line {number}: {why}")))?,
-                (false, false) => format.record(&line, number).map_err(Failure::new)?,
-            };
+            let record = self.record(&format, line)?;
             sending.send(&self.completed(record), stop).await?;
             if number.is_multiple_of(PROGRESS) {
                 terminal::progress(&format!("{number} records sent"));
@@ -148,12 +172,23 @@ impl Produce {
         }
     }
 
+    /// The record of a line. If there are several files, an error names the file.
+    fn record(&self, format: &LineFormat, line: Line) -> Result<Outgoing, Failure> {
+        let (number, file) = (line.number, self.files.get(line.file).filter(|_| self.files.len() > 1));
+        let record = match (self.whole_files, self.json_lines) {
+            (true, _) => Ok(Outgoing { value: Some(line.bytes), ..Outgoing::default() }),
+            (false, true) => json::to_record(&line.bytes).map_err(|why| format!("line {number}: {why}")),
+            (false, false) => format.record(&line.bytes, number),
+        };
+        record.map_err(|why| Failure::new(file.map_or_else(|| why.clone(), |it| format!("{}: {why}", it.display()))))
+    }
+
     /// The record with what all records have.
     fn completed(&self, mut record: Outgoing) -> Outgoing {
         record.key = record.key.or_else(|| self.key.as_ref().map(|key| key.clone().into_bytes()));
         let headers = self.header.iter().map(|(name, value)| (name.clone(), Some(value.clone().into_bytes())));
         record.headers.extend(headers);
-        record.partition = record.partition.or(self.partition);
+        record.partition = record.partition.filter(|_| !self.ignore_partitions).or(self.partition);
         record.timestamp_ms = record.timestamp_ms.or(self.timestamp);
         record
     }

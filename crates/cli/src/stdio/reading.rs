@@ -144,10 +144,10 @@ pub(crate) async fn run(
             outcome.idle = true;
             break Ok(());
         }
-        if ends.are_reached(&consumer, outcome.printed) {
+        if ends.are_reached(&consumer, &assigned, outcome.printed) {
             break Ok(());
         }
-        if !consumer.assignment().is_empty() || !is_member(&consumer) {
+        if !assigned.is_empty() || !is_member(&consumer) {
             has_partitions = Instant::now();
         }
         if ends.at_present_end && has_partitions.elapsed() >= WITHOUT_PARTITIONS {
@@ -209,11 +209,13 @@ impl Ends {
         }
     }
 
-    fn are_reached(&self, consumer: &Consumer, printed: u64) -> bool {
+    fn are_reached(&self, consumer: &Consumer, assigned: &BTreeSet<TopicPartition>, printed: u64) -> bool {
         if self.count.is_some_and(|count| printed >= count) {
             return true;
         }
-        let assigned = consumer.assignment();
+        if self.offsets.is_empty() {
+            return false;
+        }
         let positions = consumer.positions();
         !assigned.is_empty()
             && assigned.iter().all(|partition| {

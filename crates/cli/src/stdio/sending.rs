@@ -1,17 +1,23 @@
 //! Records on their way: many at a time, and the first that fails ends it. Whatever ends it, what was sent is waited for.
 
 use std::collections::VecDeque;
+use std::pin::pin;
+use std::time::Duration;
 
-use vltava_client::{ConfigError, Delivery, Producer, ProducerConfig, ProducerRecord};
+use tokio::time::timeout;
+use types::ErrorCode;
+use vltava_client::{ConfigResource, Delivery, DescribeConfigs, Producer, ProducerConfig, ProducerRecord};
 
 use super::line_format::Outgoing;
 use super::stop::Stop;
+use crate::connect::warn_while_unreachable;
 use crate::exit::Failure;
-use crate::login_file;
 use crate::output::terminal;
 
 /// Records that have been sent and not been answered yet.
 const UNANSWERED: usize = 10_000;
+/// How long a missing topic or partition may take to appear in the metadata before the user is told.
+const APPEARS_WITHIN: Duration = Duration::from_millis(500);
 
 /// A producer and what it has under way.
 pub(crate) struct Sending {
@@ -19,19 +25,20 @@ pub(crate) struct Sending {
     topic: String,
     pending: VecDeque<Delivery>,
     written: u64,
+    /// The last known number of partitions; 0 before the first record.
+    partitions: usize,
+    /// True if a missing topic is waited for even when the broker will not create it.
+    is_patient: bool,
 }
 
 impl Sending {
     /// Sends to this topic.
-    pub(crate) fn new(
-        mut pairs: Vec<(String, String)>,
-        topic: String,
-        explain: impl Fn(&ConfigError) -> Failure,
-    ) -> Result<Sending, Failure> {
-        login_file::add_to_client(&mut pairs)?;
-        let (config, warnings) = ProducerConfig::from_properties(pairs).map_err(|error| explain(&error))?;
-        warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
-        Ok(Sending { producer: Producer::new(config)?, topic, pending: VecDeque::new(), written: 0 })
+    pub(crate) fn new(config: ProducerConfig, topic: String, is_patient: bool) -> Result<Sending, Failure> {
+        let producer = Producer::new(config)?;
+        if is_patient {
+            warn_while_unreachable(&producer.admin());
+        }
+        Ok(Sending { producer, topic, pending: VecDeque::new(), written: 0, partitions: 0, is_patient })
     }
 
     /// Sends a record; waits only where too many are under way, or nobody takes them. Not for long where somebody has asked to stop.
@@ -40,6 +47,10 @@ impl Sending {
     }
 
     async fn hand_over(&mut self, record: &Outgoing) -> Result<(), Failure> {
+        let is_missing = |count: usize| record.partition.filter(|it| !usize::try_from(*it).is_ok_and(|it| it < count));
+        if self.partitions == 0 || is_missing(self.partitions).is_some() {
+            self.partitions = self.count_partitions().await?;
+        }
         let headers: Vec<(&str, Option<&[u8]>)> =
             record.headers.iter().map(|(key, value)| (key.as_str(), value.as_deref())).collect();
         let sent = ProducerRecord {
@@ -50,12 +61,78 @@ impl Sending {
             value: record.value.as_deref(),
             headers: &headers,
         };
-        let delivery = self.producer.send(sent).await?;
+        let delivery = match is_missing(self.partitions) {
+            None => self.producer.send(sent).await?,
+            // The producer refreshes its metadata, in case the topic has just grown.
+            Some(number) => match timeout(APPEARS_WITHIN, self.producer.send(sent)).await {
+                Ok(sent) => sent?,
+                Err(_) => return Err(self.no_partition(number)),
+            },
+        };
         self.pending.push_back(delivery);
         if self.pending.len() > UNANSWERED {
             self.settle_oldest().await?;
         }
         Ok(())
+    }
+
+    fn no_partition(&self, number: i32) -> Failure {
+        let (topic, count) = (&self.topic, self.partitions);
+        Failure::new(format!(
+            "{topic} has no partition {number}: it has {count}, numbered from 0. Omit --partition, or add \
+             --ignore-partitions to ignore the partitions in JSON lines"
+        ))
+    }
+
+    /// Waits for the topic's metadata, and reports early if the topic does not exist.
+    async fn count_partitions(&self) -> Result<usize, Failure> {
+        let mut count = pin!(self.producer.partitions_for(&self.topic));
+        let missing = async {
+            tokio::time::sleep(APPEARS_WITHIN).await;
+            self.is_never_created().await
+        };
+        tokio::select! {
+            biased;
+            count = &mut count => return Ok(count?),
+            true = missing => {}
+        }
+        let topic = &self.topic;
+        let cause = format!("the topic {topic} does not exist, and `auto.create.topics.enable` is off");
+        if !self.is_patient {
+            return Err(Failure::new(format!("{cause}; create it with `vltava topics create {topic}`")));
+        }
+        terminal::warn(&format!("{cause} (still trying)"));
+        Ok(count.await?)
+    }
+
+    /// True if the topic is known to be missing and the brokers are known not to create it.
+    async fn is_never_created(&self) -> bool {
+        let admin = self.producer.admin();
+        let described = admin.describe_topics([self.topic.as_str()]).await;
+        let is_missing = described
+            .values()
+            .any(|it| it.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition)));
+        if !is_missing {
+            return false;
+        }
+        let broker = admin.nodes().await.unwrap_or_default().first().map(|node| ConfigResource::broker(node.id));
+        let mut entries =
+            admin.describe_configs(broker, DescribeConfigs::default()).await.into_values().flatten().flatten();
+        entries.any(|entry| entry.name == "auto.create.topics.enable" && entry.value.as_deref() == Some("false"))
+    }
+
+    /// Completes when a record that is under way fails, so that a command that waits for input notices it. It can be
+    /// cancelled at any time.
+    pub(crate) async fn failure(&mut self) -> Failure {
+        while let Some(oldest) = self.pending.front_mut() {
+            let outcome = oldest.await;
+            self.pending.pop_front();
+            match outcome {
+                Ok(_) => self.written += 1,
+                Err(error) => return error.into(),
+            }
+        }
+        std::future::pending().await
     }
 
     /// Waits for everything that is under way, with the same exception.

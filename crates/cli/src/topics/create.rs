@@ -16,7 +16,7 @@ use crate::parse;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava topics create orders
-  vltava topics create orders payments --partitions 6 --config retention.ms=86400000
+  vltava topics create orders payments --partitions 6 --config retention.bytes=10GiB
   vltava topics create audit --replica-assignment 1:2,2:3       two partitions on the given brokers")]
 pub(crate) struct Create {
     /// Names of the topics.
@@ -32,7 +32,7 @@ pub(crate) struct Create {
     #[arg(long, value_name = "NODE:NODE,…", value_parser = parse::assignment, conflicts_with_all = ["partitions", "replication_factor"])]
     replica_assignment: Option<BTreeMap<i32, Vec<i32>>>,
     /// A topic configuration override; may be repeated.
-    #[arg(short, long, value_name = "KEY=VALUE", value_parser = parse::pair)]
+    #[arg(short, long, value_name = "KEY=VALUE", value_parser = parse::setting)]
     config: Vec<(String, String)>,
     /// Do not fail if the topic already exists.
     #[arg(long)]

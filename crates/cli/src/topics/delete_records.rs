@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use types::TopicPartition;
 use vltava_client::Admin;
 
-use crate::connect::read;
 use crate::exit::Failure;
+use crate::input;
 use crate::output::{Report, Table};
 use crate::parse;
 
@@ -30,7 +30,7 @@ pub(crate) struct DeleteRecords {
 impl DeleteRecords {
     pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         let before = match &self.file {
-            Some(file) => from_json(&read(file)?).map_err(|why| Failure::new(format!("{}: {why}", file.display())))?,
+            Some(file) => input::parsed(file, from_json)?,
             None => self.partitions,
         };
         let mut seen = std::collections::BTreeSet::new();
@@ -57,21 +57,22 @@ impl DeleteRecords {
 
 /// Partitions and offsets in the form that Kafka's tool reads; each partition once.
 pub(crate) fn from_json(bytes: &[u8]) -> Result<Vec<(TopicPartition, i64)>, String> {
-    let document: Value =
-        serde_json::from_slice(bytes).map_err(|error| format!("the file is not valid JSON: {error}"))?;
+    let document = input::json(bytes)?;
     if let Some(version) = document.get("version").filter(|version| version.as_i64() != Some(1)) {
         return Err(format!("version {version} is not supported: use version 1"));
     }
     let entries = document.get("partitions").and_then(Value::as_array).ok_or("the list `partitions` is missing")?;
     let mut before: Vec<(TopicPartition, i64)> = Vec::new();
+    let mut seen = std::collections::BTreeSet::new();
     for entry in entries {
         let read = || {
             let topic = entry.get("topic")?.as_str()?;
             let partition = i32::try_from(entry.get("partition")?.as_i64()?).ok()?;
             Some((TopicPartition::new(topic, partition), entry.get("offset")?.as_i64()?))
         };
-        let (key, offset) = read().ok_or_else(|| format!("{entry}: expected a topic, a partition and an offset"))?;
-        if before.iter().any(|(known, _)| *known == key) {
+        let (key, offset) =
+            read().ok_or_else(|| format!("{}: expected a topic, a partition and an offset", input::excerpt(entry)))?;
+        if !seen.insert(key.clone()) {
             return Err(format!("Offset json file contains duplicate topic partitions: {key}"));
         }
         before.push((key, offset));

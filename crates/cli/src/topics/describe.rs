@@ -135,7 +135,7 @@ async fn complete(
     };
     let all = described.into_iter().map(|(name, outcome)| {
         let configs = configs.remove(&ConfigResource::topic(name.as_str())).and_then(Result::ok).unwrap_or_default();
-        let moves = moves.iter().filter(|(key, _)| *key.topic == *name);
+        let moves = moves.range(TopicPartition::new(name.as_str(), 0)..=TopicPartition::new(name.as_str(), i32::MAX));
         let moves = moves.map(|(key, moved)| (key.clone(), moved.clone())).collect();
         (name, outcome.map(|topic| DescribedTopic { topic, configs, moves }))
     });

@@ -1,5 +1,7 @@
 //! `vltava topics offsets [TOPIC[:PARTITION,…]]…`: how far partitions reach.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use serde_json::{Value, json};
 use types::TopicPartition;
@@ -42,14 +44,16 @@ impl Offsets {
     async fn partitions(&self, admin: &Admin, report: &mut Report) -> Result<Vec<TopicPartition>, Failure> {
         let names: Vec<String> = self.topics.iter().map(|(name, _)| name.clone()).collect();
         let names = named_or_all(admin, &names, false).await?;
+        let mut selections: BTreeMap<&str, Vec<&Option<Vec<i32>>>> = BTreeMap::new();
+        self.topics.iter().for_each(|(topic, numbers)| selections.entry(topic).or_default().push(numbers));
         let mut partitions = Vec::new();
         for (name, outcome) in admin.describe_topics(names).await {
-            let asked = self.topics.iter().filter(|(topic, _)| *topic == name).collect::<Vec<_>>();
+            let asked = selections.remove(name.as_str()).unwrap_or_default();
             match outcome {
                 Ok(topic) => {
                     let all = topic.partitions.iter().map(|it| it.partition);
-                    let chosen: Vec<i32> = match asked.iter().all(|(_, some)| some.is_some()) && !asked.is_empty() {
-                        true => asked.into_iter().flat_map(|(_, some)| some.clone().unwrap_or_default()).collect(),
+                    let chosen: Vec<i32> = match asked.iter().all(|some| some.is_some()) && !asked.is_empty() {
+                        true => asked.into_iter().flat_map(|some| some.clone().unwrap_or_default()).collect(),
                         false => all.collect(),
                     };
                     partitions.extend(chosen.into_iter().map(|it| TopicPartition::new(name.as_str(), it)));

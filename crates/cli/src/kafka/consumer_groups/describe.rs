@@ -7,7 +7,7 @@ use vltava_client::{Admin, Each, GroupDescription, GroupMember, Node, PartitionL
 
 use super::{ConsumerGroups, Trouble, complain};
 use crate::kafka::printed::Printed;
-use crate::output::dash;
+use crate::output::{dash, terminal};
 
 /// Most columns are no narrower.
 const NARROWEST: usize = 15;
@@ -23,6 +23,7 @@ pub(super) async fn run(tool: &ConsumerGroups, admin: &Admin, printed: &mut Prin
         false => Vec::new(),
     };
     for group in groups {
+        let (stored, group) = (&group, displayed(&group));
         if tool.members {
             let goes_on = announce(&group, group.members.len(), printed);
             members(&group, tool.verbose, goes_on, printed);
@@ -31,7 +32,7 @@ pub(super) async fn run(tool: &ConsumerGroups, admin: &Admin, printed: &mut Prin
                 state(&group, &nodes, tool.verbose, printed);
             }
         } else {
-            let lags = admin.group_lag(&group).await?;
+            let lags = admin.group_lag(stored).await?;
             let rows = rows(&group, lags)?;
             if announce(&group, rows.len(), printed) {
                 offsets(&group, &rows, tool.verbose, printed);
@@ -41,9 +42,18 @@ pub(super) async fn run(tool: &ConsumerGroups, admin: &Admin, printed: &mut Prin
     Ok(())
 }
 
+/// The group with the names that clients have chosen made safe for a terminal.
+fn displayed(group: &GroupDescription) -> GroupDescription {
+    let mut group = group.clone();
+    let members = group.members.iter_mut();
+    let names = members.flat_map(|it| [&mut it.member_id, &mut it.client_id].into_iter().chain(&mut it.instance_id));
+    names.chain([&mut group.group_id, &mut group.assignor]).for_each(|name| *name = terminal::name(name));
+    group
+}
+
 /// Says what is to be known of the group's state; whether there is anything more to show.
 fn announce(group: &GroupDescription, rows: usize, printed: &mut Printed) -> bool {
-    let id = &group.group_id;
+    let id = terminal::visible(&group.group_id);
     match group.state.as_str() {
         "Dead" => {
             complain(printed, &format!("Consumer group '{id}' does not exist."));

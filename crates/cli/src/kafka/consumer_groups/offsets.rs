@@ -7,19 +7,22 @@ use types::{ErrorCode, TopicPartition};
 use vltava_client::{Admin, OffsetTarget};
 
 use super::{ConsumerGroups, Trouble, complain};
-use crate::connect::read;
 use crate::groups::csv;
+use crate::groups::offsets_file::OffsetsFile;
 use crate::groups::reset_offsets::committed;
 use crate::kafka::exceptions::exception;
 use crate::kafka::java;
 use crate::kafka::printed::{Printed, message};
+use crate::output::terminal;
 use crate::parse;
 
 type Targets = BTreeMap<TopicPartition, OffsetTarget>;
 
 pub(super) async fn reset(tool: &ConsumerGroups, admin: &Admin, printed: &mut Printed) -> Result<(), Trouble> {
     let mut plans: Vec<(String, Vec<(TopicPartition, i64)>)> = Vec::new();
-    for (group, outcome) in admin.describe_groups(tool.groups(admin).await?).await {
+    let groups = tool.groups(admin).await?;
+    let file = offsets_file(tool, &groups)?;
+    for (group, outcome) in admin.describe_groups(groups).await {
         let state = match outcome {
             Ok(group) => group.state,
             // A group that does not exist yet can be given offsets.
@@ -36,7 +39,7 @@ pub(super) async fn reset(tool: &ConsumerGroups, admin: &Admin, printed: &mut Pr
             plans.push((group, Vec::new()));
             continue;
         }
-        let targets = targets(tool, admin, &group, printed).await?;
+        let targets = targets(tool, admin, &group, file.as_ref(), printed).await?;
         let mut planned: BTreeMap<TopicPartition, i64> = BTreeMap::new();
         let mut too_old = Vec::new();
         for (key, outcome) in admin.plan_group_offsets(&group, targets).await? {
@@ -79,18 +82,28 @@ pub(super) async fn reset(tool: &ConsumerGroups, admin: &Admin, printed: &mut Pr
     Ok(())
 }
 
-async fn targets(tool: &ConsumerGroups, admin: &Admin, group: &str, printed: &mut Printed) -> Result<Targets, Trouble> {
+fn offsets_file(tool: &ConsumerGroups, groups: &[String]) -> Result<Option<OffsetsFile>, Trouble> {
+    let Some(path) = &tool.target.from_file else { return Ok(None) };
+    let file = OffsetsFile::read(path).map_err(|failure| Trouble::Call(failure.to_string()))?;
+    if tool.group.len() != 1 && file.has_rows_without_group() {
+        let message = "with several groups, each line must include the group: GROUP,TOPIC,PARTITION,OFFSET";
+        return Err(Trouble::Call(message.to_owned()));
+    }
+    // A file without a row for these groups gets Kafka's own message, for each group.
+    let _ = file.check_use(groups);
+    Ok(Some(file))
+}
+
+async fn targets(
+    tool: &ConsumerGroups,
+    admin: &Admin,
+    group: &str,
+    file: Option<&OffsetsFile>,
+    printed: &mut Printed,
+) -> Result<Targets, Trouble> {
     let target = tool.target.target();
-    if let Some(file) = &target.from_file {
-        let bytes = read(file).map_err(|failure| Trouble::Call(failure.to_string()))?;
-        let rows = csv::offsets(&bytes).map_err(Trouble::Call)?.into_iter();
-        if tool.group.len() != 1 && rows.as_slice().iter().any(|(of, ..)| of.is_none()) {
-            return Err(Trouble::Call(
-                "with several groups, each line must include the group: GROUP,TOPIC,PARTITION,OFFSET".to_owned(),
-            ));
-        }
-        let rows = rows.filter(|(of, ..)| of.as_ref().is_none_or(|of| of == group));
-        let targets: Targets = rows.map(|(_, key, offset)| (key, OffsetTarget::Offset(offset))).collect();
+    if let Some(file) = file {
+        let targets = file.targets(group);
         if targets.is_empty() {
             complain(printed, &format!("No reset plan for group {group} found"));
         }
@@ -158,7 +171,7 @@ fn show(plans: &[(String, Vec<(TopicPartition, i64)>)], printed: &mut Printed) {
     }
     for (group, plan) in plans {
         for (key, offset) in plan {
-            line(group, &key.topic, &key.partition.to_string(), &offset.to_string());
+            line(&terminal::name(group), &key.topic, &key.partition.to_string(), &offset.to_string());
         }
     }
     printed.line("");
@@ -213,7 +226,7 @@ pub(super) async fn delete(tool: &ConsumerGroups, admin: &Admin, printed: &mut P
             rows.extend(keys.iter().map(|key| (key.topic.to_string(), key.partition.to_string(), status.clone())));
         }
     }
-    rows.sort_by_key(|(topic, partition, _)| format!("{topic}{partition}"));
+    rows.sort_by_cached_key(|(topic, partition, _)| format!("{topic}{partition}"));
     let width = rows.iter().map(|(topic, ..)| topic.len()).max().unwrap_or(0).max(15);
     let mut line = |topic: &str, partition: &str, status: &str| {
         printed.text(format!("\n{topic:<width$} {partition:<10} {status:<15}"));

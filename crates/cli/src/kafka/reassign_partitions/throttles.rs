@@ -77,7 +77,7 @@ fn routes(
 fn topic_changes(routes: &BTreeMap<TopicPartition, Route>) -> Vec<(ConfigResource, Vec<ConfigChange>)> {
     let topics: BTreeSet<&str> = routes.keys().map(|key| &*key.topic).collect();
     let changes = topics.into_iter().map(|topic| {
-        let of_topic = || routes.iter().filter(|(key, _)| *key.topic == *topic);
+        let of_topic = || routes.range(TopicPartition::new(topic, 0)..=TopicPartition::new(topic, i32::MAX));
         let pairs = |nodes: fn(&Route) -> &BTreeSet<i32>| {
             let pairs = of_topic()
                 .flat_map(|(key, route)| nodes(route).iter().map(move |node| format!("{}:{node}", key.partition)));

@@ -43,7 +43,8 @@ async fn partitions(admin: &Admin, plan: &Plan, printed: &mut Printed) -> Result
         }
         let replicas = match described.get(&*key.topic) {
             Some(Ok(topic)) => {
-                topic.partitions.iter().find(|it| it.partition == key.partition).map(|it| it.replicas.clone())
+                let index = topic.partitions.binary_search_by_key(&key.partition, |it| it.partition);
+                index.ok().map(|index| topic.partitions[index].replicas.clone())
             }
             Some(Err(error)) if error.code() != Some(ErrorCode::UnknownTopicOrPartition) => {
                 return Err(Failure::new(format!("Error: {}", message(error))));

@@ -1,0 +1,98 @@
+//! Files as people save them: with byte-order marks, in UTF-16 or Latin-1, from spreadsheets, or far too large.
+
+use testkit::TestBroker;
+
+use crate::user::{Outcome, User};
+
+fn utf16(text: &str) -> Vec<u8> {
+    format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn client_files_of_java_and_librdkafka_are_read() {
+    let user = User::of(TestBroker::secured_with(&[]).await);
+    let start = format!(
+        "bootstrap.servers=SASL_PLAINTEXT://{}\r\nsecurity.protocol=SASL_PLAINTEXT\r\n",
+        user.broker.sasl_address()
+    );
+    let login = format!("{start}sasl.mechanisms=PLAIN\r\nsasl.username=admin\r\nsasl.password=admin-secret\r\n");
+    // The variable makes a lost first key fail, instead of leading to the default address.
+    let list = |options: &str| {
+        let mut command = user.bare("topics list --command-config client");
+        command.env("VLTAVA_BROKERS", "127.0.0.1:1").env("KAFKA_OPTS", options);
+        Outcome::of(command)
+    };
+    for content in [format!("\u{feff}{login}").into_bytes(), utf16(&login)] {
+        user.write("client", content);
+        assert_eq!(list("").succeeded().err, "");
+    }
+
+    user.write("client", format!("{start}sasl.mechanism=PLAIN"));
+    let module =
+        "org.apache.kafka.common.security.plain.PlainLoginModule required username=admin password=\"${my.password}\"";
+    user.write("jaas", [b"// f\xfcr Admin\r", format!("KafkaClient {{ {module}; }};").as_bytes()].concat());
+    list("-Dmy.password=admin-secret -Djava.security.auth.login.config=jaas").succeeded();
+    list("-Djava.security.auth.login.config=jaas")
+        .failed_with("the option password uses a ${property} that is not set");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn json_files_may_have_a_mark_or_be_utf_16() {
+    let user = User::with_orders(&[]).await;
+    user.write("plan", "\u{feff}{\"partitions\":[{\"topic\":\"orders\",\"partition\":0,\"replicas\":[1]}]}");
+    user.run("partitions reassign --file plan").succeeded();
+    user.write("offsets", utf16("{\"partitions\":[{\"topic\":\"orders\",\"partition\":0,\"offset\":0}]}\r\n"));
+    assert!(user.run("kafka-delete-records --offset-json-file offsets").succeeded().out.contains("low_watermark: 0"));
+    user.write("offsets", "{");
+    user.run("kafka-delete-records --offset-json-file offsets").failed_with("offsets: the file is not valid JSON");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unused_rows_and_a_new_group_are_reported() {
+    let user = User::with_orders(&[]).await;
+    let reset = |content: &str| {
+        user.write("offsets", content);
+        user.run("groups reset-offsets billing --from-file offsets --execute")
+    };
+    reset("shipping,orders,0,0\n").failed_with("line 1 is not used: it is for the group 'shipping'");
+    let first = reset("\u{feff}orders,0,0,\r\norders,1,0,7\r\n").succeeded();
+    assert!(first.err.contains("line 2 is not used") && first.err.contains("a new group was created"), "{first:?}");
+    assert_eq!(reset("TOPIC,PARTITION,OFFSET\norders,1,0\n").succeeded().err, "");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn record_files_give_the_records_that_an_editor_shows() {
+    let user = User::with_orders(&[]).await;
+    let produce = |content: &[u8], flags: &str| {
+        user.write("records", content);
+        user.run(&format!("produce orders records --partition 0 {flags}"))
+    };
+    assert_eq!(produce("\u{feff}k:a\r\n".as_bytes(), "--key-separator :").succeeded().err, "");
+    assert!(produce(&utf16("k:é\r\n"), "--key-separator :").succeeded().err.contains("UTF-16"));
+    produce("\u{feff}w".as_bytes(), "--whole-files").succeeded();
+    produce(b"{\"value\":\"b\"}\n\n \r\n{\"value\":\"c\"}\n\n", "--json-lines").succeeded();
+    assert!(produce(b"{\"value\":\"\xfc\"}", "--json-lines").succeeded().err.contains("Latin-1"));
+    produce(b"\n{\"timestamp_ms\":-5}", "--json-lines").failed_with("line 2: timestamp_ms is -5");
+    let moved = b"{\"value\":\"d\",\"partition\":7}";
+    produce(moved, "--json-lines").failed_with("it has 2, numbered from 0");
+    produce(moved, "--json-lines --ignore-partitions").succeeded();
+    assert_eq!(user.run("consume orders --format %k=%s,").succeeded().out, "k=a,k=é,=\u{feff}w,=b,=c,=ü,=d,");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn endless_input_is_rejected_at_its_limit() {
+    let user = User::with_orders(&[]).await;
+    for (line, cause) in [
+        ("produce orders /dev/zero", "line 1: the line is longer than"),
+        ("produce orders /dev/zero --json-lines", "max.request.size"),
+        ("produce orders /dev/zero --whole-files", "max.request.size"),
+        ("topics list --command-config /dev/zero", "limit of 1048576 bytes"),
+        ("partitions reassign --file /dev/zero", "limit of 67108864 bytes"),
+        ("users set alice --password-file /dev/zero", "limit of 1048576 bytes"),
+    ] {
+        user.run(line).failed_with(cause);
+    }
+    user.run_bare("serve /dev/zero --check").failed_with("limit of 1048576 bytes");
+    user.write("line", "x".repeat(500_000));
+    assert!(user.run("produce orders line --key-separator :").failed_with("(500000 bytes)").err.len() < 300);
+}

@@ -1,0 +1,76 @@
+//! Which records `consume` prints, and what becomes of control characters in records and names.
+
+use testkit::on_terminal;
+use vltava_client::{Producer, ProducerConfig, ProducerRecord};
+
+use crate::user::User;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_last_records_are_counted_without_transaction_markers() {
+    let user = User::with_orders(&[]).await;
+    let config = ProducerConfig::new(user.broker.address().to_string()).transactional_id(Some("t".to_owned()));
+    let producer = Producer::new(config).expect("a valid configuration");
+    producer.init_transactions().await.expect("initialized");
+    for value in ["a", "b", "c", "d"] {
+        producer.begin_transaction().expect("begun");
+        let delivery = producer.send(ProducerRecord::to("orders").partition(0).value(value)).await.expect("accepted");
+        delivery.await.expect("written");
+        producer.commit_transaction().await.expect("committed");
+    }
+    for (count, expected) in [(0, ""), (3, "b\nc\nd\n"), (100, "a\nb\nc\nd\n")] {
+        assert_eq!(user.run(&format!("consume orders --last {count}")).succeeded().out, expected);
+    }
+    assert_eq!(user.run("consume orders --last 2 --follow -n 1").succeeded().out, "c\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_group_of_a_file_gets_commits_with_the_leader_epoch() {
+    let user = User::with_orders(&[]).await;
+    user.write("lines", "a\nb\n");
+    user.write("client", "group.id=billing");
+    user.run("produce orders lines --partition 0").succeeded();
+    assert_eq!(user.run("consume orders --command-config client -n 1").succeeded().out, "a\n");
+    let described: serde_json::Value =
+        serde_json::from_str(&user.run("groups describe billing --json").out).expect("JSON");
+    let committed = &described["groups"][0]["offsets"][0];
+    assert_eq!((committed["offset"].as_i64(), committed["leader_epoch"].as_i64()), (Some(1), Some(0)));
+    assert_eq!(user.run("consume orders --command-config client").succeeded().out, "b\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn control_characters_reach_a_pipe_but_not_a_terminal() {
+    let (raw, escaped) = ("=a\nerror:\x1b[2J\u{202e}", r"=a\nerror:\u{1b}[2J\u{202e}");
+    let user = User::with_orders(&[]).await;
+    user.write("record", raw);
+    user.run("produce orders record --whole-files").succeeded();
+    assert_eq!(user.run("consume orders").succeeded().out, format!("{raw}\n"));
+    assert!(user.run(&format!("groups describe {raw}")).failed_with(escaped).err.lines().count() == 1);
+    user.run(&format!("groups reset-offsets {raw} --topic orders --to-earliest --execute")).succeeded();
+    for line in [
+        "consume orders",
+        "kafka-console-consumer --topic orders --from-beginning --max-messages 1",
+        "groups describe",
+        "kafka-consumer-groups --list",
+        "kafka-consumer-groups --describe --all-groups",
+    ] {
+        let shown = on_terminal(user.command(line), 200);
+        assert!(shown.contains(escaped) && !shown.contains(['\x1b', '\u{202e}']), "{line}: {shown:?}");
+    }
+    assert!(on_terminal(user.command("consume orders --json"), 200).contains(r"\u001b[2J\u202e"));
+
+    let export = user.run("groups reset-offsets --all-groups --all-topics --to-latest --export").succeeded().out;
+    assert!(export.starts_with("\"'=a\n"), "{export:?}");
+    user.write("export", &export);
+    assert_eq!(user.run("groups reset-offsets --all-groups --from-file export --export").succeeded().out, export);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sizes_have_units_except_in_json() {
+    let user = User::with_orders(&[]).await;
+    user.run("configs alter --topic orders --set retention.bytes=1.5GiB").succeeded();
+    assert!(on_terminal(user.command("configs describe --topic orders"), 200).contains("1610612736 (1.5 GiB)"));
+    assert!(user.run("logdirs describe").succeeded().out.contains("1 TiB"));
+    for flag in ["--bytes", "--json"] {
+        assert!(user.run(&format!("logdirs describe {flag}")).succeeded().out.contains("1099511627776"));
+    }
+}
