@@ -7,7 +7,7 @@ use arc_swap::ArcSwap;
 use metadata::ClusterImage;
 use metadata::features::KRAFT_VERSION;
 use metadata::image::FeatureRange;
-use types::{NO_OFFSET, Offset, Str};
+use types::{NO_OFFSET, NodeId, Offset, Str, Uuid};
 
 use crate::tasks::Watched;
 
@@ -54,6 +54,13 @@ impl Cluster {
     /// Returns when the published image passes the test.
     pub(crate) async fn wait_for(&self, mut test: impl FnMut(&ClusterImage) -> bool) {
         self.0.offset.wait_for(|_| test(&self.image())).await;
+    }
+
+    /// Is a reassignment adding this broker to a partition?
+    pub(crate) fn is_adding(&self, broker: NodeId, topic_id: Uuid, number: i32) -> bool {
+        let image = self.image();
+        let partition = image.topic_by_id(topic_id).and_then(|topic| topic.partitions.get(&number));
+        partition.is_some_and(|it| it.adding_replicas.contains(&broker))
     }
 
     /// The finalized level of `kraft.version`. From level 1 on, the metadata log lists the voters.

@@ -5,10 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use metadata::image::Partition as Registration;
 use parking_lot::Mutex;
 use runtime::Space;
 use storage::{Log, LogDirectories, LogDirectory, LogOptions, Removal, StorageError};
-use types::{CLUSTER_METADATA, TimestampMs, TopicPartition, Uuid};
+use types::{CLUSTER_METADATA, NodeId, TimestampMs, TopicPartition, Uuid};
 
 use crate::partition::Partition;
 use crate::tasks;
@@ -38,8 +39,24 @@ pub(crate) struct Place {
     pub(crate) assigned: Uuid,
     /// The replica has come while this node runs: it cannot have records yet.
     pub(crate) is_new: bool,
-    /// Another broker leads and this replica is outside the ISR, so an empty log loses nothing.
+    /// Another broker leads and this replica is outside the ISR and the ELR, so an empty log loses nothing.
     pub(crate) can_be_fetched: bool,
+}
+
+impl Place {
+    /// What a partition's registration says about an existing replica on this broker.
+    pub(crate) fn of(registration: &Registration, node: NodeId) -> Place {
+        Place {
+            assigned: registration.directory_of(node).unwrap_or(Uuid::DIRECTORY_UNASSIGNED),
+            is_new: false,
+            can_be_fetched: registration.has_leader() && !is_electable(registration, node),
+        }
+    }
+}
+
+/// Does the controller trust this broker to have all committed records of a partition?
+pub(crate) fn is_electable(registration: &Registration, node: NodeId) -> bool {
+    registration.isr.contains(&node) || registration.eligible_leader_replicas.contains(&node)
 }
 
 /// Removals that wait for their time, by number, and those whose time has come.
@@ -132,17 +149,34 @@ impl Directories {
         !damaged.is_empty() && damaged.contains_key(&TopicPartition::new(topic, partition))
     }
 
+    /// The partitions whose logs are corrupt and out of use, in order.
+    pub(crate) fn damaged(&self) -> Vec<TopicPartition> {
+        let mut names: Vec<_> = self.damaged.lock().keys().cloned().collect();
+        names.sort_unstable();
+        names
+    }
+
+    /// Takes a corrupt log out of use and keeps its files under another name.
+    pub(crate) fn set_aside(&self, partition: &Partition) {
+        let (name, index) = (partition.log().partition(), partition.directory());
+        match partition.log().set_aside() {
+            Ok(kept) => {
+                log_replaced(name, &kept);
+                self.forget(index, std::slice::from_ref(name));
+            }
+            Err(error) => {
+                tracing::error!(%partition, %error, "cannot rename the directory of a corrupt log");
+                self.damaged.lock().insert(name.clone(), index);
+            }
+        }
+    }
+
     /// The directory with this index.
     pub(crate) fn at(&self, index: usize) -> Option<&Arc<LogDirectory>> {
         self.all.all().get(index)
     }
 
-    /// Their ids.
-    pub(crate) fn ids(&self) -> Vec<Uuid> {
-        self.all.all().iter().map(|directory| directory.id()).collect()
-    }
-
-    /// The ids of those that are offline, or of those that are not. One that failed before it could be read has none.
+    /// The ids of the directories that are offline, or of those that are not. One that failed before it could be read has none.
     pub(crate) fn ids_where(&self, offline: bool) -> Vec<Uuid> {
         let all = self.all.all().iter().filter(|directory| directory.failure().is_some() == offline);
         all.map(|directory| directory.id()).filter(|id| !id.is_reserved()).collect()
@@ -157,12 +191,12 @@ impl Directories {
         options: Arc<LogOptions>,
     ) -> Result<(Arc<Log>, usize), StorageError> {
         if self.is_damaged(&name.topic, name.partition) {
-            if !place.is_new {
+            if !place.is_new && !place.can_be_fetched {
                 return Err(StorageError::Offline {
                     reason: "the log is corrupt; its files were left unchanged".into(),
                 });
             }
-            self.make_way_for(name)?;
+            self.make_way_for(name, place)?;
         }
         if let Some((log, index)) = self.loaded.lock().remove(name) {
             // A log written by a version without topic ids has none: it is adopted.
@@ -178,12 +212,16 @@ impl Directories {
         Ok((directory.create_log(name.clone(), topic_id, options), index))
     }
 
-    /// A damaged log has the name of one that begins now: its topic is gone, and somebody may still want to look at it.
-    fn make_way_for(&self, name: &TopicPartition) -> Result<(), StorageError> {
+    /// Renames a corrupt log, because a new topic has its name or the replica is fetched again.
+    fn make_way_for(&self, name: &TopicPartition, place: Place) -> Result<(), StorageError> {
         let index = self.damaged.lock().get(name).copied();
         if let Some(directory) = index.and_then(|index| self.at(index)) {
             let kept = directory.set_aside(name)?;
-            tracing::warn!(partition = %name, kept = %kept.display(), "set aside a corrupt log of an earlier topic with the same name");
+            if place.is_new {
+                tracing::warn!(partition = %name, kept = %kept.display(), "set aside a corrupt log of an earlier topic with the same name");
+            } else {
+                log_replaced(name, &kept);
+            }
         }
         self.damaged.lock().remove(name);
         Ok(())
@@ -198,6 +236,10 @@ impl Directories {
             // A log without records has no files.
             Some((directory, None)) => Ok(directory),
             _ if place.is_new => choose(),
+            _ if place.assigned == Uuid::DIRECTORY_LOST && place.can_be_fetched => choose(),
+            _ if place.assigned == Uuid::DIRECTORY_LOST => {
+                Err("the log was lost or corrupt; it is fetched again when another replica leads".into())
+            }
             Some((_, Some(reason))) => Err(reason),
             // Where nothing else is known, it may be in any that cannot be read.
             None => match self.all.all().iter().find_map(|directory| directory.failure()) {
@@ -361,6 +403,13 @@ impl Directories {
         grouped.retain(|(directory, logs)| !logs.is_empty() || directory.failure().is_none());
         grouped
     }
+}
+
+fn log_replaced(partition: &TopicPartition, kept: &Path) {
+    tracing::warn!(
+        %partition, kept = %kept.display(),
+        "replacing a corrupt replica with a copy from its leader; delete the old files when the replica is in the ISR"
+    );
 }
 
 impl Removals {

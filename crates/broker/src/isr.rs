@@ -26,6 +26,8 @@ const MAX_PARTITIONS: usize = 5_000;
 const MAX_LINES: usize = 20;
 /// The pause after a request in which a change failed.
 const BACKOFF: Duration = Duration::from_millis(50);
+/// A follower that takes a partition out of its fetch session has this long to put it back.
+const WITHDRAWAL_GRACE: Duration = Duration::from_millis(200);
 /// Lag is checked this many times within `replica.lag.time.max.ms`.
 const CHECKS_PER_LAG_TIME: u32 = 8;
 
@@ -47,7 +49,7 @@ impl IsrManager {
     pub(crate) async fn check_lag(self: Arc<Self>, max_lag: Duration) {
         loop {
             tasks::sleep((max_lag / CHECKS_PER_LAG_TIME).max(Duration::from_millis(10))).await;
-            if self.cluster.image().brokers().len() > 1 {
+            if self.cluster.image().brokers().len() > 1 && self.partitions.activity().lag.take() {
                 let now = self.clock.monotonic();
                 self.partitions.all().iter().for_each(|it| it.change_leader(|leader| leader.check_lag(max_lag, now)));
             }
@@ -65,6 +67,20 @@ impl IsrManager {
                 .all()
                 .iter()
                 .for_each(|it| it.change_leader(|leader| leader.disconnected(follower, connection)));
+        });
+    }
+
+    /// A follower took these partitions out of its fetch session, as it does when it cannot write them. Unless it
+    /// fetches them again within the grace period, it leaves their ISRs, so that producers do not wait for it.
+    pub(crate) fn follower_withdrew(&self, follower: NodeId, mut partitions: Vec<Arc<Partition>>) {
+        partitions.retain(|it| it.as_leader(|leader| leader.awaits(follower)) == Some(true));
+        if partitions.is_empty() {
+            return;
+        }
+        let since = self.clock.monotonic();
+        tasks::spawn(async move {
+            tasks::sleep(WITHDRAWAL_GRACE).await;
+            partitions.iter().for_each(|it| it.change_leader(|leader| leader.withdrew(follower, since)));
         });
     }
 
@@ -147,7 +163,9 @@ impl IsrManager {
         }
         let (counter, what) = match change.reason {
             IsrReason::CaughtUp(_) => (&self.metrics.isr_expands, "expanded the ISR"),
-            IsrReason::Lagging(_) | IsrReason::Disconnected(_) => (&self.metrics.isr_shrinks, "shrank the ISR"),
+            IsrReason::Lagging(_) | IsrReason::Disconnected(_) | IsrReason::Withdrawn(_) => {
+                (&self.metrics.isr_shrinks, "shrank the ISR")
+            }
             IsrReason::Recovered => return,
         };
         counter.add(1);

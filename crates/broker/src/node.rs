@@ -29,7 +29,7 @@ use crate::moves::Moves;
 use crate::partition::{Partition, Partitions};
 use crate::peers::{BrokerClient, LostBrokers, Peers};
 use crate::producer_ids::ProducerIds;
-use crate::quotas::{Connections, Quotas};
+use crate::quotas::{Connections, Quotas, Throttles};
 use crate::tasks::{self, Watched};
 
 /// A request may wait so long at the most, whatever it says.
@@ -84,6 +84,9 @@ pub(crate) struct Broker {
     pub(crate) partitions: Arc<Partitions>,
     pub(crate) fetchers: Arc<Fetchers>,
     pub(crate) isr: Arc<IsrManager>,
+    pub(crate) throttles: Arc<Throttles>,
+    /// `replica.selector.class` is Kafka's `RackAwareReplicaSelector`.
+    pub(crate) selects_by_rack: bool,
     pub(crate) groups: Arc<GroupCoordinators>,
     pub(crate) transactions: Arc<TransactionCoordinators>,
     pub(crate) markers: Arc<MarkerWriter>,

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use metadata::image::QuotaKey;
-use net::{Answer, ConnectionInfo, Entrance, Reply, Segment, Service};
+use net::{Answer, ConnectionInfo, Entrance, PeerBudgets, Reply, Segment, Service};
 use observe::Seldom;
+use security::{Operation, Resource};
 use wire::ApiKey;
 
 use crate::api;
@@ -44,12 +45,28 @@ impl Service for Router {
         self.node.connections.enter(listener, self.for_controllers, address, self.node.clock.monotonic())
     }
 
+    fn is_protected(&self, listener: &str) -> bool {
+        self.for_controllers || self.node.connections.is_protected(listener)
+    }
+
     fn connected(&self, info: ConnectionInfo) -> Arc<Session> {
         Arc::new(Session::new(info, self.door.clone(), self.for_controllers, self.node.clock.monotonic()))
     }
 
     fn is_admitted(&self, session: &Session) -> bool {
         session.authentication().principal().is_some()
+    }
+
+    /// A Vltava node is recognized before its first large request, and an Apache Kafka node by its first request that
+    /// needs ClusterAction.
+    fn peer_budgets(&self, session: &Session) -> Option<&PeerBudgets> {
+        if !session.peer().is_peer() && session.software() == Some(SOFTWARE_NAME) {
+            let (principal, authorizer) = (session.authentication().principal()?, self.node.authorization.now());
+            if authorizer.allows(principal, session.host(), Operation::ClusterAction, Resource::CLUSTER) {
+                session.peer().mark_as_peer();
+            }
+        }
+        session.peer().is_peer().then_some(&self.node.memory.peers)
     }
 
     fn memory(&self, session: &Session) -> usize {

@@ -6,8 +6,6 @@ pub(crate) const ASSERTIONS: Acted =
     NotYet("JWT assertions are not supported; nodes get tokens with a client secret or from a file");
 pub(crate) const DIRECTORY_HANDLING: Acted =
     NotYet("brokers do not cordon log directories, and report a failed one without a timeout");
-pub(crate) const FOLLOWER_READS: Acted = NotYet("consumers fetch from leaders only");
-pub(crate) const THROTTLES: Acted = NotYet("replication is not throttled");
 pub(crate) const GROWING: Acted = NotYet("segments are not preallocated");
 pub(crate) const KERBEROS: Acted = NotYet("Kerberos (GSSAPI) is not supported");
 pub(crate) const PLAIN_OFFSETS: Acted = NotYet("offsets are written without compression");

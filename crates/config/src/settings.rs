@@ -535,10 +535,9 @@ mod tests {
 
     #[test]
     fn keys_without_effect_are_told_with_the_reason() {
-        let warnings =
-            warned(&[("replication.quota.window.num", "5"), ("num.io.threads", "8"), ("rsm.config.bucket", "b")]);
+        let warnings = warned(&[("log.preallocate", "true"), ("num.io.threads", "8"), ("rsm.config.bucket", "b")]);
         assert_eq!(warnings.len(), 3);
-        assert!(warnings.iter().any(|warning| warning.contains("replication is not throttled")), "{warnings:?}");
+        assert!(warnings.iter().any(|warning| warning.contains("segments are not preallocated")), "{warnings:?}");
         assert!(warnings.iter().any(|warning| warning.starts_with("num.io.threads is set but has no effect")));
         assert!(warned(&[("num.partitions", "3")]).is_empty());
     }

@@ -69,10 +69,10 @@ pub(crate) const KEYS: &[Key] = rows! { Topic;
     "unclean.leader.election.enable" Bool = Is("false"), Any, Medium, PerResource, Yes,
         from [same("unclean.leader.election.enable")];
         "Whether a replica outside the ISR can be elected leader as a last resort. This can lose records."
-    "leader.replication.throttled.replicas" List = Is(""), ThrottledReplicas, Medium, PerResource, THROTTLES;
+    "leader.replication.throttled.replicas" List = Is(""), ThrottledReplicas, Medium, PerResource, Yes;
         "The replicas that are throttled on the leader side, as a comma-separated list of `partition:broker`. `*` \
          means all."
-    "follower.replication.throttled.replicas" List = Is(""), ThrottledReplicas, Medium, PerResource, THROTTLES;
+    "follower.replication.throttled.replicas" List = Is(""), ThrottledReplicas, Medium, PerResource, Yes;
         "The replicas that are throttled on the follower side, as a comma-separated list of `partition:broker`. `*` \
          means all."
     "min.cleanable.dirty.ratio" Double = Is("0.5"), Within(0.0, 1.0), Medium, PerResource, Yes,

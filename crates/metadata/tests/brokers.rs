@@ -90,6 +90,23 @@ fn another_process_takes_an_id_over_when_its_session_ended_and_a_restarted_one_a
 }
 
 #[test]
+fn delayed_registration_of_a_dead_process_does_not_displace_its_successor() {
+    let mut cluster = Cluster::of(version("4.3"), 1);
+    let first = cluster.epoch(1);
+    let mut replace = |incarnation| {
+        let Answer::RegisterBroker(result) =
+            cluster.ask(Command::ReplaceBroker(cluster.registration(1, incarnation), first))
+        else {
+            panic!("another answer");
+        };
+        result
+    };
+    let successor = replace(2).expect("it has read the latest registration");
+    assert_eq!(code(replace(1)), ErrorCode::StaleBrokerEpoch);
+    assert_eq!(replace(2), Ok(successor), "the successor may repeat its request");
+}
+
+#[test]
 fn the_same_incarnation_registers_again_with_epoch_and_state_kept() {
     let mut cluster = Cluster::of(version("4.3"), 1);
     let epoch = cluster.epoch(1);

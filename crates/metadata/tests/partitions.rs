@@ -331,3 +331,15 @@ fn impossible_reassignments_are_refused() {
     };
     assert_eq!(code(topics.remove(0).partitions.remove(0).result), ErrorCode::InvalidReplicationFactor);
 }
+
+#[test]
+fn cancellation_is_rejected_while_only_a_new_replica_is_eligible() {
+    let mut cluster = Cluster::of(version("4.3"), 3);
+    cluster.create_assigned("t", &[&[1]]);
+    cluster.reassign("t", 0, Some(&[2, 3])).expect("the brokers exist");
+    cluster.alter_isr("t", 0, &[1, 2]).expect("broker 2 has caught up");
+    cluster.fence(1);
+    cluster.fence(2);
+    assert_eq!(cluster.told("t", 0), "leader -1 isr [] elr [2]");
+    assert_eq!(cluster.reassign("t", 0, None).map_err(|it| it.code), Err(ErrorCode::InvalidReplicaAssignment));
+}

@@ -65,6 +65,8 @@ pub(crate) struct Connection<'h, S: Service> {
     partial_since: Option<Instant>,
     /// When the connection must be known at the latest; none when it is.
     admitted_by: Option<Instant>,
+    /// The connection comes from another node, and uses the budgets of peers.
+    is_peer: bool,
     /// Nothing is read before this is over: the peer was told to pause.
     pause: Option<Pin<Box<Sleep>>>,
     /// No more requests are read: the peer has closed its side, or the connection is to be closed.
@@ -107,6 +109,7 @@ impl<'h, S: Service> Connection<'h, S> {
             last_heard: now,
             partial_since: None,
             admitted_by,
+            is_peer: false,
             pause: None,
             ending: None,
         }
@@ -349,6 +352,16 @@ impl<'h, S: Service> Connection<'h, S> {
             self.admitted_by = None;
             self.holding.admit();
             self.frames.admit(self.bounds.frame, self.bounds.budget.clone());
+        }
+        if !self.is_peer
+            && self.admitted_by.is_none()
+            && let Some(budgets) = self.service.peer_budgets(&self.session)
+        {
+            self.is_peer = true;
+            self.holding.mark_as_peer();
+            self.frames.admit(self.bounds.frame, budgets.requests.clone());
+            self.backlog = Backlog::new(budgets.answers.clone());
+            self.bounds.answers = budgets.answers.clone();
         }
     }
 

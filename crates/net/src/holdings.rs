@@ -7,6 +7,8 @@
 //! Those who have not shown who they are go first while they hold more than a quarter, so that no number of them drives out a client that has.
 //! Nor do they keep one out: when the node has all the connections that it may have, those of them leave who came first from the
 //! addresses that have most.
+//!
+//! Connections from other nodes of the cluster stay as long as together they hold at most a quarter.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -42,6 +44,7 @@ struct Holder {
     from: IpAddr,
     bytes: AtomicUsize,
     is_known: AtomicBool,
+    is_peer: AtomicBool,
     leaves_for: OnceLock<Scarce>,
     cut: CancellationToken,
 }
@@ -90,8 +93,8 @@ impl Holdings {
 
     /// A connection begins. `cut` is cancelled when it has to leave.
     pub(crate) fn enter(&self, id: u64, from: IpAddr, cut: CancellationToken) -> Holding {
-        let (bytes, is_known, leaves_for) = Default::default();
-        let own = Arc::new(Holder { from, bytes, is_known, leaves_for, cut });
+        let (bytes, is_known, is_peer, leaves_for) = Default::default();
+        let own = Arc::new(Holder { from, bytes, is_known, is_peer, leaves_for, cut });
         self.0.strangers.fetch_add(1, Ordering::SeqCst);
         self.0.holders.lock().insert(id, own.clone());
         Holding { all: self.clone(), id, own }
@@ -112,6 +115,7 @@ impl Holdings {
             id,
             bytes: holder.bytes.load(Ordering::Relaxed),
             is_known: holder.is_known.load(Ordering::Relaxed),
+            is_peer: holder.is_peer.load(Ordering::Relaxed),
         });
         for holder in choose(candidates.collect(), self.0.limit).iter().filter_map(|id| holders.remove(id)) {
             self.0.evictions.fetch_add(1, Ordering::Relaxed);
@@ -150,6 +154,7 @@ struct Candidate {
     id: u64,
     bytes: usize,
     is_known: bool,
+    is_peer: bool,
 }
 
 /// The ids of those who leave.
@@ -169,9 +174,16 @@ fn choose(mut all: Vec<Candidate>, limit: usize) -> Vec<u64> {
     });
     // Where strangers have made room, nobody else leaves for the sake of the last eighth.
     let enough = if leaving.is_empty() { enough } else { limit };
+    let mut of_peers: usize = all.iter().filter(|it| it.is_peer).map(|it| it.bytes).sum();
     for it in all {
         if held <= enough {
             break;
+        }
+        if it.is_peer {
+            if of_peers <= limit / 4 {
+                continue;
+            }
+            of_peers -= it.bytes;
         }
         held -= it.bytes;
         leaving.push(it.id);
@@ -197,6 +209,11 @@ impl Holding {
         if !self.own.is_known.swap(true, Ordering::Relaxed) {
             self.all.0.strangers.fetch_sub(1, Ordering::SeqCst);
         }
+    }
+
+    /// The connection comes from another node of the cluster.
+    pub(crate) fn mark_as_peer(&self) {
+        self.own.is_peer.store(true, Ordering::Relaxed);
     }
 
     /// Why it was told to leave, if it was.
@@ -301,5 +318,17 @@ mod tests {
         let all = Holdings::new(80 * STEP);
         let (stranger, client) = (holder(&all, 1, 2, false), holder(&all, 2, 79, true));
         assert!(client.is_evicted() && !stranger.is_evicted());
+    }
+
+    #[test]
+    fn peer_outlasts_smaller_clients_only_within_the_quarter_of_peers() {
+        for (steps, is_evicted) in [(20, false), (21, true)] {
+            let all = Holdings::new(80 * STEP);
+            let peer = holder(&all, 0, steps, true);
+            peer.mark_as_peer();
+            let clients: Vec<_> = (1..8).map(|id| holder(&all, id, 9, true)).collect();
+            assert_eq!(peer.is_evicted(), is_evicted);
+            assert_eq!(clients.iter().any(Holding::is_evicted), !is_evicted);
+        }
     }
 }

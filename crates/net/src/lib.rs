@@ -25,4 +25,4 @@ mod unsent;
 
 pub use holdings::Holdings;
 pub use listener::{Admission, Limits, Listener, ListenerError, Stops};
-pub use service::{Answer, ConnectionInfo, Entrance, Reply, Segment, Service};
+pub use service::{Answer, ConnectionInfo, Entrance, PeerBudgets, Reply, Segment, Service};

@@ -95,8 +95,11 @@ pub struct Stops {
 }
 
 /// Connections may have half of the descriptors, and none of the last eighth: logs cannot do without.
-fn has_descriptor_for(stream: &TcpStream, all: &Holdings) -> bool {
-    (all.count() as u64) < runtime::open_file_limit() / 2 && Descriptors::when_opening(stream) < Descriptors::Scarce
+/// Protected listeners have a further sixteenth.
+fn has_descriptor_for(stream: &TcpStream, all: &Holdings, is_protected: bool) -> bool {
+    let limit = runtime::open_file_limit();
+    let reserved = if is_protected { limit / 16 } else { 0 };
+    (all.count() as u64) < limit / 2 + reserved && Descriptors::when_opening(stream) < Descriptors::Scarce
 }
 
 /// An open port.
@@ -160,7 +163,7 @@ impl Listener {
         stops: &Stops,
         tasks: &TaskTracker,
     ) {
-        if !has_descriptor_for(&stream, &self.limits.holdings) {
+        if !has_descriptor_for(&stream, &self.limits.holdings, service.is_protected(&self.name)) {
             self.limits.holdings.make_places();
             return TOO_MANY.say(since_start(), |left_out| {
                 let limit = runtime::open_file_limit();

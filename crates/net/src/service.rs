@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use runtime::FileSlice;
+use runtime::{Budget, FileSlice};
 
 /// Who is connected, and where.
 #[derive(Clone, Debug)]
@@ -99,6 +99,15 @@ pub enum Entrance<P> {
     Closed(&'static str),
 }
 
+/// The memory budgets of connections from other nodes of the cluster, which therefore never wait behind clients.
+#[derive(Clone, Debug)]
+pub struct PeerBudgets {
+    /// For received requests.
+    pub requests: Budget,
+    /// For responses that wait to be sent.
+    pub answers: Budget,
+}
+
 /// An answer that may take a while.
 pub type Reply = Pin<Box<dyn Future<Output = Answer> + Send>>;
 
@@ -112,11 +121,21 @@ pub trait Service: Send + Sync + 'static {
     /// Somebody connects to the listener of this name.
     fn enter(&self, listener: &Arc<str>, address: IpAddr) -> Entrance<Self::Place>;
 
+    /// Do the cluster's nodes have this listener to themselves? It has file descriptors that clients cannot take.
+    fn is_protected(&self, _listener: &str) -> bool {
+        false
+    }
+
     /// A connection was accepted.
     fn connected(&self, info: ConnectionInfo) -> Arc<Self::Session>;
 
     /// Does the program know who is there? Until it does, the narrower limits of [`Admission`](crate::Admission) hold.
     fn is_admitted(&self, session: &Self::Session) -> bool;
+
+    /// The budgets of this connection if it comes from another node. Checked before each request until it does.
+    fn peer_budgets(&self, _session: &Self::Session) -> Option<&PeerBudgets> {
+        None
+    }
 
     /// Bytes of memory that the program keeps for this connection beyond what every one takes.
     fn memory(&self, session: &Self::Session) -> usize;

@@ -200,6 +200,19 @@ fn change_whose_request_timed_out_still_bars_the_next_until_it_is_committed() {
 }
 
 #[test]
+fn voter_is_not_removed_while_the_majority_needs_it() {
+    let mut script = leader_of_three();
+    for _ in 0..2 {
+        script.pass(1_200);
+        fetch_from(&mut script, 2, 5);
+    }
+    for needed in [1, 2] {
+        assert_eq!(script.ask(remove(needed)), ["answer remove-voter INVALID_REQUEST"], "voter 3 is down");
+    }
+    assert_eq!(script.ask(remove(3)), ["append voters 1,2 at 5 e1", "sync 6 e1"]);
+}
+
+#[test]
 fn unknown_voter_and_last_voter_are_not_removed() {
     let mut script = leader_of_three();
     assert_eq!(script.ask(remove(9)), ["answer remove-voter VOTER_NOT_FOUND"]);

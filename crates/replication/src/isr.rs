@@ -23,6 +23,8 @@ pub(crate) enum Standing {
     Lagging,
     /// It closed its fetch connection and did not return.
     Disconnected,
+    /// It took the partition out of its fetches while it was behind, and did not return.
+    Withdrawn,
 }
 
 /// A change of the ISR that the leader proposes with AlterPartition.
@@ -47,6 +49,8 @@ pub enum IsrReason {
     Lagging(NodeId),
     /// This follower closed its fetch connection.
     Disconnected(NodeId),
+    /// This follower stopped fetching the partition, for example because its disk is full.
+    Withdrawn(NodeId),
     /// The members stay; the leader reports that it has recovered from an unclean election (KIP-704).
     Recovered,
 }
@@ -57,6 +61,7 @@ impl fmt::Display for IsrReason {
             IsrReason::CaughtUp(node) => write!(f, "follower {node} caught up"),
             IsrReason::Lagging(node) => write!(f, "follower {node} exceeded replica.lag.time.max.ms"),
             IsrReason::Disconnected(node) => write!(f, "follower {node} closed its fetch connection"),
+            IsrReason::Withdrawn(node) => write!(f, "follower {node} stopped fetching the partition"),
             IsrReason::Recovered => f.write_str("the leader recovered from an unclean election"),
         }
     }
@@ -92,6 +97,27 @@ impl Leader {
         let follower = self.followers.iter_mut().find(|it| it.node == node && it.connection == Some(connection))?;
         follower.standing = Standing::Disconnected;
         self.reconsider()
+    }
+
+    /// A follower took the partition out of its fetch session at `since`. That counts only if it lacks records and has
+    /// not fetched again. Returns the high watermark if it moved.
+    pub fn withdrew(&mut self, node: NodeId, since: Duration) -> Option<Offset> {
+        let local_end = self.local_end;
+        let follower = self.followers.iter_mut().find(|it| it.node == node && it.log_end < local_end)?;
+        follower.last_fetch.filter(|&(_, at)| at <= since)?;
+        follower.standing = Standing::Withdrawn;
+        self.reconsider()
+    }
+
+    /// Does the high watermark wait for this follower? Such a follower must not be throttled.
+    pub fn awaits(&self, node: NodeId) -> bool {
+        self.followers.iter().any(|it| it.node == node && self.holds_high_watermark(it))
+    }
+
+    /// Can [`Leader::check_lag`] find anything before the next append, fetch or registration?
+    pub fn needs_lag_check(&self) -> bool {
+        let is_joining = |it: &Follower| it.standing == Standing::KeepingUp && !self.view.in_sync.contains(&it.node);
+        self.followers.iter().any(|it| it.log_end < self.local_end || is_joining(it))
     }
 
     /// The controller committed this change under a new partition epoch. Returns the high watermark if it moved.
@@ -130,7 +156,9 @@ impl Leader {
         let mut members = self.view.in_sync.clone();
         match reason {
             IsrReason::CaughtUp(node) => members.push(node),
-            IsrReason::Lagging(node) | IsrReason::Disconnected(node) => members.retain(|&member| member != node),
+            IsrReason::Lagging(node) | IsrReason::Disconnected(node) | IsrReason::Withdrawn(node) => {
+                members.retain(|&member| member != node);
+            }
             IsrReason::Recovered => {}
         }
         let epoch_of = |node| self.followers.iter().find(|it| it.node == node).map_or(-1, |it| it.broker_epoch);
@@ -150,6 +178,7 @@ impl Leader {
         self.followers.iter().find_map(|it| match (self.view.in_sync.contains(&it.node), it.standing) {
             (true, Standing::Lagging) => Some(IsrReason::Lagging(it.node)),
             (true, Standing::Disconnected) if can_spare_one => Some(IsrReason::Disconnected(it.node)),
+            (true, Standing::Withdrawn) if can_spare_one => Some(IsrReason::Withdrawn(it.node)),
             (false, Standing::Fetching | Standing::KeepingUp)
                 if it.log_end >= committed || types::canary::planted("follower-joins-isr-early") =>
             {
@@ -265,5 +294,28 @@ mod tests {
         assert_eq!(reason(&leader), Some(IsrReason::Recovered));
         accept(&mut leader);
         assert_eq!(reason(&leader), Some(IsrReason::CaughtUp(2)));
+    }
+
+    #[test]
+    fn follower_that_withdraws_while_behind_leaves_the_isr_unless_it_fetches_again() {
+        let mut leader = Leader::new(view(&[1, 2, 3], 0), 10, 0, 2, at(0));
+        leader.fetched(&fetch(2, 10), at(1));
+        leader.fetched(&fetch(3, 4), at(3));
+        leader.withdrew(2, at(2));
+        leader.withdrew(3, at(2));
+        assert_eq!(leader.pending_change(), None, "follower 2 has all records, and follower 3 has fetched again");
+        leader.withdrew(3, at(3));
+        assert_eq!(leader.pending_change().map(|it| it.reason), Some(IsrReason::Withdrawn(3)));
+    }
+
+    #[test]
+    fn idle_partition_needs_no_lag_check() {
+        let mut leader = Leader::new(view(&[1, 2, 3], 0), 10, 0, 2, at(0));
+        leader.fetched(&fetch(2, 10), at(1));
+        assert!(leader.needs_lag_check());
+        leader.fetched(&fetch(3, 10), at(1));
+        assert!(!leader.needs_lag_check());
+        leader.local_end(11, || at(2));
+        assert!(leader.needs_lag_check());
     }
 }

@@ -22,7 +22,7 @@ pub struct Follower {
     /// The connection of its last fetch.
     pub(crate) connection: Option<u64>,
     /// The leader's log end offset and the time at its last fetch.
-    last_fetch: Option<(Offset, Duration)>,
+    pub(crate) last_fetch: Option<(Offset, Duration)>,
     pub(crate) standing: Standing,
 }
 

@@ -114,7 +114,7 @@ where
 /// Does each piece of a request's work, from one wait to the next, in turn with other large work.
 async fn in_turns(node: Arc<Node>, session: Arc<Session>, mut request: Reply) -> Answer {
     let postponed = session.postpone();
-    let first_in_queue = node.memory.work.queue_up().await;
+    let first_in_queue = node.memory.work.queue_up(session.peer().is_peer()).await;
     while node.memory.connections.is_crowded() {
         tokio::task::yield_now().await;
     }

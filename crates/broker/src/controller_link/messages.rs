@@ -1,6 +1,7 @@
 //! The commands that nodes send to a remote controller, as requests, and their responses as answers.
 //! `api/controller/` has the opposite direction.
 
+use bytes::Bytes;
 use metadata::controller::{
     AlterPartition, AlteredPartition, AlteredTopic, AssignReplicasToDirs, BrokerHeartbeat, HeartbeatReply,
     PartitionState, ProducerIdBlock, RegisterBroker, RegisterController,
@@ -11,7 +12,7 @@ use types::ErrorCode;
 use wire::{ApiKey, alter_partition_request, assign_replicas_to_dirs_request};
 use wire::{broker_registration_request, controller_registration_request};
 
-use crate::peers::{Address, Connection, PeerError, Pool};
+use crate::peers::{Address, Connection, PeerError, Pool, VLTAVA_TAG};
 
 /// Sends a command. `None` means that the node is not the active controller.
 pub(super) async fn call(pool: &Pool, address: &Address, command: &Command) -> Result<Option<Answer>, PeerError> {
@@ -24,8 +25,10 @@ pub(super) async fn call(pool: &Pool, address: &Address, command: &Command) -> R
 /// The response's top-level error code, and the answer.
 async fn exchange(peer: &mut Connection, command: &Command) -> Result<(i16, Answer), PeerError> {
     Ok(match command {
-        Command::RegisterBroker(it) => {
-            let response = peer.ask(&broker_registration(it)).await?;
+        Command::ReplaceBroker(it, known_epoch) => {
+            let mut request = broker_registration(it);
+            request.unknown_tags.push(VLTAVA_TAG, Bytes::copy_from_slice(&known_epoch.to_be_bytes()));
+            let response = peer.ask(&request).await?;
             (response.error_code, Answer::RegisterBroker(result(response.error_code, response.broker_epoch)))
         }
         Command::RegisterController(it) => {

@@ -87,7 +87,13 @@ impl World {
 pub(super) fn replica(log: Arc<Log>, topic_id: Uuid, clock: &Clock, durability: Durability) -> Arc<Partition> {
     let rules = TopicRules { produce: ProduceRules::default(), min_in_sync: 1, deletes: true };
     let (isr_changes, _) = tokio::sync::mpsc::unbounded_channel();
-    let context = PartitionContext { clock: clock.clone(), durability, sync_turns: SyncTurns::new(1), isr_changes };
+    let context = PartitionContext {
+        clock: clock.clone(),
+        durability,
+        sync_turns: SyncTurns::new(1),
+        isr_changes,
+        activity: Arc::default(),
+    };
     Arc::new(Partition::new(topic_id, log, 0, Arc::new(rules), Arc::new(context)))
 }
 

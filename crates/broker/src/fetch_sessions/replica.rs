@@ -1,7 +1,8 @@
 //! A follower's fetch session on the leader (KIP-227). It belongs to the connection, so consumers cannot evict it.
 //!
 //! Only active slots are read: those that the request names, that an append has marked, or that still have something to
-//! send. A moved high watermark goes out with the next response and causes none of its own.
+//! send. A moved high watermark goes out with the next response and causes one of its own only if
+//! consumers may read from followers.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use std::sync::Arc;
 use types::{NO_OFFSET, Offset};
 
 use super::{PartitionRef, Wanted};
-use crate::partition::{ChangedSlots, ReadError, Subscription};
+use crate::partition::{ChangedSlots, Partition, ReadError, Subscription};
 
 /// About what one partition of a session takes in memory.
 const SLOT_BYTES: usize = 300;
@@ -55,24 +56,31 @@ impl ReplicaSession {
         self.len() * SLOT_BYTES
     }
 
-    /// Applies the partitions of a request.
-    pub(crate) fn update(&mut self, named: Vec<(PartitionRef, Wanted)>, forgotten: impl Iterator<Item = PartitionRef>) {
-        for key in forgotten {
-            if let Some(number) = self.numbers.remove(&key) {
-                self.slots.remove(&number);
-            }
-        }
+    /// Applies the partitions of a request. Returns the forgotten ones for which this broker had reported no error.
+    pub(crate) fn update(
+        &mut self,
+        named: Vec<(PartitionRef, Wanted)>,
+        forgotten: impl Iterator<Item = PartitionRef>,
+    ) -> Vec<Arc<Partition>> {
+        let removed = forgotten.filter_map(|key| self.slots.remove(&self.numbers.remove(&key)?));
+        let withdrawn = removed.filter_map(|slot| slot.subscription.map(|it| it.partition.clone())).collect();
         for (key, wanted) in named {
             self.next_number += 1;
             let number = *self.numbers.entry(key.clone()).or_insert(self.next_number);
             let (subscription, checked, sent) = (None, None, (NO_OFFSET, NO_OFFSET));
             let new = || Slot { number, key, wanted: wanted.clone(), subscription, checked, sent, is_active: false };
-            self.slots.entry(number).or_insert_with(new).wanted = wanted.clone();
+            let slot = self.slots.entry(number).or_insert_with(new);
+            // A follower drops the responses that arrive while it changes to a new leader epoch.
+            if slot.wanted.current_leader_epoch != wanted.current_leader_epoch {
+                slot.sent = sent;
+            }
+            slot.wanted = wanted;
             self.activate(number);
         }
         self.take_changes();
         self.active.retain(|number| self.slots.contains_key(number));
         self.each_active(|slot| slot.checked = None);
+        withdrawn
     }
 
     /// Activates the slots whose partitions have changed since the last call.

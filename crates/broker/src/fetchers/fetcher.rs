@@ -2,7 +2,7 @@
 //!
 //! The fetch offset is the acknowledgement, so only one fetch is in flight.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use types::{ErrorCode, NodeId};
 use wire::{ApiKey, ApiVersionsRequest, FetchRequest, FetchResponse, Records, fetch_response};
 
 use super::{FetcherParts, Followed, Key, Mailbox, messages};
-use crate::partition::{AppendError, Durability};
+use crate::partition::{AppendError, Durability, Partition};
 use crate::peers::{Address, Connection, PeerError, Role};
 use crate::tasks;
 
@@ -22,6 +22,8 @@ use crate::tasks;
 const FIRST_BACKOFF: Duration = Duration::from_millis(2);
 /// Errors in a row after which a failure is logged. Fewer are normal during a change of leader.
 const ERRORS_BEFORE_WARNING: u32 = 10;
+/// A fetcher whose partitions all back off for longer closes its connection, so that the leader stops waiting for it.
+const MAX_CONNECTED_BACKOFF: Duration = Duration::from_millis(200);
 
 /// Fetches partitions from one leader.
 pub(super) struct Fetcher {
@@ -30,6 +32,9 @@ pub(super) struct Fetcher {
     mailbox: Arc<Mailbox>,
     partitions: BTreeMap<Key, Followed>,
     session: FetchSession<Key>,
+    /// Partitions that the follower throttle keeps out of the session, and when they are checked again.
+    throttled: BTreeSet<Key>,
+    throttled_until: Duration,
     connection: Option<Connection>,
 }
 
@@ -52,6 +57,8 @@ impl Fetcher {
             mailbox,
             partitions: BTreeMap::new(),
             session: FetchSession::default(),
+            throttled: BTreeSet::new(),
+            throttled_until: Duration::ZERO,
             connection: None,
         }
     }
@@ -64,9 +71,11 @@ impl Fetcher {
                 self.session.reset();
             }
             let now = self.parts.clock.monotonic();
+            let throttled_until = self.resume_throttled(now);
             let fetch = self.session.next_fetch(now);
             self.mailbox.failed.store(self.session.delayed_count(), Ordering::Relaxed);
-            let next_retry = self.session.deadline().map(|due| due.saturating_sub(now));
+            let next_retry =
+                self.session.deadline().into_iter().chain(throttled_until).min().map(|due| due.saturating_sub(now));
             let Some(fetch) = fetch else {
                 self.rest(next_retry).await;
                 continue;
@@ -95,17 +104,48 @@ impl Fetcher {
     fn remove(&mut self, key: &Key) {
         self.session.remove(key);
         self.partitions.remove(key);
+        self.throttled.remove(key);
+    }
+
+    /// Takes these partitions out of the session if the follower throttle is exceeded.
+    fn throttle(&mut self, keys: Vec<Key>) {
+        if keys.is_empty() {
+            return;
+        }
+        let now = self.parts.clock.monotonic();
+        if let Err(delay) = self.parts.throttles.follower.allowance(now) {
+            keys.iter().for_each(|key| self.session.remove(key));
+            self.throttled.extend(keys);
+            self.throttled_until = now + delay;
+        }
+    }
+
+    /// Puts throttled partitions back into the session when that is due. Returns the time of the next check.
+    fn resume_throttled(&mut self, now: Duration) -> Option<Duration> {
+        if !self.throttled.is_empty() && now >= self.throttled_until {
+            let delay = self.parts.throttles.follower.allowance(now).err();
+            self.throttled.retain(|key| {
+                let Some((partition, epoch)) = self.partitions.get(key) else { return false };
+                let stays = delay.is_some() && partition.is_throttled_as_follower() && !partition.is_in_isr();
+                if !stays {
+                    self.session.set(*key, partition.position(*epoch));
+                }
+                stays
+            });
+            self.throttled_until = now + delay.unwrap_or_default();
+        }
+        (!self.throttled.is_empty()).then_some(self.throttled_until)
     }
 
     /// Waits while no partition can be fetched.
     async fn rest(&mut self, next_retry: Option<Duration>) {
-        self.mailbox.max_lag.store(0, Ordering::Relaxed);
+        if self.throttled.is_empty() {
+            self.mailbox.max_lag.store(0, Ordering::Relaxed);
+            self.connection.take_if(|_| next_retry.is_none_or(|wait| wait > MAX_CONNECTED_BACKOFF));
+        }
         match next_retry {
             Some(wait) => drop(tasks::timeout(wait, self.mailbox.changed.notified()).await),
-            None => {
-                self.connection = None;
-                self.mailbox.changed.notified().await;
-            }
+            None => self.mailbox.changed.notified().await,
         }
     }
 
@@ -194,20 +234,26 @@ impl Fetcher {
     }
 
     async fn apply(&mut self, response: FetchResponse) -> Result<(), PeerError> {
-        let (mut bytes, mut max_lag) = (0, 0);
+        let (mut bytes, mut max_lag, mut to_throttle) = (0, 0, Vec::new());
         for topic in response.responses {
             for fetched in topic.partitions {
                 let key = (topic.topic_id, fetched.partition_index);
                 let Some(followed) = self.partitions.get(&key).cloned() else { continue };
                 let result = match ErrorCode::from_code(fetched.error_code) {
-                    ErrorCode::None => self.append(&followed, &fetched).map(|appended| bytes += appended),
-                    ErrorCode::OffsetOutOfRange => self.move_into_range(&followed).await?,
+                    ErrorCode::None => self.mailbox.write(&key, || self.append(&followed, &fetched)).unwrap_or(Ok(0)),
+                    ErrorCode::OffsetOutOfRange => self.move_into_range(&key, &followed).await?.map(|()| 0),
                     code => Err(PartitionError::Leader(code)),
                 };
-                max_lag = max_lag.max(fetched.high_watermark.saturating_sub(followed.0.log_end()));
-                self.note_result(key, &followed, result);
+                let lag = fetched.high_watermark.saturating_sub(followed.0.log_end());
+                if let Ok(&appended) = result.as_ref() {
+                    bytes += appended;
+                    to_throttle.extend(self.count(&followed.0, appended, lag).then_some(key));
+                }
+                max_lag = max_lag.max(lag);
+                self.note_result(key, &followed, result.map(drop));
             }
         }
+        self.throttle(to_throttle);
         self.parts.metrics.bytes_in.add(bytes as u64);
         self.parts.metrics.fetches.add(1);
         self.mailbox.max_lag.store(max_lag, Ordering::Relaxed);
@@ -215,6 +261,22 @@ impl Fetcher {
             connection.release_buffer();
         }
         Ok(())
+    }
+
+    /// Counts appended bytes towards the throttle and a reassignment. Returns whether the throttle may delay the replica.
+    fn count(&self, partition: &Partition, bytes: usize, lag: i64) -> bool {
+        let FetcherParts { cluster, options, metrics, throttles, clock, .. } = &*self.parts;
+        if partition.has_adding_replicas() && cluster.is_adding(options.node, partition.topic_id(), partition.number())
+        {
+            metrics.reassignment_bytes_in.add(bytes as u64);
+        }
+        if !partition.is_throttled_as_follower() {
+            return false;
+        }
+        // A replica that has reached the high watermark is about to join the ISR.
+        let is_in_sync = partition.is_in_isr() || lag <= 0;
+        throttles.follower.record(bytes, partition.is_in_isr(), clock.monotonic());
+        !is_in_sync
     }
 
     /// Appends the records of one partition, or truncates where the leader says. Returns the bytes appended.
@@ -245,6 +307,7 @@ impl Fetcher {
 
     async fn move_into_range(
         &mut self,
+        key: &Key,
         (partition, epoch): &Followed,
     ) -> Result<Result<(), PartitionError>, PeerError> {
         let (parts, connection) = (&self.parts, self.connection.as_mut().ok_or(PeerError::Closed)?);
@@ -253,7 +316,8 @@ impl Fetcher {
         Ok(range.map_err(PartitionError::Leader).and_then(|range| {
             let directory = parts.directories.at(partition.directory()).ok_or(PartitionError::NoProgress)?;
             let before = partition.log_end();
-            tasks::block_in_place(|| partition.move_into_range(*epoch, directory, range))?;
+            let write = || tasks::block_in_place(|| partition.move_into_range(*epoch, directory, range));
+            self.mailbox.write(key, write).transpose()?;
             if partition.log_end() == before { Err(PartitionError::NoProgress) } else { Ok(()) }
         }))
     }

@@ -19,6 +19,7 @@ use crate::directories::Directories;
 use crate::metrics::Replication;
 use crate::partition::{Durability, Partition};
 use crate::peers::{LostBrokers, Peers};
+use crate::quotas::Throttles;
 use crate::tasks::{self, Group};
 use fetcher::Fetcher;
 
@@ -33,7 +34,6 @@ type Followed = (Arc<Partition>, LeaderEpoch);
 pub(crate) struct FetcherOptions {
     node: NodeId,
     listener: String,
-    fetchers_per_leader: u64,
     max_wait: Duration,
     min_bytes: i32,
     max_bytes: i32,
@@ -47,7 +47,6 @@ impl FetcherOptions {
         FetcherOptions {
             node: settings.node_id(),
             listener: settings.listeners().inter_broker_name.clone(),
-            fetchers_per_leader: settings.get_int("num.replica.fetchers").max(1) as u64,
             max_wait: tasks::millis(settings.get_int("replica.fetch.wait.max.ms")),
             min_bytes: settings.get_int("replica.fetch.min.bytes"),
             max_bytes: settings.get_int("replica.fetch.response.max.bytes"),
@@ -69,6 +68,7 @@ pub(crate) struct FetcherParts {
     pub(crate) lost: LostBrokers,
     pub(crate) directories: Arc<Directories>,
     pub(crate) metrics: Arc<Replication>,
+    pub(crate) throttles: Arc<Throttles>,
 }
 
 /// What the publisher and one fetcher share.
@@ -77,6 +77,8 @@ struct Mailbox {
     /// Changes that the fetcher has not applied yet; `None` removes a partition.
     changes: Mutex<BTreeMap<Key, Option<Followed>>>,
     changed: Notify,
+    /// Held while the fetcher writes to a log.
+    writing: Mutex<()>,
     /// The largest lag in the last response, in records.
     max_lag: AtomicI64,
     /// Partitions that back off after an error.
@@ -87,6 +89,19 @@ impl Mailbox {
     fn post(&self, key: Key, change: Option<Followed>) {
         self.changes.lock().insert(key, change);
         self.changed.notify_one();
+    }
+
+    /// Takes a partition away. The fetcher does not write to it after this returns, even with a response in flight.
+    fn take_away(&self, key: Key) {
+        self.post(key, None);
+        drop(self.writing.lock());
+    }
+
+    /// Runs a write of the fetcher, unless the partition has a change that the fetcher has not applied.
+    fn write<T>(&self, key: &Key, write: impl FnOnce() -> T) -> Option<T> {
+        let _writing = self.writing.lock();
+        let is_outdated = self.changes.lock().contains_key(key);
+        (!is_outdated).then(write)
     }
 }
 
@@ -102,41 +117,80 @@ pub(crate) struct Fetchers {
 struct Table {
     /// By leader and index. A fetcher without partitions has no connection and no timer.
     fetchers: BTreeMap<(NodeId, u64), Arc<Mailbox>>,
-    assigned: BTreeMap<Key, (NodeId, LeaderEpoch, Arc<Mailbox>)>,
+    assigned: BTreeMap<Key, Assigned>,
+    /// `num.replica.fetchers`.
+    fetchers_per_leader: u64,
+}
+
+#[derive(Debug)]
+struct Assigned {
+    leader: NodeId,
+    followed: Followed,
+    mailbox: Arc<Mailbox>,
+}
+
+fn fetchers_per_leader(settings: &Settings) -> u64 {
+    settings.get_int("num.replica.fetchers").max(1) as u64
 }
 
 impl Fetchers {
     /// The fetchers will run in this group of tasks.
-    pub(crate) fn new(parts: FetcherParts, tasks: Group) -> Fetchers {
-        Fetchers { parts: Arc::new(parts), tasks, table: Mutex::default() }
+    pub(crate) fn new(parts: FetcherParts, settings: &Settings, tasks: Group) -> Fetchers {
+        let table = Table { fetchers_per_leader: fetchers_per_leader(settings), ..Table::default() };
+        Fetchers { parts: Arc::new(parts), tasks, table: Mutex::new(table) }
     }
 
     /// Fetches a partition from this leader from now on.
     pub(crate) fn follow(&self, partition: &Arc<Partition>, leader: NodeId, epoch: LeaderEpoch) {
         let key = (partition.topic_id(), partition.number());
         let mut table = self.table.lock();
-        if table.assigned.get(&key).is_some_and(|assigned| (assigned.0, assigned.1) == (leader, epoch)) {
+        if table.assigned.get(&key).is_some_and(|it| (it.leader, it.followed.1) == (leader, epoch)) {
             return;
         }
-        let spread = u64::from(key.0.to_bytes()[15]) + key.1.unsigned_abs() as u64;
-        let mailbox =
-            table.fetchers.entry((leader, spread % self.parts.options.fetchers_per_leader)).or_insert_with(|| {
-                let mailbox = Arc::new(Mailbox::default());
-                self.tasks.spawn(Fetcher::new(self.parts.clone(), leader, mailbox.clone()).run());
-                mailbox
-            });
-        let mailbox = mailbox.clone();
-        if let Some((.., previous)) = table.assigned.insert(key, (leader, epoch, mailbox.clone())) {
-            previous.post(key, None);
+        let (followed, mailbox) = ((partition.clone(), epoch), self.fetcher_for(&mut table, key, leader));
+        let assigned = Assigned { leader, followed: followed.clone(), mailbox: mailbox.clone() };
+        if let Some(previous) = table.assigned.insert(key, assigned) {
+            previous.mailbox.post(key, None);
         }
-        mailbox.post(key, Some((partition.clone(), epoch)));
+        mailbox.post(key, Some(followed));
+    }
+
+    /// The fetcher that is responsible for a partition. It is started if this is its first one.
+    fn fetcher_for(&self, table: &mut Table, key: Key, leader: NodeId) -> Arc<Mailbox> {
+        let spread = u64::from(key.0.to_bytes()[15]) + u64::from(key.1.unsigned_abs());
+        let mailbox = table.fetchers.entry((leader, spread % table.fetchers_per_leader)).or_insert_with(|| {
+            let mailbox = Arc::new(Mailbox::default());
+            self.tasks.spawn(Fetcher::new(self.parts.clone(), leader, mailbox.clone()).run());
+            mailbox
+        });
+        mailbox.clone()
+    }
+
+    /// Spreads the partitions over the number of fetchers in these settings.
+    pub(crate) fn reconfigure(&self, settings: &Settings) {
+        let (mut table, count) = (self.table.lock(), fetchers_per_leader(settings));
+        if std::mem::replace(&mut table.fetchers_per_leader, count) == count {
+            return;
+        }
+        tracing::info!(fetchers_per_leader = count, "changed the number of replica fetchers");
+        let mut all = std::mem::take(&mut table.assigned);
+        for (&key, assigned) in &mut all {
+            let mailbox = self.fetcher_for(&mut table, key, assigned.leader);
+            if !Arc::ptr_eq(&mailbox, &assigned.mailbox) {
+                // The leader epoch stays, so it does not keep the previous fetcher from writing.
+                assigned.mailbox.take_away(key);
+                mailbox.post(key, Some(assigned.followed.clone()));
+                assigned.mailbox = mailbox;
+            }
+        }
+        table.assigned = all;
     }
 
     /// Stops fetching a partition.
     pub(crate) fn remove(&self, partition: &Partition) {
         let key = (partition.topic_id(), partition.number());
-        if let Some((.., mailbox)) = self.table.lock().assigned.remove(&key) {
-            mailbox.post(key, None);
+        if let Some(assigned) = self.table.lock().assigned.remove(&key) {
+            assigned.mailbox.post(key, None);
         }
     }
 

@@ -61,6 +61,20 @@ impl Printer {
             directories::print(node, &all, page);
             broker.compaction.stats.print(&broker.compaction, page);
             broker.fetch_sessions.print(page);
+            self.rates.print(
+                "kafka_server_leaderreplication_byte_rate",
+                &[],
+                now,
+                broker.throttles.leader.total(),
+                page,
+            );
+            self.rates.print(
+                "kafka_server_followerreplication_byte_rate",
+                &[],
+                now,
+                broker.throttles.follower.total(),
+                page,
+            );
             let fetches = node.metrics.replication.fetches.value() / broker.fetchers.count().max(1) as u64;
             self.rates.print(
                 "kafka_server_replicafetchermanager_minfetchrate",

@@ -100,8 +100,8 @@ pub(super) fn topics(node: &Node, page: &mut Page) {
         ("fetchmessageconversions", 0),
         ("replicationbytesin", replication.bytes_in.value()),
         ("replicationbytesout", replication.bytes_out.value()),
-        ("reassignmentbytesin", 0),
-        ("reassignmentbytesout", 0),
+        ("reassignmentbytesin", replication.reassignment_bytes_in.value()),
+        ("reassignmentbytesout", replication.reassignment_bytes_out.value()),
     ] {
         page.counter(&format!("kafka_server_brokertopicmetrics_{name}_total"), &[], count);
     }

@@ -53,7 +53,9 @@ impl Active {
     ) {
         let next_offset = log_end + self.drafted_records as Offset;
         match &mut command {
-            Command::RegisterBroker(register) => register.next_offset = next_offset,
+            Command::RegisterBroker(register) | Command::ReplaceBroker(register, _) => {
+                register.next_offset = next_offset
+            }
             Command::BrokerHeartbeat(heartbeat) => heartbeat.next_offset = next_offset,
             _ => {}
         }

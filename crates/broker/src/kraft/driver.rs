@@ -187,6 +187,11 @@ impl Driver {
                 self.requests.insert(self.next_ticket, reply);
                 Input::Request { ticket: self.next_ticket, listener, request }
             }
+            QuorumMessage::Upgrade { level, validate_only, reply } => {
+                self.next_ticket += 1;
+                self.requests.insert(self.next_ticket, reply);
+                Input::UpgradeKRaftVersion { ticket: self.next_ticket, level, validate_only }
+            }
             QuorumMessage::Input(input) => input,
         };
         match &input {

@@ -24,7 +24,7 @@ pub(super) enum Cause {
 impl Cause {
     pub(super) fn of(command: &Command) -> Cause {
         match command {
-            Command::RegisterBroker(it) => Cause::Registration(it.broker_id),
+            Command::RegisterBroker(it) | Command::ReplaceBroker(it, _) => Cause::Registration(it.broker_id),
             Command::BrokerHeartbeat(it) if it.want_shut_down => Cause::Shutdown(it.broker_id),
             Command::BrokerHeartbeat(it) => Cause::Heartbeat(it.broker_id),
             Command::FenceBroker(it) => Cause::Disconnect(it.broker_id),

@@ -64,6 +64,12 @@ struct QueuedCommand {
 enum QuorumMessage {
     /// A request, and the listener on which it arrived.
     Request(Str, Request, oneshot::Sender<Result<Response, ErrorCode>>),
+    /// An upgrade of `kraft.version`.
+    Upgrade {
+        level: i16,
+        validate_only: bool,
+        reply: oneshot::Sender<Result<Response, ErrorCode>>,
+    },
     Input(Input),
 }
 
@@ -208,6 +214,13 @@ impl Kraft {
         let (reply, response) = oneshot::channel();
         self.post(QuorumMessage::Request(listener.into(), request, reply));
         response.await.unwrap_or(Err(ErrorCode::BrokerNotAvailable))
+    }
+
+    /// Makes the leader of the quorum append a new level of `kraft.version`. Returns before that is committed.
+    pub(crate) async fn upgrade(&self, level: i16, validate_only: bool) -> Result<(), ErrorCode> {
+        let (reply, response) = oneshot::channel();
+        self.post(QuorumMessage::Upgrade { level, validate_only, reply });
+        response.await.unwrap_or(Err(ErrorCode::NotController)).map(drop)
     }
 
     /// Makes the driver hand over its leadership, if it has it, and end.

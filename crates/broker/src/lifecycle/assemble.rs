@@ -41,7 +41,7 @@ use crate::partition::{Durability, Partition, PartitionContext, Partitions, Sync
 use crate::peers::{BrokerClient, LostBrokers, Peers, Transport};
 use crate::producer_ids::ProducerIds;
 use crate::publish::{Publisher, ReplicaPublisher};
-use crate::quotas::{Connections, Quotas};
+use crate::quotas::{Connections, Quotas, Throttles};
 use crate::tasks::{self, Group, Watched};
 
 /// A node that is put together, and the parts that its start sets running.
@@ -168,6 +168,7 @@ fn broker(node: &Node, peers: &Peers, background: &Group) -> Broker {
         directories: node.directories.clone(),
     };
     let moves = Arc::new(Moves::new(logs.clone(), node.controller.clone(), moves_at_a_time(settings)));
+    let throttles = Arc::new(Throttles::new(settings));
     let fetcher_parts = FetcherParts {
         options: FetcherOptions::of(settings),
         clock: clock.clone(),
@@ -177,6 +178,7 @@ fn broker(node: &Node, peers: &Peers, background: &Group) -> Broker {
         lost: node.lost_brokers.clone(),
         directories: node.directories.clone(),
         metrics: node.metrics.replication.clone(),
+        throttles: throttles.clone(),
     };
     let isr = IsrManager {
         node: node.id,
@@ -188,8 +190,10 @@ fn broker(node: &Node, peers: &Peers, background: &Group) -> Broker {
     };
     Broker {
         partitions,
-        fetchers: Arc::new(Fetchers::new(fetcher_parts, background.clone())),
+        fetchers: Arc::new(Fetchers::new(fetcher_parts, settings, background.clone())),
         isr: Arc::new(isr),
+        throttles,
+        selects_by_rack: selects_by_rack(settings),
         groups,
         transactions: Arc::new(transactions),
         markers,
@@ -206,6 +210,19 @@ fn broker(node: &Node, peers: &Peers, background: &Group) -> Broker {
     }
 }
 
+/// A custom selector only chooses among replicas with the same records, so the broker can run without it.
+fn selects_by_rack(settings: &Settings) -> bool {
+    const RACK_AWARE: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+    let class = settings.get_str("replica.selector.class");
+    if !class.is_empty() && class != RACK_AWARE {
+        tracing::warn!(
+            class,
+            "replica.selector.class is not supported, so consumers fetch from leaders; use {RACK_AWARE}"
+        );
+    }
+    class == RACK_AWARE
+}
+
 fn publisher(node: &Node, peers: Peers, isr_changes: UnboundedSender<Arc<Partition>>) -> Publisher {
     let replicas = node.broker.as_ref().map(|broker| ReplicaPublisher {
         node: node.id,
@@ -215,10 +232,12 @@ fn publisher(node: &Node, peers: Peers, isr_changes: UnboundedSender<Arc<Partiti
             durability: durability(&node.settings),
             sync_turns: SyncTurns::new(node.directories.iter().count()),
             isr_changes,
+            activity: broker.partitions.activity().clone(),
         }),
         partitions: broker.partitions.clone(),
         directories: node.directories.clone(),
         fetchers: broker.fetchers.clone(),
+        throttles: broker.throttles.clone(),
         groups: broker.groups.clone(),
         transactions: broker.transactions.clone(),
         log_memory: node.memory.logs.clone(),

@@ -169,6 +169,10 @@ fn checkpoint(node: &Node) {
 
 /// `written` is a digest of those in the files: a node at rest does not put the same lines together again and again.
 fn high_watermarks(node: &Node, written: &AtomicU64) {
+    let has_moved = node.broker.as_ref().is_some_and(|broker| broker.partitions.activity().high_watermarks.take());
+    if !has_moved && written.load(Ordering::Relaxed) != 0 {
+        return;
+    }
     let mut digest = DefaultHasher::new();
     node.all_partitions().iter().for_each(|partition| digest.write_i64(partition.log().high_watermark()));
     if written.swap(digest.finish(), Ordering::Relaxed) == digest.finish() {
@@ -184,8 +188,13 @@ fn high_watermarks(node: &Node, written: &AtomicU64) {
 
 fn flush(node: &Node) {
     let now_ms = node.clock.now_ms();
-    let topics = node.broker.as_ref().map(|broker| broker.partitions.topics()).unwrap_or_default();
-    for partition in topics.iter().filter(|topic| topic.has_flush_rule()).flat_map(|topic| topic.partitions()) {
+    let Some(broker) = node.broker.as_ref().filter(|it| it.partitions.activity().flush_rules.take()) else { return };
+    let mut topics = broker.partitions.topics();
+    topics.retain(|topic| topic.has_flush_rule());
+    if !topics.is_empty() {
+        broker.partitions.activity().flush_rules.raise();
+    }
+    for partition in topics.iter().flat_map(|topic| topic.partitions()) {
         if partition.log().needs_sync(now_ms)
             && let Err(error) = partition.log().sync()
             && !matches!(error, StorageError::Offline { .. })

@@ -76,8 +76,8 @@ pub(super) fn survey(
             _ => survey.cluster_id = Some(found),
         }
     }
-    // A node that is only a broker fetches the metadata log again.
-    if settings.is_controller() {
+    // A node that is only a broker can always fetch the metadata log again.
+    if settings.is_controller() && !can_fetch_metadata(disk, settings, &paths) {
         check_metadata(disk, Path::new(settings.metadata_log_dir()), &paths)?;
     }
     Ok(survey)
@@ -92,6 +92,22 @@ impl Survey {
             Some(path) => Err(DirectoryError::Unformatted(path.clone()).into()),
         }
     }
+}
+
+/// Can this controller replace a missing metadata log with a copy from other voters? Not if its formatting lists voters,
+/// because it could then start a second cluster, and not if the log is only in another directory than the settings say.
+fn can_fetch_metadata(disk: &Disk, settings: &Settings, paths: &[PathBuf]) -> bool {
+    let (metadata, name) =
+        (Path::new(settings.metadata_log_dir()), TopicPartition::new(CLUSTER_METADATA, 0).to_string());
+    let has_other_voters = match settings.quorum_voters().len() {
+        0 => !settings.get_list("controller.quorum.bootstrap.servers").is_empty(),
+        voters => voters > 1,
+    };
+    let files = disk.list(&metadata.join(&name)).unwrap_or_default();
+    let lists_voters =
+        files.iter().any(|file| CheckpointName::parse(&file.name).is_some_and(|it| it.id.end_offset == 0));
+    let is_elsewhere = paths.iter().any(|path| path != metadata && disk.exists(&path.join(&name)));
+    has_other_voters && !lists_voters && !is_elsewhere
 }
 
 /// Without the metadata log every topic would count as deleted, and its records would be removed. The same with one that was only formatted, in

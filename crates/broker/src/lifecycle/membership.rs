@@ -8,9 +8,10 @@ use metadata::controller::{BrokerHeartbeat, HeartbeatReply, RegisterBroker, Regi
 use metadata::image::Endpoint;
 use metadata::{Answer, ClusterImage, Command, Refusal};
 use observe::Seldom;
-use types::ErrorCode;
+use types::{ErrorCode, Uuid};
 
 use super::advertised::advertised;
+use crate::directories::is_electable;
 use crate::format::controller_endpoints;
 use crate::kraft::ActiveController;
 use crate::node::Node;
@@ -78,23 +79,38 @@ pub(super) fn registration(
         features: node.cluster.supported_features().cloned().collect(),
         rack: node.settings.get_optional_str("broker.rack").map(Into::into),
         log_dirs: node.directories.ids_where(false),
-        previous_broker_epoch,
+        previous_broker_epoch: if lacks_replicas(node) { -1 } else { previous_broker_epoch },
         next_offset: 0,
     }
 }
 
+/// Could the controller elect a replica whose log directory this broker no longer has? An unclean registration ends
+/// that, so that the replica can be fetched again.
+fn lacks_replicas(node: &Node) -> bool {
+    let (image, online) = (node.cluster.image(), node.directories.ids_where(false));
+    let is_gone = |id: Uuid| id == Uuid::DIRECTORY_LOST || !id.is_reserved() && !online.contains(&id);
+    let mut partitions = image.topics().flat_map(|topic| topic.partitions.values());
+    partitions.any(|it| is_electable(it, node.id) && it.directory_of(node.id).is_some_and(is_gone))
+}
+
 /// Registers the broker, and stores its epoch.
 pub(super) async fn register_broker(node: &Node, registration: &RegisterBroker) -> Result<(), String> {
-    let command = Command::RegisterBroker(registration.clone());
-    let mut duplicate_until = None;
+    let (mut duplicate_until, mut controller) = (None, node.kraft.active().get());
     loop {
-        match submit(node, &command).await? {
+        let known_epoch = node.cluster.image().broker(node.id).map_or(-1, |it| it.epoch);
+        match submit(node, &Command::ReplaceBroker(registration.clone(), known_epoch)).await? {
+            // This node has not read the last registration of its predecessor yet.
+            Answer::RegisterBroker(Err(refusal)) if refusal.code == ErrorCode::StaleBrokerEpoch => {}
             Answer::RegisterBroker(Ok(epoch)) => {
                 node.cluster.set_broker_epoch(epoch);
                 return Ok(());
             }
             // An earlier process of this broker holds the id until its session expires.
             Answer::RegisterBroker(Err(refusal)) if refusal.code == ErrorCode::DuplicateBrokerRegistration => {
+                // A new active controller grants that process a new session.
+                if std::mem::replace(&mut controller, node.kraft.active().get()) != controller {
+                    duplicate_until = None;
+                }
                 let until = *duplicate_until.get_or_insert_with(|| {
                     tracing::info!(
                         broker = node.id,
@@ -148,11 +164,12 @@ fn explain(node: &Node, refusal: &Refusal) -> String {
 }
 
 /// Sends heartbeats as long as the broker runs. The first that follows the registration's publication unfences it.
-pub(super) async fn send_heartbeats(node: Arc<Node>) {
+pub(super) async fn send_heartbeats(node: Arc<Node>, registration: RegisterBroker) {
     let interval = tasks::millis(node.settings.get_int("broker.heartbeat.interval.ms").max(1));
     let timeout = tasks::millis(node.settings.get_int("broker.session.timeout.ms") / 2).max(interval);
     node.cluster.wait_for(|image| is_registered(&node, image)).await;
     loop {
+        register_directories(&node, &registration, timeout).await;
         let (offset, controller) = (node.cluster.published_offset(), node.kraft.active().get());
         let pause = match heartbeat(&node, false, timeout).await {
             Ok(reply) if !reply.is_fenced => interval,
@@ -173,6 +190,19 @@ pub(super) async fn send_heartbeats(node: Arc<Node>) {
             () = node.cluster.wait_for(is_awaited) => {}
             _ = node.kraft.active().wait_for(|now| *now != controller && *now != ActiveController::Unknown) => {}
         }
+    }
+}
+
+/// Repeats the registration after an upgrade to a `metadata.version` that stores log directories. Without them the
+/// controller ignores a failed disk.
+async fn register_directories(node: &Node, registration: &RegisterBroker, timeout: Duration) {
+    let is_due = |image: &ClusterImage| {
+        image.metadata_version().has_directories() && image.broker(node.id).is_some_and(|it| it.log_dirs.is_empty())
+    };
+    if is_due(&node.cluster.image()) && is_registered(node, &node.cluster.image()) {
+        let command = Command::ReplaceBroker(registration.clone(), node.cluster.broker_epoch());
+        // After a failure the next heartbeat tries again.
+        let _ = node.controller.ask_within(timeout, command).await;
     }
 }
 

@@ -88,9 +88,9 @@ impl Process {
             membership::register_controller(node).await?;
         }
         if node.broker.is_some() {
-            membership::register_broker(node, &membership::registration(node, addresses, self.clean_broker_epoch))
-                .await?;
-            self.heartbeats.spawn(membership::send_heartbeats(node.clone()));
+            let registration = membership::registration(node, addresses, self.clean_broker_epoch);
+            membership::register_broker(node, &registration).await?;
+            self.heartbeats.spawn(membership::send_heartbeats(node.clone(), registration));
             let epoch = node.cluster.broker_epoch();
             node.cluster
                 .wait_for(|image| image.broker(node.id).is_some_and(|it| it.epoch == epoch && !it.fenced))

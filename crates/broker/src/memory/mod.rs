@@ -13,7 +13,7 @@ mod work;
 use std::sync::Arc;
 
 use config::Settings;
-use net::Holdings;
+use net::{Holdings, PeerBudgets};
 use observe::Page;
 use runtime::heap::Ceiling;
 use runtime::{Budget, Permit};
@@ -33,6 +33,8 @@ pub(crate) struct Memory {
     pub(crate) strangers: Budget,
     /// Answers that wait to be read (`vltava.answer.memory.bytes`).
     pub(crate) answers: Budget,
+    /// The same two budgets once more, for connections from other nodes.
+    pub(crate) peers: PeerBudgets,
     /// All that connections hold (`vltava.connection.memory.bytes`).
     pub(crate) connections: Holdings,
     /// What threads take for a moment (`vltava.work.memory.bytes`).
@@ -51,10 +53,13 @@ impl Memory {
         let bytes = |name: &str| usize::try_from(settings.get_long(name)).unwrap_or(1).max(1);
         let threads = tokio::runtime::Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers());
         let total = usize::try_from(settings.get_long("vltava.memory.bytes")).unwrap_or(usize::MAX);
+        let requests = || Budget::with_room_for(USUAL_REQUEST, settings.request_memory_bytes().max(1) as usize);
+        let answers = || Budget::new(bytes("vltava.answer.memory.bytes"));
         Memory {
-            requests: Budget::with_room_for(USUAL_REQUEST, settings.request_memory_bytes().max(1) as usize),
+            requests: requests(),
             strangers: Budget::new(bytes("vltava.unauthenticated.memory.bytes")),
-            answers: Budget::new(bytes("vltava.answer.memory.bytes")),
+            answers: answers(),
+            peers: PeerBudgets { requests: requests(), answers: answers() },
             connections: Holdings::new(bytes("vltava.connection.memory.bytes")),
             work: Arc::new(Work::new(bytes("vltava.work.memory.bytes"), threads)),
             logs: LogMemory::new(bytes("vltava.producer.memory.bytes"), bytes("vltava.max.segments")),
@@ -79,6 +84,8 @@ impl Memory {
             ("requests", &self.requests),
             ("unauthenticated", &self.strangers),
             ("answers", &self.answers),
+            ("peer_requests", &self.peers.requests),
+            ("peer_answers", &self.peers.answers),
             ("controller", self.work.for_controller()),
         ];
         for (kind, budget) in budgets {

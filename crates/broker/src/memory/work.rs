@@ -25,7 +25,8 @@ pub(crate) struct Work {
     /// A large request may have a large batch.
     turn: ReentrantMutex<()>,
     turns: AtomicU64,
-    queue: Mutex<()>,
+    /// One for clients and one for other nodes.
+    queues: [Mutex<()>; 2],
     aside: Arc<Mutex<()>>,
     for_controller: Budget,
 }
@@ -57,7 +58,7 @@ impl Work {
             large: Room(bytes / 2),
             turn: ReentrantMutex::new(()),
             turns: AtomicU64::new(0),
-            queue: Mutex::new(()),
+            queues: Default::default(),
             aside: Arc::default(),
             for_controller: Budget::new(bytes / 4),
         }
@@ -75,8 +76,8 @@ impl Work {
 
     /// Large requests come here before they take the turn: so they wait without their threads, and what the one before has left behind can
     /// be freed meanwhile.
-    pub(crate) async fn queue_up(&self) -> MutexGuard<'_, ()> {
-        self.queue.lock().await
+    pub(crate) async fn queue_up(&self, is_peer: bool) -> MutexGuard<'_, ()> {
+        self.queues[usize::from(is_peer)].lock().await
     }
 
     /// Does large work when no other thread does. The thread itself waits for that, and holds no lock when it comes here: were its other tasks

@@ -11,6 +11,9 @@ pub(crate) struct Replication {
     pub(crate) bytes_in: Counter,
     /// Record bytes that this broker sent to followers.
     pub(crate) bytes_out: Counter,
+    /// The parts of both for replicas that a reassignment adds.
+    pub(crate) reassignment_bytes_in: Counter,
+    pub(crate) reassignment_bytes_out: Counter,
     /// Fetch responses that this broker received from leaders.
     pub(crate) fetches: Counter,
     /// Fetches of followers that wait for records.

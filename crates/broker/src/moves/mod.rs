@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use storage::{Move, MoveProgress, StorageError};
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -28,7 +28,7 @@ use crate::log_manager::LogManager;
 use crate::pace::Pace;
 use crate::partition::Partition;
 
-pub(crate) use report::{keep_reported, report_now, unreported};
+pub(crate) use report::{assignment_due, keep_reported, report_now, unreported};
 
 /// The moves of a node: no more than it has partitions.
 #[derive(Debug)]
@@ -39,8 +39,6 @@ pub(crate) struct Moves {
     /// `num.replica.alter.log.dirs.threads`: moves that copy at a time.
     slots: Arc<Semaphore>,
     pace: Pace,
-    /// A replica has moved, or was asked to.
-    changed: Notify,
     tasks: TaskTracker,
     stop: CancellationToken,
 }
@@ -80,7 +78,6 @@ impl Moves {
             table: Mutex::default(),
             slots: Arc::new(Semaphore::new(at_a_time.max(1))),
             pace: Pace::default(),
-            changed: Notify::new(),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
         }
@@ -207,7 +204,7 @@ async fn run(
         take_over(&working, &moving, target, &progress, &cancel)
     });
     match done.await {
-        Ok(Ok(())) => moves.changed.notify_one(),
+        Ok(Ok(())) => moves.logs.partitions.activity().directories.notify_one(),
         Ok(Err(StorageError::Deleted { .. })) => tracing::debug!(%partition, "the replica was deleted during its move"),
         Ok(Err(error)) => {
             moves.fail(partition.log().partition());

@@ -1,61 +1,74 @@
-//! The controller hears in which directory each replica of this node is (KIP-858): after a move, after a start, and of new partitions, whose
-//! directory this node has chosen.
+//! Reports to the controller in which log directory each replica is (KIP-858): after a move, after a start, and for new
+//! partitions. A corrupt replica is reported in the directory LOST, which takes it out of the ISR and of elections.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use metadata::controller::{AssignReplicasToDirs, DirectoryAssignment, MAX_ASSIGNMENTS, TopicAssignment};
+use metadata::image::Partition as Registration;
 use metadata::{Answer, Command};
-use types::{Offset, Uuid};
+use types::{NodeId, Uuid};
 
 use super::Moves;
+use crate::directories::Directories;
+use crate::partition::Partition;
 use crate::tasks;
 
-/// How often somebody looks whether there is something to tell, besides after each move.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// The pause after a report, in which further changes collect.
+const PAUSE: Duration = Duration::from_millis(100);
+/// The pause after a report that failed.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// No offset of the metadata log was looked at.
-const NEVER: Offset = -1;
-
-/// Tells the controller as long as the node runs. A node with one directory tells it once: new replicas are assigned to that one.
+/// Reports as long as the broker runs: at its start, and then whenever a replica needs it.
 pub(crate) async fn keep_reported(moves: Arc<Moves>) {
-    let ids = moves.logs.directories.ids();
-    let mut seen = NEVER;
     loop {
-        // Where neither the cluster's metadata nor a directory has changed, there is no news.
-        let offset = moves.logs.cluster.published_offset();
-        if offset != seen && report(&moves, &ids).await {
-            seen = offset;
-        }
-        if ids.len() == 1 && seen != NEVER {
-            return;
-        }
-        tokio::select! {
-            biased;
-            () = moves.changed.notified() => seen = NEVER,
-            () = tasks::sleep(LOOK_EVERY) => {}
+        if report(&moves).await {
+            tasks::sleep(PAUSE).await;
+            moves.logs.partitions.activity().directories.notified().await;
+        } else {
+            tasks::sleep(RETRY_INTERVAL).await;
         }
     }
 }
 
+/// The directory that the controller must be told for an open replica, if the registration has another.
+///
+/// A replica in which a read has found corruption is given up only while the ISR is large enough without it. Otherwise
+/// its intact records are worth more than its replacement.
+pub(crate) fn assignment_due(
+    directories: &Directories,
+    node: NodeId,
+    replica: &Partition,
+    registration: &Registration,
+) -> Option<Uuid> {
+    let known = registration.directory_of(node)?;
+    let is_given_up = replica.is_damaged()
+        && match known {
+            Uuid::DIRECTORY_LOST => registration.has_leader() && !registration.eligible_leader_replicas.contains(&node),
+            _ => registration.isr.iter().filter(|&&id| id != node).count() >= replica.min_in_sync(),
+        };
+    let due = if is_given_up { Uuid::DIRECTORY_LOST } else { directories.at(replica.directory())?.id() };
+    (due != known && !replica.awaits_first_fetch()).then_some(due)
+}
+
 /// Tells it now: a node that has stopped cleanly leaves no replica of which nobody knows the directory.
 pub(crate) async fn report_now(moves: &Moves) {
-    report(moves, &moves.logs.directories.ids()).await;
+    report(moves).await;
 }
 
 /// Replicas of which the controller does not know yet in which directory they are.
 pub(crate) fn unreported(moves: &Moves) -> usize {
     let is_told = moves.logs.cluster.image().metadata_version().has_directories();
-    if is_told { news(moves, &moves.logs.directories.ids()).len() } else { 0 }
+    if is_told { news(moves).len() } else { 0 }
 }
 
 /// False: it must be said again.
-async fn report(moves: &Moves, ids: &[Uuid]) -> bool {
+async fn report(moves: &Moves) -> bool {
     if !moves.logs.cluster.image().metadata_version().has_directories() {
         return true;
     }
-    let mut all = news(moves, ids);
+    let mut all = news(moves);
     while !all.is_empty() {
         let rest = all.split_off(all.len().min(MAX_ASSIGNMENTS));
         let command = AssignReplicasToDirs {
@@ -75,22 +88,20 @@ async fn report(moves: &Moves, ids: &[Uuid]) -> bool {
 }
 
 /// Replicas that are elsewhere than the cluster's metadata says.
-fn news(moves: &Moves, ids: &[Uuid]) -> Vec<(Uuid, Uuid, i32)> {
-    let image = moves.logs.cluster.image();
-    let mut news = Vec::new();
-    for partition in moves.logs.partitions.all() {
-        let topic_id = partition.topic_id();
-        let known = image
-            .topic_by_id(topic_id)
-            .and_then(|topic| topic.partitions.get(&partition.number()))
-            .and_then(|known| known.directory_of(moves.logs.node));
-        if let (Some(known), Some(&here)) = (known, ids.get(partition.directory()))
-            && known != here
-        {
-            news.push((here, topic_id, partition.number()));
-        }
-    }
-    news
+fn news(moves: &Moves) -> Vec<(Uuid, Uuid, i32)> {
+    let (image, node, directories) = (moves.logs.cluster.image(), moves.logs.node, &moves.logs.directories);
+    let open = moves.logs.partitions.all().into_iter().filter_map(|replica| {
+        let registration = image.topic_by_id(replica.topic_id())?.partitions.get(&replica.number())?;
+        Some((assignment_due(directories, node, &replica, registration)?, replica.topic_id(), replica.number()))
+    });
+    // The only replica stays the leader, so that consumers get CORRUPT_MESSAGE instead of waiting for one.
+    let corrupt = directories.damaged().into_iter().filter_map(|name| {
+        let topic = image.topic(&name.topic)?;
+        let registration = topic.partitions.get(&name.partition).filter(|it| it.replicas.len() > 1)?;
+        let is_due = registration.directory_of(node)? != Uuid::DIRECTORY_LOST;
+        is_due.then_some((Uuid::DIRECTORY_LOST, topic.id, name.partition))
+    });
+    open.chain(corrupt).collect()
 }
 
 fn grouped(assignments: Vec<(Uuid, Uuid, i32)>) -> Vec<DirectoryAssignment> {

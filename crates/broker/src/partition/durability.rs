@@ -154,7 +154,13 @@ mod tests {
         let log = directory.create_log(TopicPartition::new("t", 0), Uuid::ZERO, Arc::new(options));
         let rules = TopicRules { produce: ProduceRules::default(), min_in_sync: 1, deletes: true };
         let (isr_changes, _) = tokio::sync::mpsc::unbounded_channel();
-        let context = PartitionContext { clock, durability, sync_turns: SyncTurns::new(1), isr_changes };
+        let context = PartitionContext {
+            clock,
+            durability,
+            sync_turns: SyncTurns::new(1),
+            isr_changes,
+            activity: Arc::default(),
+        };
         let partition = Arc::new(Partition::new(Uuid::ZERO, log, 0, Arc::new(rules), Arc::new(context)));
         let (replicas, in_sync) = (vec![1], vec![1]);
         partition.become_leader(LeaderView {

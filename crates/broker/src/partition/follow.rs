@@ -4,7 +4,7 @@
 use batch::BatchView;
 use bytes::Bytes;
 use replication::{Position, truncation_offset};
-use storage::{LogDirectory, StorageError};
+use storage::{LogDirectory, Room, StorageError};
 use types::{LeaderEpoch, NO_EPOCH, Offset, canary};
 
 use super::role::Role;
@@ -26,8 +26,9 @@ impl Partition {
         records: &Bytes,
         (leader_start, high_watermark): (Offset, Offset),
     ) -> Result<(), AppendError> {
-        self.as_follower(epoch, || {
-            if !records.is_empty() {
+        let (committed, space) = (self.high_watermark(), self.check_free_space(directory));
+        let appended = self.as_follower(epoch, || {
+            if !records.is_empty() && space.is_ok() {
                 // DeleteRecords can leave the leader's log start offset inside a batch, which is fetched whole.
                 let end = self.log_end();
                 if let Ok(first) = BatchView::parse_stored(records)
@@ -41,7 +42,24 @@ impl Partition {
             }
             self.log.advance_high_watermark(high_watermark);
             self.log.advance_log_start(leader_start.min(self.high_watermark()))
-        })
+        });
+        if self.high_watermark() != committed {
+            self.context.activity.high_watermarks.raise();
+            self.waiters.wake();
+        }
+        appended?;
+        self.note_fetched();
+        if records.is_empty() { Ok(()) } else { Ok(space?) }
+    }
+
+    /// A follower stops at the free-space threshold at which a leader would, which leaves the rest to the metadata log.
+    fn check_free_space(&self, directory: &LogDirectory) -> Result<(), StorageError> {
+        let limit = if types::is_internal(self.topic_name()) { Room::Exhausted } else { Room::Scarce };
+        if directory.room() < limit {
+            Ok(())
+        } else {
+            Err(StorageError::NearlyFull { path: directory.path().to_owned() })
+        }
     }
 
     /// Truncates after a diverging-epoch response: `common_epoch` ends at `leader_end` in the leader's log.
@@ -82,6 +100,7 @@ impl Partition {
         if !truncated.changed {
             return Ok(());
         }
+        self.context.activity.high_watermarks.raise();
         let to = truncated.log_end;
         if to < high_watermark {
             tracing::warn!(partition = %self, from, to, high_watermark, "truncated committed records that were lost in an unclean leader election");
@@ -93,6 +112,7 @@ impl Partition {
 
     fn restart_log(&self, directory: &LogDirectory, offset: Offset) -> Result<(), StorageError> {
         self.log.truncate_fully_and_start_at(offset)?;
+        self.context.activity.high_watermarks.raise();
         directory.lower_recovery_points(std::slice::from_ref(&self.log))
     }
 

@@ -6,10 +6,12 @@
 //! ```
 
 mod acknowledge;
+mod activity;
 mod durability;
 mod errors;
 mod follow;
 mod lookups;
+mod placement;
 mod produce;
 mod read;
 mod registry;
@@ -19,6 +21,7 @@ mod sync_turns;
 mod waiters;
 
 pub(crate) use acknowledge::Unacknowledged;
+pub(crate) use activity::Activity;
 pub(crate) use durability::Durability;
 pub(crate) use errors::{AppendError, ReadError};
 pub(crate) use produce::{ProduceFrom, QueuedBatch, TopicRules};
@@ -50,6 +53,7 @@ pub(crate) struct PartitionContext {
     pub(crate) sync_turns: SyncTurns<Arc<Partition>>,
     /// Takes a partition each time that it has a new pending ISR change, of which it has one at a time.
     pub(crate) isr_changes: UnboundedSender<Arc<Partition>>,
+    pub(crate) activity: Arc<Activity>,
 }
 
 /// One replica on this node.
@@ -64,6 +68,7 @@ pub(crate) struct Partition {
     /// Held for each write and each change of role; taken before `role`.
     write_gate: Mutex<()>,
     role: Mutex<Role>,
+    placement: placement::Placement,
     replica_fetches: replica_fetches::Subscribers,
     waiters: Waiters,
     syncing: durability::Syncing,
@@ -100,6 +105,7 @@ impl Partition {
             rules: ArcSwap::new(rules),
             write_gate: Mutex::default(),
             role: Mutex::new(Role::Follower { leader: NO_NODE, epoch: NO_EPOCH, last_term: None }),
+            placement: placement::Placement::default(),
             replica_fetches: replica_fetches::Subscribers::default(),
             waiters: Waiters::default(),
             syncing: durability::Syncing::default(),
@@ -112,6 +118,11 @@ impl Partition {
     pub(crate) fn set_rules(self: &Arc<Partition>, rules: Arc<TopicRules>) {
         self.change_leader(|leader| leader.set_min_in_sync(rules.min_in_sync));
         self.rules.store(rules);
+    }
+
+    /// `min.insync.replicas`.
+    pub(crate) fn min_in_sync(&self) -> usize {
+        self.rules.load().min_in_sync
     }
 
     pub(crate) fn log(&self) -> &Arc<Log> {

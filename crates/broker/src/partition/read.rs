@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use runtime::FileSlice;
 use storage::StorageError;
-use types::{ErrorCode, LeaderEpoch, NO_EPOCH, Offset};
+use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NodeId, Offset};
 
 use super::{Partition, ReadError};
 
@@ -27,6 +27,8 @@ pub(crate) struct ReadRequest {
     pub(crate) isolation: Isolation,
     pub(crate) current_leader_epoch: LeaderEpoch,
     pub(crate) last_fetched_epoch: LeaderEpoch,
+    /// A follower may serve the read, up to its own high watermark (KIP-392).
+    pub(crate) allows_follower: bool,
 }
 
 /// What was read.
@@ -40,13 +42,18 @@ pub(crate) struct Read {
     pub(crate) log_start_offset: Offset,
     /// Producer id and first offset of the aborted transactions in the slice, for readers of what is committed.
     pub(crate) aborted: Option<Vec<(i64, Offset)>>,
+    /// The follower from which the consumer should read instead.
+    pub(crate) preferred_replica: Option<NodeId>,
 }
 
 impl Partition {
     /// Reads from an offset up to what the reader may see.
     pub(crate) fn read(&self, request: &ReadRequest) -> Result<Read, ReadError> {
-        self.check_leader(request.current_leader_epoch)?;
-        self.check_divergence(request.offset, request.last_fetched_epoch)?;
+        match self.check_readable(request.current_leader_epoch)? {
+            true => self.check_divergence(request.offset, request.last_fetched_epoch)?,
+            false if request.allows_follower => {}
+            false => return Err(ErrorCode::NotLeaderOrFollower.into()),
+        }
         let isolation = match request.isolation {
             Isolation::Uncommitted => storage::Isolation::HighWatermark,
             Isolation::Committed => storage::Isolation::LastStable,
@@ -62,6 +69,7 @@ impl Partition {
             last_stable_offset: read.last_stable_offset,
             log_start_offset: read.log_start_offset,
             aborted: committed.then_some(read.aborted),
+            preferred_replica: None,
         })
     }
 
@@ -84,12 +92,14 @@ impl Partition {
             last_stable_offset: read.last_stable_offset,
             log_start_offset: read.log_start_offset,
             aborted: None,
+            preferred_replica: None,
         })
     }
 
     /// A reader met damage: said once, however many meet it.
     pub(super) fn note_damage(&self, error: &StorageError) {
         if matches!(error, StorageError::Damaged { .. }) && !self.damaged.swap(true, Ordering::Relaxed) {
+            self.context.activity.directories.notify_one();
             tracing::error!(partition = %self, %error, "a log is corrupt: fetches of the corrupt range fail with CORRUPT_MESSAGE; the log is not truncated");
         }
     }

@@ -7,7 +7,7 @@ use arc_swap::ArcSwap;
 use parking_lot::RwLock;
 use types::{Str, Uuid};
 
-use super::Partition;
+use super::{Activity, Partition};
 use crate::metrics::TopicCounts;
 
 /// A topic as this node has it: the partitions of which it holds a replica.
@@ -67,9 +67,15 @@ pub(crate) struct Partitions {
     index: RwLock<Index>,
     /// What belongs to topics that are gone, or never were here.
     elsewhere: TopicCounts,
+    activity: Arc<Activity>,
 }
 
 impl Partitions {
+    /// What has happened in any partition.
+    pub(crate) fn activity(&self) -> &Arc<Activity> {
+        &self.activity
+    }
+
     pub(crate) fn topic(&self, name: &str) -> Option<Arc<Topic>> {
         self.index.read().by_name.get(name).cloned()
     }

@@ -37,10 +37,18 @@ impl ChangedSlots {
 pub(super) struct Subscribers {
     /// Lets an append without followers skip the lock.
     has_any: AtomicBool,
+    /// Consumers may read from the followers, which therefore need each new high watermark at once.
+    wants_high_watermark: AtomicBool,
     sessions: Mutex<Vec<(Arc<ChangedSlots>, u64)>>,
 }
 
 impl Subscribers {
+    pub(super) fn mark_high_watermark(&self) {
+        if self.wants_high_watermark.load(Ordering::Relaxed) {
+            self.mark();
+        }
+    }
+
     pub(super) fn mark(&self) {
         if !self.has_any.load(Ordering::SeqCst) {
             return;
@@ -70,8 +78,14 @@ impl Drop for Subscription {
 }
 
 impl Partition {
-    /// Marks this slot of a session whenever the log, the ISR or the role changes.
-    pub(crate) fn subscribe(self: Arc<Partition>, session: &Arc<ChangedSlots>, slot: u64) -> Subscription {
+    /// Marks this slot of a session whenever the log, the ISR or the role changes, and if wanted the high watermark.
+    pub(crate) fn subscribe(
+        self: Arc<Partition>,
+        session: &Arc<ChangedSlots>,
+        slot: u64,
+        wants_high_watermark: bool,
+    ) -> Subscription {
+        self.replica_fetches.wants_high_watermark.store(wants_high_watermark, Ordering::Relaxed);
         let mut sessions = self.replica_fetches.sessions.lock();
         sessions.push((session.clone(), slot));
         self.replica_fetches.has_any.store(true, Ordering::SeqCst);

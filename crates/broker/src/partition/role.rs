@@ -116,8 +116,14 @@ impl Partition {
             let _ = self.context.isr_changes.send(self.clone());
         }
         let is_new_isr = leader.view().partition_epoch != partition_epoch;
-
+        if leader.needs_lag_check() {
+            self.context.activity.lag.raise();
+        }
         drop(role);
+        if committed.is_some() {
+            self.context.activity.high_watermarks.raise();
+            self.replica_fetches.mark_high_watermark();
+        }
         if committed.is_some() || is_new_isr {
             self.waiters.wake();
         }
@@ -146,7 +152,9 @@ impl Partition {
             Role::Follower { .. } => return,
         };
         self.replica_fetches.mark();
+        self.context.activity.lag.raise();
         if has_moved {
+            self.context.activity.high_watermarks.raise();
             self.waiters.wake_first(readers);
         }
     }
@@ -190,6 +198,15 @@ impl Partition {
             in_sync: it.in_sync().len(),
             required: it.required_in_sync(),
         })
+    }
+
+    /// Like [`Partition::check_leader`], but a follower in the ISR passes too. Returns whether this broker leads.
+    pub(super) fn check_readable(&self, known: LeaderEpoch) -> Result<bool, ErrorCode> {
+        match self.check_leader(known) {
+            Ok(()) => Ok(true),
+            Err(ErrorCode::NotLeaderOrFollower) if self.is_in_isr() => Ok(false),
+            Err(code) => Err(code),
+        }
     }
 
     /// Fails unless this broker leads in the epoch that the client knows; -1 accepts any epoch.

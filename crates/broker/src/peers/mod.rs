@@ -32,6 +32,7 @@ pub(crate) const SOFTWARE_NAME: &str = "vltava-node";
 
 /// A tagged field that only Vltava nodes exchange; Apache Kafka skips it. In an ApiVersions response it is empty and
 /// identifies Vltava. In an Envelope response it holds the metadata offset that includes the request's effect.
+/// In BrokerRegistration it holds the broker epoch that the registration replaces.
 pub(crate) const VLTAVA_TAG: u32 = 0x5654;
 
 /// The two roles of a node, each with its own listeners.

@@ -1,6 +1,7 @@
 //! Applies metadata images to a broker: it opens and deletes replicas, changes their roles, starts and stops fetchers
 //! and coordinators, and updates configurations.
 
+use std::cell::LazyCell;
 use std::sync::Arc;
 
 use config::Settings;
@@ -18,7 +19,9 @@ use crate::coordinator::{GroupCoordinators, TransactionCoordinators, group_optio
 use crate::directories::{Directories, Place};
 use crate::fetchers::Fetchers;
 use crate::live_config::LiveConfig;
+use crate::moves;
 use crate::partition::{Partition, PartitionContext, Partitions};
+use crate::quotas::Throttles;
 
 /// Applies metadata images to a broker.
 pub(crate) struct ReplicaPublisher {
@@ -28,6 +31,7 @@ pub(crate) struct ReplicaPublisher {
     pub(crate) partitions: Arc<Partitions>,
     pub(crate) directories: Arc<Directories>,
     pub(crate) fetchers: Arc<Fetchers>,
+    pub(crate) throttles: Arc<Throttles>,
     pub(crate) groups: Arc<GroupCoordinators>,
     pub(crate) transactions: Arc<TransactionCoordinators>,
     pub(crate) log_memory: LogMemory,
@@ -62,12 +66,20 @@ impl ReplicaPublisher {
         self.groups.show(image.clone());
         let live = LiveConfig::of(image, self.node);
         let brokers_changed = self.update_coordinators(changes, before, image, &live);
+        if brokers_changed {
+            let settings = live.settings(&self.settings);
+            self.throttles.reconfigure(&settings);
+            self.fetchers.reconfigure(&settings);
+        }
+        // An upgrade of `metadata.version` can introduce directory assignments.
+        let mut is_report_due = !changes.features.is_empty();
         let deleted = changes.topics.iter().filter(|change| change.event == TopicEvent::Deleted);
         self.delete(deleted.flat_map(|change| self.delete_topic(change.id)).collect());
         for change in changes.topics.iter().filter(|change| change.event != TopicEvent::Deleted) {
             if let Some(topic) = image.topic_by_id(change.id) {
                 let before = before.topic_by_id(change.id).map(Arc::as_ref);
-                self.update_topic(topic, &change.partitions, before, &self.topic_config(&topic.name, &live, image));
+                is_report_due |= self
+                    .update_topic(topic, &change.partitions, before, || self.topic_config(&topic.name, &live, image));
             }
         }
         // The first image has opened every partition with its configuration.
@@ -75,6 +87,9 @@ impl ReplicaPublisher {
             self.update_topic_configs(changes, brokers_changed, image, &live);
         }
         show();
+        if is_report_due {
+            self.context.activity.directories.notify_one();
+        }
         // From here on, no offset commit for a deleted topic passes its checks.
         self.tell_groups(changes, before, image);
     }
@@ -104,13 +119,28 @@ impl ReplicaPublisher {
         if partitions.is_empty() {
             return;
         }
-        partitions.iter().for_each(|partition| self.follow(partition, NO_NODE, partition.leader_epoch()));
+        partitions.iter().for_each(|partition| self.retire(partition));
         self.directories.delete(&partitions);
         // Closing large files takes a while, and the next image must not wait for it.
         self.directories.drop_later(partitions);
     }
 
-    fn update_topic(&self, topic: &TopicImage, numbers: &[i32], before: Option<&TopicImage>, config: &TopicConfig) {
+    /// Ends a replica's role before its log is deleted or set aside.
+    fn retire(&self, partition: &Arc<Partition>) {
+        partition.set_placement(self.node, None);
+        self.follow(partition, NO_NODE, partition.leader_epoch());
+    }
+
+    /// Returns true if the controller must be told the log directory of one of the replicas.
+    fn update_topic(
+        &self,
+        topic: &TopicImage,
+        numbers: &[i32],
+        before: Option<&TopicImage>,
+        config: impl FnOnce() -> TopicConfig,
+    ) -> bool {
+        // Only a new log needs it, and a change of leader can touch thousands of topics.
+        let config = LazyCell::new(config);
         let was_here = |number: i32| {
             let earlier = before.and_then(|topic| topic.partitions.get(&number));
             earlier.is_some_and(|earlier| earlier.replicas.contains(&self.node))
@@ -124,18 +154,24 @@ impl ReplicaPublisher {
                 removed.extend(here.filter(|_| !types::canary::planted("removed-replica-keeps-leading")));
                 continue;
             }
-            // A log that could not be opened stays offline until the next start.
-            if here.is_none() && !was_here(number) {
-                let assigned = registration.directory_of(self.node).unwrap_or(Uuid::DIRECTORY_UNASSIGNED);
-                let can_be_fetched = registration.has_leader() && !registration.isr.contains(&self.node);
-                let place = Place { assigned, is_new: self.is_started(), can_be_fetched };
-                here = self.open(TopicPartition::new(topic.name.as_str(), number), topic.id, place, config);
+            let (was_here, place) = (was_here(number), Place::of(registration, self.node));
+            let is_given_up = place.can_be_fetched && place.assigned == Uuid::DIRECTORY_LOST;
+            if let Some(corrupt) = here.take_if(|it| is_given_up && it.is_damaged()) {
+                known.iter().for_each(|known| known.remove(std::slice::from_ref(&corrupt)));
+                self.retire(&corrupt);
+                self.directories.set_aside(&corrupt);
+            }
+            // A log that could not be opened stays offline until another replica can supply its records.
+            if here.is_none() && (!was_here || place.can_be_fetched) {
+                let place = Place { is_new: self.is_started() && !was_here, ..place };
+                here = self.open(TopicPartition::new(topic.name.as_str(), number), topic.id, place, &config, was_here);
                 opened.extend(here.clone());
             }
             changed.extend(here.map(|here| (here, &**registration)));
         }
         if !opened.is_empty() || known.is_none() {
             self.partitions.enter(&topic.name, topic.id, opened);
+            self.context.activity.flush_rules.raise();
         }
         if let Some(known) = known.filter(|_| !removed.is_empty()) {
             tracing::info!(
@@ -147,13 +183,31 @@ impl ReplicaPublisher {
             self.delete(removed);
         }
         changed.iter().for_each(|(partition, registration)| self.change_role(partition, registration));
+        changed
+            .iter()
+            .any(|(it, registration)| moves::assignment_due(&self.directories, self.node, it, registration).is_some())
     }
 
-    fn open(&self, name: TopicPartition, topic_id: Uuid, place: Place, config: &TopicConfig) -> Option<Arc<Partition>> {
+    fn open(
+        &self,
+        name: TopicPartition,
+        topic_id: Uuid,
+        place: Place,
+        config: &TopicConfig,
+        is_retry: bool,
+    ) -> Option<Arc<Partition>> {
         match self.directories.open(&name, topic_id, place, config.options.clone()) {
             Ok((log, directory)) => {
-                Some(Arc::new(Partition::new(topic_id, log, directory, config.rules.clone(), self.context.clone())))
+                let partition = Partition::new(topic_id, log, directory, config.rules.clone(), self.context.clone());
+                config.apply_throttles(&partition);
+                if is_retry {
+                    tracing::info!(%partition, "fetching an offline replica again from its leader");
+                    partition.await_first_fetch();
+                }
+                Some(Arc::new(partition))
             }
+            // The first attempt has logged the reason.
+            Err(_) if is_retry => None,
             Err(error) => {
                 tracing::error!(partition = %name, %error, "a partition is offline: it cannot be read or written");
                 None
@@ -162,6 +216,7 @@ impl ReplicaPublisher {
     }
 
     fn change_role(&self, partition: &Arc<Partition>, registration: &PartitionImage) {
+        partition.set_placement(self.node, Some(registration));
         if registration.leader != self.node {
             return self.follow(partition, registration.leader, registration.leader_epoch);
         }
@@ -228,7 +283,9 @@ impl ReplicaPublisher {
             for partition in topic.partitions() {
                 partition.set_rules(config.rules.clone());
                 partition.log().update_options(config.options.clone());
+                config.apply_throttles(&partition);
             }
+            self.context.activity.flush_rules.raise();
         }
     }
 

@@ -1,21 +1,50 @@
 //! A topic's configuration in the form that its logs and partitions use.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use batch::ProduceRules;
 use config::{Settings, TimestampType, TopicOptions};
 use metadata::{ClusterImage, ConfigResource};
 use storage::{LogMemory, LogOptions};
+use types::NodeId;
 
 use crate::live_config::{LiveConfig, set_for};
-use crate::partition::TopicRules;
+use crate::partition::{Partition, TopicRules};
 
 /// A topic's configuration, as logs and partitions need it.
 #[derive(Clone)]
 pub(super) struct TopicConfig {
     pub(super) options: Arc<LogOptions>,
     pub(super) rules: Arc<TopicRules>,
+    throttled_as_leader: Throttled,
+    throttled_as_follower: Throttled,
+}
+
+/// The partitions of a topic whose replicas on this broker are throttled.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Throttled {
+    All,
+    Only(BTreeSet<i32>),
+}
+
+impl Throttled {
+    /// Reads `*`, or a list of `partition:broker`.
+    fn of(entries: &[String], node: NodeId) -> Throttled {
+        if entries.iter().any(|entry| entry == "*") {
+            return Throttled::All;
+        }
+        let own =
+            entries.iter().filter_map(|entry| entry.split_once(':')).filter(|(_, broker)| broker.parse() == Ok(node));
+        Throttled::Only(own.filter_map(|(partition, _)| partition.parse().ok()).collect())
+    }
+
+    fn includes(&self, partition: i32) -> bool {
+        match self {
+            Throttled::All => true,
+            Throttled::Only(partitions) => partitions.contains(&partition),
+        }
+    }
 }
 
 impl TopicConfig {
@@ -36,7 +65,18 @@ impl TopicConfig {
             verifies: plain("transaction.partition.verification.enable").and_then(|value| value.parse().ok()),
         };
         let options_of_log = log_options(&options, &producers, settings, memory);
-        TopicConfig { options: Arc::new(options_of_log), rules: Arc::new(rules(&options)) }
+        TopicConfig {
+            options: Arc::new(options_of_log),
+            rules: Arc::new(rules(&options)),
+            throttled_as_leader: Throttled::of(&options.leader_replication_throttled_replicas, settings.node_id()),
+            throttled_as_follower: Throttled::of(&options.follower_replication_throttled_replicas, settings.node_id()),
+        }
+    }
+
+    /// Marks a replica as throttled or not.
+    pub(super) fn apply_throttles(&self, partition: &Partition) {
+        let number = partition.number();
+        partition.set_throttled(self.throttled_as_leader.includes(number), self.throttled_as_follower.includes(number));
     }
 }
 
@@ -107,6 +147,13 @@ fn rules(options: &TopicOptions) -> TopicRules {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn throttled_replicas_are_those_of_this_broker() {
+        let of = |entries: &[&str]| Throttled::of(&entries.iter().map(|&it| it.to_owned()).collect::<Vec<_>>(), 2);
+        assert_eq!(of(&["0:1", "1:2", "2:22", "3:2", "99999999999:2"]), Throttled::Only(BTreeSet::from([1, 3])));
+        assert!(of(&["*"]).includes(7) && !of(&[]).includes(0));
+    }
 
     #[test]
     fn records_are_deleted_by_request_unless_the_topic_is_only_compacted() {

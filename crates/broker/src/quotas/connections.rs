@@ -3,6 +3,7 @@
 //! Too many at once are sent away. Too many a second on a listener or the node wait to be accepted; from an address they are kept waiting
 //! and then sent away, as in Kafka. The limits change at run time; whoever is connected stays. Listeners for controllers are left out of
 //! what the node counts as a whole, so that a crowd of clients does not keep those away who could help.
+//! As in Kafka, so is the inter-broker listener if clients have another one.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -40,6 +41,8 @@ struct Rules {
     listeners: HashMap<String, Bounds>,
     per_address: usize,
     of_address: HashMap<IpAddr, usize>,
+    /// The inter-broker listener, if clients have another one.
+    protected: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -92,6 +95,11 @@ impl Connections {
         self.0.rules.store(Arc::new(Rules::of(settings)));
     }
 
+    /// Is this a broker listener to which the node's limits do not apply?
+    pub(crate) fn is_protected(&self, listener: &str) -> bool {
+        self.0.rules.load().protected.as_deref() == Some(listener)
+    }
+
     /// Somebody connects.
     pub(crate) fn enter(
         &self,
@@ -103,30 +111,30 @@ impl Connections {
         let (shared, rules, address) = (&self.0, self.0.rules.load(), address.to_canonical());
         let bounds = rules.listeners.get(&**listener).copied().unwrap_or(rules.node);
         let per_address = rules.of_address.get(&address).copied().unwrap_or(rules.per_address);
+        let counts_for_node = !for_controllers && !self.is_protected(listener);
         let mut open = shared.open.lock();
         let Open { node, listeners, addresses } = &mut *open;
         let on_listener = listeners.entry(listener.clone()).or_default();
         let from_address = addresses.get(&address).copied().unwrap_or(0);
         if from_address >= per_address {
             return Entrance::Closed("of the address");
-        } else if !for_controllers && node.open >= rules.node.at_once {
+        } else if counts_for_node && node.open >= rules.node.at_once {
             return Entrance::Full;
         } else if on_listener.open >= bounds.at_once {
             return Entrance::Closed("of the listener");
         }
         on_listener.open += 1;
         on_listener.created += 1;
-        node.open += usize::from(!for_controllers);
+        node.open += usize::from(counts_for_node);
         *addresses.entry(address).or_default() += 1;
-        let place =
-            Place { shared: shared.clone(), listener: listener.clone(), counts_for_node: !for_controllers, address };
+        let place = Place { shared: shared.clone(), listener: listener.clone(), counts_for_node, address };
         let too_fast = shared.pause_of(address, now);
         on_listener.waits_for_address = too_fast;
         if !too_fast.is_zero() {
             return Entrance::Later(place, too_fast);
         }
         let mut pause = on_listener.came(bounds.per_second, now, shared.windows);
-        if !for_controllers {
+        if counts_for_node {
             pause = pause.max(node.came(rules.node.per_second, now, shared.windows));
         }
         Entrance::Open(place, pause)
@@ -188,7 +196,9 @@ impl Rules {
         };
         let of_listener = |name: &str| bounds(&|key| settings.listener_value(name, None, key).int() as i32);
         let listeners = settings.listeners().all.iter();
+        let of_brokers = listeners.clone().filter(|it| !settings.listeners().is_controller(&it.name)).count();
         Rules {
+            protected: (of_brokers > 1).then(|| settings.listeners().inter_broker_name.clone()),
             node: bounds(&|key| settings.get_int(key)),
             listeners: listeners.map(|listener| (listener.name.clone(), of_listener(&listener.name))).collect(),
             per_address: usize::try_from(settings.get_int("max.connections.per.ip")).unwrap_or(0),

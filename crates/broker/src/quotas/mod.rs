@@ -10,6 +10,7 @@
 mod connections;
 mod limits;
 mod rate;
+mod replication;
 mod usage;
 
 use std::net::IpAddr;
@@ -25,6 +26,7 @@ use types::Str;
 
 pub(crate) use connections::{Connections, Place};
 pub(crate) use limits::Client;
+pub(crate) use replication::{Throttle, Throttles};
 
 use limits::Limits;
 use rate::Windows;

@@ -21,7 +21,8 @@ pub(crate) struct Charge {
 impl Charge {
     /// The charge of a request, if anybody is limited in anything.
     pub(crate) fn of(context: &Context) -> Option<Charge> {
-        if !context.node.quotas.limit_requests() || context.session.peer().is_peer() {
+        if !context.node.quotas.limit_requests() || (context.session.peer().is_peer() && context.api != ApiKey::Produce)
+        {
             return None;
         }
         let client = client(context.principal()?.name(), context.client_id());

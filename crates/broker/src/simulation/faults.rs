@@ -4,8 +4,11 @@
 //! As in Kafka, the controller cannot tell a killed broker from one that lost its power. Therefore, unless the cluster
 //! runs with `vltava.durability=synced`, a power cut must be the only unclean shutdown of a broker until all replicas
 //! are in sync again. A step that would break this rule becomes a milder one.
+//!
+//! The same rule holds for a lost disk, with any durability. It also needs all replicas to be in sync beforehand.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::Duration;
 
 use groups::ConsumerGroupState;
@@ -13,10 +16,11 @@ use metadata::Command;
 use metadata::controller::FenceBroker;
 use runtime::Fault;
 use transactions::TransactionState;
-use types::NodeId;
+use types::{CLUSTER_METADATA, NodeId};
 
 use super::network::CLIENT_HOST;
 use super::script::{Cut, Deed};
+use super::shape::LOG_DIR;
 use super::world::{Event, World};
 use crate::tasks;
 
@@ -24,6 +28,8 @@ use crate::tasks;
 const PUBLISHER: &str = "metadata";
 /// In a cluster, a planned power cut comes after this time at the latest.
 const POWER_CUT_MS: u64 = 3_000;
+/// The loss of a disk waits this long for all replicas to be in sync.
+const IN_SYNC_MS: u64 = 8_000;
 
 /// What has happened to the machines.
 #[derive(Default)]
@@ -34,6 +40,8 @@ pub(super) struct Outages {
     unclean: BTreeSet<NodeId>,
     /// One of them lost its power.
     has_lost_power: bool,
+    /// A broker that has lost its disk since all replicas were last in sync.
+    lost_disk: Option<NodeId>,
     /// Nodes stay down until the test starts them.
     pub(super) is_directed: bool,
 }
@@ -57,10 +65,15 @@ impl World {
         match deed {
             Deed::Compact if self.machine(id).compact() => self.history.lock().sometimes("a log was compacted"),
             Deed::Maintain => self.machine(id).maintain(),
-            Deed::CutAllPower if self.shape.is_synced => self.shape.nodes().for_each(|id| self.lose_power(id)),
+            Deed::CutAllPower if self.shape.is_synced && self.outages.lost_disk.is_none() => {
+                self.shape.nodes().for_each(|id| self.lose_power(id))
+            }
             Deed::CutPower { after } if self.admits_unclean_shutdown(id, true) => self.arm(id, after),
             Deed::Kill | Deed::CutPower { .. } if self.admits_unclean_shutdown(id, false) => self.kill(id),
             Deed::Stop | Deed::Kill | Deed::CutPower { .. } => self.machine(id).terminate(),
+            Deed::LoseDisk => {
+                self.lose_disk_if_in_sync(self.shape.brokers[(seed % self.shape.brokers.len() as u64) as usize])
+            }
             Deed::SetClock { by_ms } => {
                 let clock = &self.machine(id).clock;
                 clock.set(clock.now_ms() + by_ms);
@@ -91,11 +104,14 @@ impl World {
 
     /// Applies the rule in this file's header, and records the shutdown if it is admitted.
     fn admits_unclean_shutdown(&mut self, id: NodeId, loses_power: bool) -> bool {
-        if self.shape.is_synced || !self.shape.is_cluster() || !self.shape.brokers.contains(&id) {
+        if !self.shape.is_cluster() || !self.shape.brokers.contains(&id) {
             return true;
         }
-        if self.outages.armed.is_empty() && self.unsettled(false).is_none() {
-            (self.outages.unclean, self.outages.has_lost_power) = (BTreeSet::new(), false);
+        if self.is_in_sync() {
+            self.outages = Outages { is_directed: self.outages.is_directed, ..Outages::default() };
+        }
+        if self.shape.is_synced || self.outages.lost_disk.is_some() {
+            return self.outages.lost_disk.is_none_or(|other| other == id);
         }
         let is_alone = self.outages.unclean.iter().all(|&other| other == id);
         let is_admitted = match loses_power {
@@ -108,6 +124,43 @@ impl World {
             self.outages.has_lost_power |= loses_power;
         }
         is_admitted
+    }
+
+    fn is_in_sync(&self) -> bool {
+        self.outages.armed.is_empty() && self.unsettled(false).is_none()
+    }
+
+    fn lose_disk_if_in_sync(&mut self, id: NodeId) {
+        if self.shape.min_in_sync > 1 && self.run_until(IN_SYNC_MS, World::is_in_sync) {
+            self.lose_disk(id);
+        }
+    }
+
+    /// Kills a broker and replaces its disk. A voter that could not rejoin the quorum loses only its partitions.
+    pub(super) fn lose_disk(&mut self, id: NodeId) {
+        let can_rejoin = self.shape.has_auto_join && self.are_all_voters();
+        self.kill(id);
+        self.outages.lost_disk = Some(id);
+        if can_rejoin || !self.shape.controllers.contains(&id) {
+            self.note(format!("node {id} gets an empty disk"));
+            self.history.lock().sometimes("a disk was replaced");
+            return self.replace_disk(id, &self.shape.format_of_replacement(id));
+        }
+        self.note(format!("node {id} loses its partitions"));
+        self.history.lock().sometimes("a broker lost its partitions");
+        let (disk, directory) = (self.machine(id).simulated.disk(), Path::new(LOG_DIR));
+        for entry in disk.list(directory).expect("the log directory") {
+            if entry.is_dir && !entry.name.starts_with(CLUSTER_METADATA) {
+                disk.remove_dir_all(&directory.join(entry.name)).expect("the disk works");
+            }
+        }
+        disk.sync_dir(directory).expect("the disk works");
+    }
+
+    /// Does every controller run as a voter?
+    pub(super) fn are_all_voters(&self) -> bool {
+        let is_voter = |id: &NodeId| self.machine(*id).node().is_some_and(|node| node.kraft.status().report().is_voter);
+        self.shape.controllers.iter().all(is_voter)
     }
 
     fn arm(&mut self, id: NodeId, operations: u64) {

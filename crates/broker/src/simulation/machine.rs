@@ -15,6 +15,7 @@ use super::server::Ports;
 use super::shape::Shape;
 use super::transport::Dialer;
 use crate::compaction::compact_one;
+use crate::format::Format;
 use crate::lifecycle::assemble::{Assembled, assemble};
 use crate::lifecycle::process::Process;
 use crate::lifecycle::{ServerOptions, StartError, ports};
@@ -66,6 +67,13 @@ impl Machine {
         shape.format_of(id).run(&simulated.disk(), &settings, &clock).expect("an empty disk can be formatted");
         let owner = id as Owner * OWNERS_PER_NODE;
         Machine { id, clock, simulated, owner, executor, network, settings, seed, run: None }
+    }
+
+    /// Replaces the disk of a machine on which nothing runs with an empty, formatted one.
+    pub(super) fn replace_disk(&mut self, format: &Format) {
+        assert!(self.run.is_none(), "a node runs");
+        self.simulated = SimulatedDisk::new(self.seed ^ u64::from(self.owner));
+        format.run(&self.simulated.disk(), &self.settings, &self.clock).expect("an empty disk can be formatted");
     }
 
     /// The node, where it runs.

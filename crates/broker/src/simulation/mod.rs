@@ -19,6 +19,7 @@ mod history;
 mod invariants;
 mod machine;
 mod network;
+mod operations;
 pub(crate) mod power_cuts;
 mod scenarios;
 mod script;

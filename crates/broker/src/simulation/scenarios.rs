@@ -24,15 +24,15 @@ use super::shape::{LOG_DIR, Shape};
 use super::world::World;
 use crate::partition::{Partition, Precedence, ProduceFrom};
 
-const TOPIC: &str = "t";
+pub(super) const TOPIC: &str = "t";
 /// The brokers. `A` leads the partition at first.
-const A: NodeId = 2;
-const B: NodeId = 3;
-const C: NodeId = 4;
+pub(super) const A: NodeId = 2;
+pub(super) const B: NodeId = 3;
+pub(super) const C: NodeId = 4;
 /// Longer than any scenario.
-const FOREVER_MS: u64 = 3_600_000;
+pub(super) const FOREVER_MS: u64 = 3_600_000;
 /// Longer than any timeout of the cluster.
-const WAIT_MS: u64 = 60_000;
+pub(super) const WAIT_MS: u64 = 60_000;
 
 fn place() -> Place {
     (TOPIC.to_owned(), 0)
@@ -45,12 +45,12 @@ fn batch(value: &str) -> Bytes {
 }
 
 /// One controller and three brokers.
-fn shape(min_in_sync: usize) -> Shape {
+pub(super) fn shape(min_in_sync: usize) -> Shape {
     Shape { brokers: vec![A, B, C], min_in_sync, breaks: 0, ..Shape::single(1) }
 }
 
 /// A running cluster with one partition on these replicas.
-fn cluster(shape: &Shape, replicas: &[NodeId], configs: &'static [(&str, &str)]) -> World {
+pub(super) fn cluster(shape: &Shape, replicas: &[NodeId], configs: &'static [(&str, &str)]) -> World {
     let mut world = World::new(shape);
     world.outages.is_directed = true;
     world.settle();
@@ -66,15 +66,15 @@ fn cluster(shape: &Shape, replicas: &[NodeId], configs: &'static [(&str, &str)])
 
 impl World {
     /// The partition as the controller has published it.
-    fn registration(&self) -> Arc<Registration> {
+    pub(super) fn registration(&self) -> Arc<Registration> {
         self.machine(1).node().unwrap().cluster.image().partition(TOPIC, 0).unwrap().clone()
     }
 
-    fn replica(&self, broker: NodeId) -> Option<Arc<Partition>> {
+    pub(super) fn replica(&self, broker: NodeId) -> Option<Arc<Partition>> {
         self.machine(broker).node()?.broker().partitions.topic(TOPIC)?.partition(0)
     }
 
-    fn reassign(&mut self, replicas: &[NodeId]) {
+    pub(super) fn reassign(&mut self, replicas: &[NodeId]) {
         let (mut client, target) = (self.client("admin"), replicas.to_vec());
         assert!(self.complete(async move { admin::reassign(&mut client, &place(), target).await }));
         self.wait_for("P11: the reassignment does not end", WAIT_MS, |world| world.registration().replicas == replicas);
@@ -82,7 +82,7 @@ impl World {
     }
 
     /// Sends one record to a broker with `acks=all`. The result is the error code, if a response arrives.
-    fn send(&self, broker: NodeId, value: &str) -> impl Future<Output = Option<ErrorCode>> + use<> {
+    pub(super) fn send(&self, broker: NodeId, value: &str) -> impl Future<Output = Option<ErrorCode>> + use<> {
         let (network, mut request) = (self.network.clone(), produce(&place(), batch(value), None));
         request.timeout_ms = WAIT_MS as i32;
         async move {
@@ -92,11 +92,11 @@ impl World {
         }
     }
 
-    fn write(&mut self, broker: NodeId, value: &str) {
+    pub(super) fn write(&mut self, broker: NodeId, value: &str) {
         assert_eq!(self.complete(self.send(broker, value)), Some(ErrorCode::None));
     }
 
-    fn values(&mut self) -> Vec<String> {
+    pub(super) fn values(&mut self) -> Vec<String> {
         let mut client = self.client("reader");
         let found = self.complete(async move { reader::read_all(&mut client, &place(), false).await });
         found.into_iter().filter_map(|it| if let What::Record { value, .. } = it.what { value } else { None }).collect()
@@ -107,7 +107,7 @@ impl World {
         self.wait_for("R15: a broker does not stop", WAIT_MS, |world| world.machine(broker).node().is_none());
     }
 
-    fn restart(&mut self, broker: NodeId) {
+    pub(super) fn restart(&mut self, broker: NodeId) {
         self.plan_start(broker, 0);
         self.wait_for("R15: a broker does not start", WAIT_MS, |world| world.machine(broker).is_serving());
     }

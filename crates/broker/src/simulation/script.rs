@@ -63,10 +63,16 @@ pub(super) enum Deed {
     StallPublisher { ms: u64 },
     /// All nodes lose their power at once.
     CutAllPower,
-    /// A partition moves to other brokers.
+    /// A partition moves to other brokers, or starts to and moves back.
     Reassign,
     /// The preferred replicas are elected.
     ElectLeaders,
+    /// The replication throttles and the number of fetchers change.
+    Throttle,
+    /// A voter is added or removed. A static quorum is first upgraded to a dynamic one.
+    ChangeVoters,
+    /// A broker is killed and loses its disk, or the partitions on it.
+    LoseDisk,
 }
 
 /// Which traffic between nodes a partition blocks. Clients still reach every node.
@@ -144,7 +150,7 @@ pub(super) fn script(seed: u64, length: usize) -> Vec<Step> {
 pub(super) fn cluster_script(seed: u64, length: usize) -> Vec<Step> {
     let random = Random::seeded(seed ^ 0xc105);
     let below = |limit: u64| random.next_u64() % limit;
-    let kinds: Vec<u64> = (0..14).filter(|_| below(3) > 0).collect();
+    let kinds: Vec<u64> = (0..17).filter(|_| below(3) > 0).collect();
     let mut steps = script(seed, length);
     for step in steps.iter_mut().filter(|_| below(5) == 0 && !kinds.is_empty()) {
         let ms = if below(2) == 0 { below(800) } else { below(14_000) };
@@ -162,6 +168,9 @@ pub(super) fn cluster_script(seed: u64, length: usize) -> Vec<Step> {
             10 => Deed::Kill,
             11 => Deed::Stop,
             12 if below(2) == 0 => Deed::CutAllPower,
+            14 => Deed::Throttle,
+            15 => Deed::ChangeVoters,
+            16 => Deed::LoseDisk,
             _ => Deed::CutPower { after: below(20) },
         };
     }

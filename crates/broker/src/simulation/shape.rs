@@ -55,6 +55,8 @@ pub(super) struct Shape {
     pub(super) min_in_sync: usize,
     /// The voters are in the metadata log (KIP-853) and not in the settings.
     pub(super) has_dynamic_quorum: bool,
+    /// `controller.quorum.auto.join.enable`. Voters then lose their disks instead of being changed by an administrator.
+    pub(super) has_auto_join: bool,
     /// Of a thousand frames of clients so many lose their connection.
     pub(super) breaks: u64,
     /// Further settings of all nodes, and of the brokers.
@@ -77,6 +79,7 @@ impl Shape {
             is_synced: false,
             min_in_sync: 1,
             has_dynamic_quorum: true,
+            has_auto_join: false,
             breaks: [0, 10, 40][(Random::seeded(seed ^ 0x3031d).next_u64() % 3) as usize],
             settings: Vec::new(),
             broker_settings: Vec::new(),
@@ -88,7 +91,7 @@ impl Shape {
         let random = Random::seeded(seed ^ 0x54a9e);
         let below = |limit: u64| random.next_u64() % limit;
         let first_broker = if below(3) == 0 { 4 } else { 1 };
-        Shape {
+        let shape = Shape {
             controllers: vec![1, 2, 3],
             brokers: (first_broker..).take([3, 3, 4, 5][below(4) as usize]).collect(),
             is_synced: below(2) == 0,
@@ -96,7 +99,8 @@ impl Shape {
             has_dynamic_quorum: below(2) == 0,
             settings: if below(2) == 0 { SMALL_SNAPSHOTS.to_vec() } else { Vec::new() },
             ..Shape::single(seed)
-        }
+        };
+        Shape { has_auto_join: shape.has_dynamic_quorum && below(2) == 0, ..shape }
     }
 
     pub(super) fn is_cluster(&self) -> bool {
@@ -137,6 +141,7 @@ impl Shape {
         put("transaction.state.log.num.partitions", &INTERNAL_PARTITIONS.to_string());
         put("min.insync.replicas", &self.min_in_sync.to_string());
         put("transaction.state.log.min.isr", &self.min_in_sync.to_string());
+        put("controller.quorum.auto.join.enable", &self.has_auto_join.to_string());
         if self.is_synced {
             put("vltava.durability", "synced");
         }
@@ -152,5 +157,11 @@ impl Shape {
         let lists_voters = self.has_dynamic_quorum && self.controllers.contains(&node);
         let initial_controllers = lists_voters.then(|| self.list_controllers(voter));
         Format { cluster_id: CLUSTER.to_owned(), initial_controllers, ..Format::default() }
+    }
+
+    /// How a disk is formatted that replaces a lost one.
+    pub(super) fn format_of_replacement(&self, node: NodeId) -> Format {
+        let no_initial_controllers = self.has_dynamic_quorum && self.controllers.contains(&node);
+        Format { initial_controllers: None, no_initial_controllers, ..self.format_of(node) }
     }
 }

@@ -79,7 +79,12 @@ impl Staff {
             Deed::Consume { consumer, .. } => &self.consumers[consumer],
             Deed::Join { classic, .. } => &self.classics[classic],
             Deed::Watch => &self.watchers[0],
-            Deed::ChangeTopics | Deed::DeleteRecords | Deed::Reassign | Deed::ElectLeaders => &self.admins[0],
+            Deed::ChangeTopics
+            | Deed::DeleteRecords
+            | Deed::Reassign
+            | Deed::ElectLeaders
+            | Deed::Throttle
+            | Deed::ChangeVoters => &self.admins[0],
             _ => return false,
         };
         self.unfinished.fetch_add(1, Ordering::Relaxed);
@@ -139,7 +144,11 @@ impl World {
             self.staff.classics.push(self.staff.hire(classic));
         }
         self.staff.watchers.push(self.staff.hire(Watcher::new(self.client("watcher"), places(), &GROUPS)));
-        self.staff.admins.push(self.staff.hire(Admin { client: self.client("admin"), scrap: scrap() }));
+        self.staff.admins.push(self.staff.hire(Admin {
+            client: self.client("admin"),
+            scrap: scrap(),
+            changes_voters: !self.shape.has_auto_join,
+        }));
     }
 
     /// Does one step.
@@ -156,6 +165,9 @@ impl World {
     /// Nothing fails any more: everybody comes to an end, and everything must be as it was promised.
     pub(super) fn make_peace(&mut self) {
         self.end_faults();
+        if self.shape.has_auto_join {
+            self.wait_for("R15: a controller does not rejoin the quorum", FINISH_MS, World::are_all_voters);
+        }
         self.settle();
         self.wait_for("G4: clients do not finish their work", FINISH_MS, |world| world.staff.is_idle());
         self.check_groups();

@@ -18,6 +18,7 @@ use super::network::Network;
 use super::shape::Shape;
 use super::trace;
 use super::workload::Staff;
+use crate::format::Format;
 use crate::node::Node;
 use crate::tasks;
 
@@ -188,6 +189,12 @@ impl World {
         was_running
     }
 
+    /// Gives a node that does not run an empty disk.
+    pub(super) fn replace_disk(&mut self, id: NodeId, format: &Format) {
+        self.invariants.forget_disk(id);
+        self.machines[id as usize - 1].replace_disk(format);
+    }
+
     /// Replaces the planned start of a node.
     pub(super) fn plan_start(&mut self, id: NodeId, after_ms: u64) {
         self.agenda.retain(|_, event| !matches!(event, Event::Start(other) if *other == id));
@@ -221,7 +228,7 @@ impl World {
         }
     }
 
-    fn run_until(&mut self, limit_ms: u64, holds: impl Fn(&World) -> bool) -> bool {
+    pub(super) fn run_until(&mut self, limit_ms: u64, holds: impl Fn(&World) -> bool) -> bool {
         let mut waited = 0;
         while !holds(self) {
             if waited > limit_ms {

@@ -210,13 +210,22 @@ impl Fetcher {
     }
 
     /// A connection was made, or not.
-    pub(super) fn connected(&mut self, node: NodeId, outcome: Result<Connection, crate::connection::ConnectError>) {
+    pub(super) fn connected(
+        &mut self,
+        node: NodeId,
+        outcome: Result<Connection, crate::connection::ConnectError>,
+        readings: &mut Readings,
+    ) {
         let broker = self.brokers.entry(node).or_default();
         broker.connecting = false;
         match outcome {
             Ok(connection) => broker.connection = Some(connection),
             Err(error) => {
                 tracing::debug!(node, %error, "cannot reach a partition leader");
+                // Partitions that were sent to this replica go back to their leaders.
+                for reading in readings.values_mut() {
+                    reading.preferred.take_if(|(preferred, _)| *preferred == node);
+                }
                 self.cluster.refresh();
             }
         }

@@ -183,7 +183,7 @@ impl Consumer {
     pub(super) fn happened(&mut self, event: Event) {
         match event {
             Event::Group(notice) => self.notices.push_back(notice),
-            Event::Connected(node, outcome) => self.fetcher.connected(node, outcome),
+            Event::Connected(node, outcome) => self.fetcher.connected(node, outcome, &mut self.readings),
             Event::Failed(error) => self.untold.add(error),
             Event::Committed(asked, outcome) => self.take_committed(&asked, outcome),
             Event::Listed(asked, outcomes) => self.take_listed(&asked, outcomes),

@@ -3,9 +3,9 @@
 use crate::key::row::*;
 
 pub(crate) const KEYS: &[Key] = rows! { Broker;
-    "leader.replication.throttled.rate" Long = Is("9223372036854775807"), AtLeast(0), Medium, ClusterWide, THROTTLES;
+    "leader.replication.throttled.rate" Long = Is("9223372036854775807"), AtLeast(0), Medium, ClusterWide, Yes;
         "The limit on replication traffic that a leader sends for throttled replicas, in bytes per second."
-    "follower.replication.throttled.rate" Long = Is("9223372036854775807"), AtLeast(0), Medium, ClusterWide, THROTTLES;
+    "follower.replication.throttled.rate" Long = Is("9223372036854775807"), AtLeast(0), Medium, ClusterWide, Yes;
         "The limit on replication traffic that a follower fetches for throttled replicas, in bytes per second."
     "replica.alter.log.dirs.io.max.bytes.per.second" Long = Is("9223372036854775807"), AtLeast(0),
         Medium, ClusterWide, Yes;

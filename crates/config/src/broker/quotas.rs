@@ -7,10 +7,10 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "The number of sample windows for client quotas."
     "quota.window.size.seconds" Int = Is("1"), AtLeast(1), Low, ReadOnly, Yes;
         "The length of each sample window for client quotas, in seconds."
-    "replication.quota.window.num" Int = Is("11"), AtLeast(1), Low, ReadOnly, THROTTLES;
-        "The number of sample windows for replication quotas."
-    "replication.quota.window.size.seconds" Int = Is("1"), AtLeast(1), Low, ReadOnly, THROTTLES;
-        "The length of each sample window for replication quotas, in seconds."
+    "replication.quota.window.num" Int = Is("11"), AtLeast(1), Low, ReadOnly, Yes;
+        "For how many windows the traffic of in-sync replicas can delay throttled replication."
+    "replication.quota.window.size.seconds" Int = Is("1"), AtLeast(1), Low, ReadOnly, Yes;
+        "The length of one such window, in seconds. Throttled replication can send one window's bytes in a burst."
     "alter.log.dirs.replication.quota.window.num" Int = Is("11"), AtLeast(1), Low, ReadOnly, EVEN;
         "The number of sample windows for the quota on moves between log directories."
     "alter.log.dirs.replication.quota.window.size.seconds" Int = Is("1"), AtLeast(1), Low, ReadOnly, EVEN;

@@ -17,8 +17,9 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "The backoff after a follower's fetch fails, in milliseconds."
     "replica.high.watermark.checkpoint.interval.ms" Long = Is("5000"), Any, High, ReadOnly, Yes;
         "How often high watermarks are checkpointed, in milliseconds."
-    "replica.selector.class" Str = Null, Any, Medium, ReadOnly, FOLLOWER_READS;
-        "The class that selects a consumer's preferred read replica."
+    "replica.selector.class" Str = Null, Any, Medium, ReadOnly, Yes;
+        "With `org.apache.kafka.common.replica.RackAwareReplicaSelector`, a leader sends consumers to an in-sync replica \
+        in their `client.rack`. Other classes are not supported."
     "replica.socket.receive.buffer.bytes" Int = Is("65536"), Any, High, ReadOnly, Yes;
         "The socket receive buffer of connections to other nodes, in bytes. If not set, the operating system sizes it."
     "replica.socket.timeout.ms" Int = Is("30000"), Any, High, ReadOnly, Yes;

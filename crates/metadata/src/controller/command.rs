@@ -14,6 +14,9 @@ pub enum Command {
     Activate(Activate),
     /// A broker registers.
     RegisterBroker(RegisterBroker),
+    /// A broker registers in place of the registration with this epoch, which is the last one that it has read; -1 if
+    /// it has read none. The answer is `RegisterBroker`.
+    ReplaceBroker(RegisterBroker, i64),
     /// A broker says that it is alive, and what it wants.
     BrokerHeartbeat(BrokerHeartbeat),
     /// A hint that a broker is down before its session expires.
@@ -121,6 +124,9 @@ pub(super) fn carry_out(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, comman
     match command {
         Command::Activate(it) => Answer::Activate(Ok(bootstrap::activate(draft, soft, now, it))),
         Command::RegisterBroker(it) => Answer::RegisterBroker(register_broker::register(draft, soft, now, it)),
+        Command::ReplaceBroker(it, known_epoch) => {
+            Answer::RegisterBroker(register_broker::replace(draft, soft, now, it, known_epoch))
+        }
         Command::BrokerHeartbeat(it) => Answer::BrokerHeartbeat(broker_heartbeat::heartbeat(draft, soft, now, it)),
         Command::FenceBroker(it) => Answer::FenceBroker(Ok(hints::fence_on_hint(draft, soft, now, it))),
         Command::UnregisterBroker(id) => Answer::UnregisterBroker(unregister_broker::unregister(draft, soft, id)),

@@ -6,6 +6,7 @@
 
 use types::{NodeId, Str};
 
+use super::hints::best_replicas;
 use crate::image::{ClusterImage, Partition, Topic};
 
 /// The target and what is on the way to it.
@@ -54,7 +55,9 @@ pub(super) fn reverted(partition: &Partition) -> (Vec<NodeId>, Vec<NodeId>, bool
     if unclean {
         isr.extend(replicas.first());
     }
-    (replicas, isr, unclean)
+    // Without an ISR, the committed records may be on new replicas alone, and nobody could be elected afterwards.
+    let strands_records = isr.is_empty() && best_replicas(partition).all(|id| !replicas.contains(&id));
+    (replicas, isr, unclean || strands_records)
 }
 
 /// Partitions of one topic.

@@ -47,6 +47,25 @@ pub struct RegisterBroker {
     pub next_offset: Offset,
 }
 
+/// Registers a broker unless another process has registered since it read the metadata. A delayed request of a dead
+/// process has the same log directories as its successor, and would otherwise displace it.
+pub(super) fn replace(
+    draft: &mut Draft<'_>,
+    soft: &mut Soft,
+    now: Now,
+    command: RegisterBroker,
+    known_epoch: i64,
+) -> Result<i64, Refusal> {
+    check_cluster(draft, &command)?;
+    let other = draft.image().broker(command.broker_id).filter(|it| it.incarnation_id != command.incarnation_id);
+    if let Some(epoch) = other.map(|it| it.epoch).filter(|&epoch| epoch != known_epoch) {
+        let message =
+            format!("Broker {} has epoch {epoch}, but the request replaces epoch {known_epoch}.", command.broker_id);
+        return Err(Refusal::new(ErrorCode::StaleBrokerEpoch, message));
+    }
+    register(draft, soft, now, command)
+}
+
 pub(super) fn register(
     draft: &mut Draft<'_>,
     soft: &mut Soft,

@@ -175,6 +175,11 @@ impl Log {
         self.promised.fetch_max(recovery_point, Ordering::AcqRel);
     }
 
+    /// Can the directory's checkpoint file hold a higher recovery point than the current one?
+    pub(crate) fn has_lowered_recovery_point(&self) -> bool {
+        self.promised.load(Ordering::Acquire) > self.recovery_point()
+    }
+
     /// Of the snapshots that are at no segment's beginning, only the newest is of use.
     pub(super) fn remove_stray_snapshots(&self, open: &mut OpenLog) -> Result<(), StorageError> {
         let state = self.state.load();

@@ -61,6 +61,11 @@ impl TestCluster {
         self.configure(id);
     }
 
+    /// Configures the nodes that are added from now on for a dynamic quorum, as after an upgrade of `kraft.version`.
+    pub fn use_dynamic_quorum(&mut self) {
+        self.options.quorum = Quorum::Dynamic;
+    }
+
     async fn insert(&mut self, id: NodeId, role: Role) {
         let proxy = if self.options.is_proxied && role.is_broker() { Some(Proxy::start().await) } else { None };
         let replaced = self.nodes.insert(id, Node::new(id, role, self.options.is_on_disk, proxy));

@@ -2,9 +2,13 @@
 //!
 //! Behaviour: all updates take place or none. Version notes: 0 knows "allow downgrade" only; 1+ upgrade types; 2 has one error
 //! for the whole and no results. Authorization: Alter on the cluster.
+//!
+//! The controller decides all features but `kraft.version`, which the quorum keeps in its own records (KIP-853).
 
 use metadata::controller::{FeatureUpdate, UpdateFeatures, UpgradeType};
-use metadata::{Answer, Command};
+use metadata::features::KRAFT_VERSION;
+use metadata::image::FeatureRange;
+use metadata::{Answer, Command, Refusal};
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
 use wire::update_features_response::Result as Told;
@@ -31,13 +35,69 @@ pub(crate) async fn handle(context: Context, request: UpdateFeaturesRequest) -> 
     let Some(updates) = updates.collect::<Option<Vec<_>>>() else {
         return told(&context, &request, ErrorCode::InvalidRequest, Some("unknown upgrade type".into()));
     };
-    let command = Command::UpdateFeatures(UpdateFeatures { updates, validate_only: request.validate_only });
-    match context.ask_controller(command).await {
-        Ok(Answer::UpdateFeatures(Ok(()))) => told(&context, &request, ErrorCode::None, None),
-        Ok(Answer::UpdateFeatures(Err(refusal))) => told(&context, &request, refusal.code, Some(refusal.message)),
-        Ok(_) => told(&context, &request, ErrorCode::UnknownServerError, None),
-        Err(code) => told(&context, &request, code, None),
+    match update(&context, updates, request.validate_only).await {
+        Ok(()) => told(&context, &request, ErrorCode::None, None),
+        Err((code, message)) => told(&context, &request, code, message),
     }
+}
+
+/// An error code, and the reason if there is more to say.
+type Failure = (ErrorCode, Option<Str>);
+
+async fn update(context: &Context, mut updates: Vec<FeatureUpdate>, validate_only: bool) -> Result<(), Failure> {
+    // A second entry for `kraft.version` stays in the list, and the controller rejects it.
+    if let Some(index) = updates.iter().position(|update| update.feature == KRAFT_VERSION) {
+        let of_quorum = updates.remove(index);
+        submit(context, updates.clone(), true).await?;
+        upgrade_quorum(context, &of_quorum, validate_only).await?;
+    }
+    // The controller responds when its whole log is committed, which includes the quorum's records.
+    submit(context, updates, validate_only).await
+}
+
+async fn submit(context: &Context, updates: Vec<FeatureUpdate>, validate_only: bool) -> Result<(), Failure> {
+    match context.ask_controller(Command::UpdateFeatures(UpdateFeatures { updates, validate_only })).await {
+        Ok(Answer::UpdateFeatures(result)) => result.map_err(|Refusal { code, message }| (code, Some(message))),
+        Ok(_) => Err((ErrorCode::UnknownServerError, None)),
+        Err(code) => Err((code, None)),
+    }
+}
+
+async fn upgrade_quorum(context: &Context, update: &FeatureUpdate, validate_only: bool) -> Result<(), Failure> {
+    let level = update.level;
+    let rejected = |reason: &str| {
+        (ErrorCode::InvalidUpdateVersion, Some(format!("{KRAFT_VERSION} cannot be set to {level}: {reason}.").into()))
+    };
+    if let Some(reason) = obstacle(context, update) {
+        return Err(rejected(&reason));
+    }
+    context.node.kraft.upgrade(level, validate_only).await.map_err(|code| match code {
+        ErrorCode::InvalidUpdateVersion => rejected(
+            "a voter has not reported its directory id and versions to the active controller; start all voters, and \
+             try again after a few seconds",
+        ),
+        _ => (ErrorCode::NotController, None),
+    })
+}
+
+/// Why the published metadata rules out this level of `kraft.version`, if it does.
+fn obstacle(context: &Context, update: &FeatureUpdate) -> Option<String> {
+    let (cluster, level) = (&context.node.cluster, update.level);
+    if level == cluster.kraft_version() {
+        return None;
+    }
+    if level < cluster.kraft_version() || update.upgrade_type != UpgradeType::Upgrade {
+        return Some("it can only be upgraded".to_owned());
+    }
+    let supports = |range: &FeatureRange| range.name == KRAFT_VERSION && range.contains(level);
+    if !cluster.supported_features().any(supports) {
+        return Some("this controller does not support that level".to_owned());
+    }
+    let image = cluster.image();
+    let brokers = image.brokers().values().map(|it| (it.id, &it.features));
+    let mut nodes = brokers.chain(image.controllers().values().map(|it| (it.id, &it.features)));
+    let (id, _) = nodes.find(|(_, features)| !features.iter().any(supports))?;
+    Some(format!("node {id} does not support that level"))
 }
 
 fn told(

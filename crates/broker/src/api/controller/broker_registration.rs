@@ -9,6 +9,7 @@ use observe::Seldom;
 use types::ErrorCode;
 use wire::{BrokerRegistrationRequest, BrokerRegistrationResponse};
 
+use crate::peers::VLTAVA_TAG;
 use crate::request::Context;
 
 /// Listeners, features or log directories of one node. The metadata log keeps them for good.
@@ -47,8 +48,13 @@ pub(crate) async fn handle(context: Context, request: BrokerRegistrationRequest)
         previous_broker_epoch: request.previous_broker_epoch,
         next_offset: 0,
     };
+    let tagged = request.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == VLTAVA_TAG);
+    let command = match tagged.and_then(|(_, value)| value.first_chunk()) {
+        Some(known_epoch) => Command::ReplaceBroker(command, i64::from_be_bytes(*known_epoch)),
+        None => Command::RegisterBroker(command),
+    };
     let pick = |answer| if let Answer::RegisterBroker(result) = answer { Some(result) } else { None };
-    match super::submit(&context, Command::RegisterBroker(command), pick).await {
+    match super::submit(&context, command, pick).await {
         Ok(broker_epoch) => BrokerRegistrationResponse { broker_epoch, ..Default::default() },
         Err(refusal) if refusal.code == ErrorCode::NotController => rejected(refusal.code),
         Err(refusal) => {

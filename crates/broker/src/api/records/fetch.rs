@@ -7,7 +7,7 @@
 //! Version notes: 7+ sessions (KIP-227); 9+ leader epochs are checked; 12+ divergence is told; 13+ topics by id.
 //! Authorization: Read on each topic; ClusterAction on the cluster for replicas.
 //! Fetches of followers are in `replica_fetch.rs`, and fetches of the metadata log in `quorum/fetch.rs`.
-//! Skipped: consumers that read from followers.
+//! From version 11 on, a leader can send a consumer to a follower in its rack (`read_replica.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,11 +17,11 @@ use metadata::image::QuotaKey;
 use observe::Seldom;
 use runtime::FileSlice;
 use security::{Operation, Resource};
-use types::{ErrorCode, NO_OFFSET};
+use types::{ErrorCode, NO_OFFSET, NodeId};
 use wire::fetch_response::{AbortedTransaction, CurrentLeader, DivergingEpoch, Partition as Answer, Response};
 use wire::{FetchRequest, FetchResponse, Records};
 
-use super::{leader_hints, replica_fetch};
+use super::{leader_hints, read_replica, replica_fetch};
 use crate::fetch_sessions::{FetchContext, PartitionRef, SessionRequest, Told, TopicRef, Wanted};
 use crate::metrics::TopicCounts;
 use crate::node::Node;
@@ -88,7 +88,11 @@ pub(crate) async fn handle(context: Context, mut request: FetchRequest) -> Outco
     let limited = limited.map(|principal| client(principal.name(), context.client_id()));
     let room = limited.as_ref().map_or(u32::MAX, |client| node.quotas.fetch_room(client));
     let reader = Reader {
-        targets: partitions.iter().map(|(partition, wanted)| target(&context, partition, wanted, from)).collect(),
+        targets: partitions
+            .iter()
+            .map(|(partition, wanted)| target(&context, partition, wanted, from, &request.rack_id))
+            .collect(),
+        allows_follower: read_replica::allows_follower(&context, &request),
         isolation: if request.isolation_level == 1 { Isolation::Committed } else { Isolation::Uncommitted },
         max_bytes: (request.max_bytes.min(node.settings.get_int("fetch.max.bytes")).max(0) as u32).min(room),
     };
@@ -174,9 +178,11 @@ struct Target {
     wanted: Wanted,
     /// For counting; none where there is no such topic here.
     topic: Option<Arc<Topic>>,
+    /// The follower to which the consumer is sent instead of getting records.
+    preferred_replica: Option<NodeId>,
 }
 
-fn target(context: &Context, (topic, number): &PartitionRef, wanted: &Wanted, from: Who) -> Target {
+fn target(context: &Context, (topic, number): &PartitionRef, wanted: &Wanted, from: Who, rack: &str) -> Target {
     let partitions = &context.node.broker().partitions;
     let (found, unknown) = match topic {
         TopicRef::Id(id) => (partitions.topic_by_id(*id), ErrorCode::UnknownTopicId),
@@ -187,7 +193,7 @@ fn target(context: &Context, (topic, number): &PartitionRef, wanted: &Wanted, fr
         (None, TopicRef::Name(name)) => name,
         (None, TopicRef::Id(_)) => {
             let code = if from == Who::Stranger { ErrorCode::TopicAuthorizationFailed } else { unknown };
-            return Target { found: Err(code), wanted: wanted.clone(), topic: None };
+            return Target { found: Err(code), wanted: wanted.clone(), topic: None, preferred_replica: None };
         }
     };
     let is_denied = match from {
@@ -203,7 +209,9 @@ fn target(context: &Context, (topic, number): &PartitionRef, wanted: &Wanted, fr
             topic.partition(*number).ok_or_else(missing)
         })
     };
-    Target { found: partition, wanted: wanted.clone(), topic: found }
+    let preferred_replica =
+        partition.as_ref().ok().and_then(|it| read_replica::preferred(context, rack, it, wanted.fetch_offset));
+    Target { found: partition, wanted: wanted.clone(), topic: found, preferred_replica }
 }
 
 pub(super) enum Found {
@@ -235,6 +243,7 @@ impl Found {
 
 struct Reader {
     targets: Vec<Target>,
+    allows_follower: bool,
     isolation: Isolation,
     max_bytes: u32,
 }
@@ -299,19 +308,24 @@ impl Reader {
         let mut bytes = 0;
         let mut urgent = self.targets.is_empty();
         let mut results = Vec::with_capacity(self.targets.len());
-        for Target { found, wanted, .. } in &self.targets {
+        for &Target { ref found, ref wanted, preferred_replica, .. } in &self.targets {
             let result = match found {
                 Err(code) => Found::Failed(*code, None),
                 Ok(partition) => {
                     let request = ReadRequest {
                         offset: wanted.fetch_offset,
-                        max_bytes: room.min(wanted.max_bytes.max(0) as u32),
-                        at_least_one: bytes == 0,
+                        max_bytes: if preferred_replica.is_some() {
+                            0
+                        } else {
+                            room.min(wanted.max_bytes.max(0) as u32)
+                        },
+                        at_least_one: bytes == 0 && preferred_replica.is_none(),
+                        allows_follower: self.allows_follower,
                         isolation: self.isolation,
                         current_leader_epoch: wanted.current_leader_epoch,
                         last_fetched_epoch: wanted.last_fetched_epoch,
                     };
-                    Found::of(partition.read(&request), Some(partition))
+                    Found::of(partition.read(&request).map(|read| Read { preferred_replica, ..read }), Some(partition))
                 }
             };
             match &result {
@@ -319,7 +333,7 @@ impl Reader {
                     let length = read.slice.as_ref().map_or(0, |slice| slice.length);
                     room = room.saturating_sub(length);
                     bytes += length as usize;
-                    urgent |= read.is_cut;
+                    urgent |= read.is_cut || read.preferred_replica.is_some();
                 }
                 Found::Failed(..) | Found::Diverging(..) => urgent = true,
             }
@@ -405,7 +419,8 @@ fn answer(context: &Context, placed: FetchContext, results: Vec<Found>, uses_ids
 
 fn told(result: &Found) -> Option<Told> {
     match result {
-        Found::Data(read) => Some(Told {
+        // Like an error, a redirection goes into every response.
+        Found::Data(read) if read.preferred_replica.is_none() => Some(Told {
             high_watermark: read.high_watermark,
             last_stable_offset: read.last_stable_offset,
             log_start_offset: read.log_start_offset,
@@ -425,7 +440,7 @@ pub(super) fn partition_answer(number: i32, result: Found, slices: &mut Slices) 
                 last_stable_offset: read.last_stable_offset,
                 log_start_offset: read.log_start_offset,
                 aborted_transactions: read.aborted.map(aborted),
-                preferred_read_replica: types::NO_NODE,
+                preferred_read_replica: read.preferred_replica.unwrap_or(types::NO_NODE),
                 records: Some(records),
                 ..Answer::default()
             },

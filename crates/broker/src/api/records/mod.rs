@@ -8,4 +8,5 @@ pub(crate) mod list_offsets;
 pub(crate) mod offset_for_leader_epoch;
 pub(crate) mod produce;
 mod produce_transaction;
+mod read_replica;
 mod replica_fetch;

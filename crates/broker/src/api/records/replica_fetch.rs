@@ -4,7 +4,7 @@
 //! Vltava follower sends such a request when it has new partitions to fetch. An Apache Kafka follower cannot, so its
 //! fetch ends soon after any change of the metadata. If the follower's metadata is ahead of this broker's, the
 //! response waits briefly for the metadata, because Apache Kafka's followers back off for a second after an error. No
-//! quota applies.
+//! client quota applies. The leader throttle delays the records of throttled replicas for followers outside the ISR.
 //! Authorization: ClusterAction on the cluster, checked by `fetch.rs`.
 
 use std::collections::BTreeSet;
@@ -13,25 +13,28 @@ use std::time::Duration;
 
 use metadata::ClusterImage;
 use replication::FollowerFetch;
-use types::ErrorCode;
+use types::{ErrorCode, NodeId};
 use wire::{FetchRequest, FetchResponse};
 
 use super::fetch::{self, Found, Slices};
 use super::leader_hints;
 use crate::fetch_sessions::{ReplicaSession, Slot, TopicRef};
 use crate::node::Node;
-use crate::partition::{ChangedSlots, ReadError};
+use crate::partition::{ChangedSlots, Partition, ReadError};
 use crate::peers::SOFTWARE_NAME;
+use crate::quotas::Throttle;
 use crate::request::{Context, Outcome};
 use crate::tasks;
 
 /// How long a response waits for metadata that the follower already has.
 const METADATA_TIMEOUT: Duration = Duration::from_millis(100);
+/// If consumers may read from followers, a new high watermark waits this long for records to travel with.
+const HIGH_WATERMARK_DELAY: Duration = Duration::from_millis(2);
 
 pub(super) async fn handle(context: Context, request: FetchRequest) -> Outcome<FetchResponse> {
     let node = &*context.node;
-    let mut session = match open_session(&context, &request) {
-        Ok(session) => session,
+    let (mut session, withdrawn) = match open_session(&context, &request) {
+        Ok(opened) => opened,
         Err(code) => return fetch::top_error(code).into(),
     };
     let (follower, broker_epoch) =
@@ -58,10 +61,17 @@ pub(super) async fn handle(context: Context, request: FetchRequest) -> Outcome<F
     let changed = session.changed.clone();
     let (mut parked, mut respond_by) = (None, began + max_wait);
     let can_interrupt = context.session.software() == Some(SOFTWARE_NAME);
+    // An Apache Kafka follower also forgets partitions that it throttles, even in the ISR.
+    if can_interrupt {
+        node.broker().isr.follower_withdrew(follower, withdrawn);
+    }
     let results = loop {
         let published = node.cluster.published_offset();
         let pass = read_active(node, &mut session, &fetch, max_bytes);
         let is_ready = pass.is_urgent || pass.bytes >= min_bytes;
+        if pass.has_new_high_watermark && node.broker().selects_by_rack {
+            respond_by = respond_by.min(tasks::now() + HIGH_WATERMARK_DELAY);
+        }
         let deadline = if pass.lacks_metadata { respond_by.min(began + METADATA_TIMEOUT) } else { respond_by };
         if is_ready || context.session.arrivals() > arrivals {
             break pass.results;
@@ -74,6 +84,7 @@ pub(super) async fn handle(context: Context, request: FetchRequest) -> Outcome<F
                 break read_active(node, &mut session, &fetch, max_bytes).results;
             }
             () = changed.marked() => {}
+            () = tasks::sleep(pass.throttled_for.unwrap_or_default()), if pass.throttled_for.is_some() => {}
             () = context.session.another_after(arrivals) => {}
             () = node.cluster.reached(published + 1), if pass.lacks_metadata || !can_interrupt => {
                 if !can_interrupt {
@@ -84,15 +95,15 @@ pub(super) async fn handle(context: Context, request: FetchRequest) -> Outcome<F
             () = node.cluster.wait_for(may_join), if !is_eligible => break pass.results,
         }
     };
-    let outcome = respond(&context, &mut session, results, is_full);
+    let outcome = respond(&context, &mut session, follower, results, is_full);
     if session.id != 0 {
         context.session.peer().keep_replica_session(session);
     }
     outcome
 }
 
-/// The connection's session with the request's changes applied, or a new one.
-fn open_session(context: &Context, request: &FetchRequest) -> Result<ReplicaSession, ErrorCode> {
+/// The connection's session with the request's changes applied, or a new one, and the partitions that left it.
+fn open_session(context: &Context, request: &FetchRequest) -> Result<(ReplicaSession, Vec<Arc<Partition>>), ErrorCode> {
     let mut session = match (context.session.peer().take_replica_session(), request.session_epoch) {
         (_, -1) => ReplicaSession::default(),
         (_, 0) => ReplicaSession::with_id((context.node.random.next_u64() as i32 & i32::MAX).max(1)),
@@ -110,8 +121,8 @@ fn open_session(context: &Context, request: &FetchRequest) -> Result<ReplicaSess
     if named.iter().any(|(key, _)| crate::fetch_sessions::is_too_long(key)) {
         return Err(ErrorCode::InvalidRequest);
     }
-    session.update(named, forgotten);
-    if fetch::are_too_many(context, session.len()) { Err(ErrorCode::InvalidRequest) } else { Ok(session) }
+    let withdrawn = session.update(named, forgotten);
+    if fetch::are_too_many(context, session.len()) { Err(ErrorCode::InvalidRequest) } else { Ok((session, withdrawn)) }
 }
 
 /// One read of all active slots.
@@ -124,6 +135,26 @@ struct Pass {
     is_urgent: bool,
     /// A partition failed because this broker's metadata may be behind the follower's.
     lacks_metadata: bool,
+    /// The follower has records that it does not know to be committed.
+    has_new_high_watermark: bool,
+    /// The bytes that the leader throttle has let pass.
+    throttled_bytes: usize,
+    /// The leader throttle holds records back, and can be checked again after this time.
+    throttled_for: Option<Duration>,
+}
+
+impl Pass {
+    /// May the next throttled partition be read?
+    fn has_allowance(&mut self, throttle: &Throttle, now: Duration) -> bool {
+        let allowance = throttle.allowance(now);
+        self.throttled_for = allowance.err().or(self.throttled_for);
+        allowance.is_ok_and(|bytes| self.throttled_bytes < bytes)
+    }
+}
+
+/// Does the leader throttle apply to this follower of a partition?
+fn is_throttled(partition: &Partition, follower: NodeId) -> bool {
+    partition.is_throttled_as_leader() && partition.as_leader(|leader| leader.awaits(follower)) == Some(false)
 }
 
 fn read_active(node: &Node, session: &mut ReplicaSession, fetch: &FollowerFetch, max_bytes: u32) -> Pass {
@@ -133,17 +164,19 @@ fn read_active(node: &Node, session: &mut ReplicaSession, fetch: &FollowerFetch,
         let room = max_bytes.saturating_sub(pass.bytes as u32).min(slot.wanted.max_bytes.max(0) as u32);
         let read = check(node, slot, &changed, fetch).and_then(|_| {
             let partition = &slot.subscription.as_ref().ok_or(ErrorCode::NotLeaderOrFollower)?.partition;
-            partition.read_for_follower(
-                slot.wanted.current_leader_epoch,
-                slot.wanted.fetch_offset,
-                room,
-                pass.bytes == 0,
-            )
+            let is_throttled = is_throttled(partition, fetch.node);
+            let may_read = !is_throttled || pass.has_allowance(&node.broker().throttles.leader, node.clock.monotonic());
+            let (room, at_least_one) = if may_read { (room, pass.bytes == 0) } else { (0, false) };
+            let (epoch, offset) = (slot.wanted.current_leader_epoch, slot.wanted.fetch_offset);
+            let read = partition.read_for_follower(epoch, offset, room, at_least_one)?;
+            pass.throttled_bytes += read.slice.as_ref().filter(|_| is_throttled).map_or(0, |it| it.length as usize);
+            Ok(read)
         });
         let found = Found::of(read, slot.subscription.as_ref().map(|it| &*it.partition));
         match &found {
             Found::Data(read) => {
-                pass.is_urgent |= read.is_cut || read.log_start_offset > slot.sent.1.max(slot.wanted.log_start_offset)
+                pass.is_urgent |= read.is_cut || read.log_start_offset > slot.sent.1.max(slot.wanted.log_start_offset);
+                pass.has_new_high_watermark |= read.high_watermark.min(slot.wanted.fetch_offset) > slot.sent.0;
             }
             Found::Failed(code, _) => {
                 use ErrorCode::{NotLeaderOrFollower, UnknownLeaderEpoch, UnknownTopicId, UnknownTopicOrPartition};
@@ -176,7 +209,7 @@ fn check(node: &Node, slot: &mut Slot, changed: &Arc<ChangedSlots>, fetch: &Foll
                 TopicRef::Name(name) => partitions.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)?,
             };
             let partition = topic.partition(*number).ok_or_else(|| node.why_unreadable(topic.name(), *number))?;
-            partition.subscribe(changed, slot.number)
+            partition.subscribe(changed, slot.number, node.broker().selects_by_rack)
         }
     };
     let wanted = &slot.wanted;
@@ -188,6 +221,7 @@ fn check(node: &Node, slot: &mut Slot, changed: &Arc<ChangedSlots>, fetch: &Foll
 fn respond(
     context: &Context,
     session: &mut ReplicaSession,
+    follower: NodeId,
     results: Vec<Found>,
     is_full: bool,
 ) -> Outcome<FetchResponse> {
@@ -208,7 +242,9 @@ fn respond(
                 settled.insert(slot.number);
             }
         }
-        node.metrics.replication.bytes_out.add(found.length() as u64);
+        if let Some(subscription) = slot.subscription.as_ref().filter(|_| found.length() > 0) {
+            count(node, &subscription.partition, follower, found.length());
+        }
         if is_news {
             partitions.push((slot.key.clone(), fetch::partition_answer(slot.key.1, found, &mut slices).0));
         }
@@ -218,4 +254,16 @@ fn respond(
         FetchResponse { session_id: session.id, responses: fetch::by_topic(partitions), ..Default::default() };
     leader_hints::add_to_fetch(context, &mut response);
     Outcome::RespondWith(response, slices.deferred)
+}
+
+/// Counts the record bytes that go to a follower.
+fn count(node: &Node, partition: &Partition, follower: NodeId, bytes: usize) {
+    let metrics = &node.metrics.replication;
+    metrics.bytes_out.add(bytes as u64);
+    if partition.has_adding_replicas() && node.cluster.is_adding(follower, partition.topic_id(), partition.number()) {
+        metrics.reassignment_bytes_out.add(bytes as u64);
+    }
+    if partition.is_throttled_as_leader() {
+        node.broker().throttles.leader.record(bytes, !is_throttled(partition, follower), node.clock.monotonic());
+    }
 }

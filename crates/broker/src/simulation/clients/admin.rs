@@ -8,9 +8,10 @@ use wire::{
     alter_partition_reassignments_request as reassignment, delete_records_request,
 };
 
-use super::{Client, Worker, code, reader};
+use super::{Client, Worker, code, operator, reader};
 use crate::simulation::history::{Place, violated};
 use crate::simulation::script::Deed;
+use crate::tasks;
 
 /// A topic that comes and goes.
 const PASSING: &str = "passing";
@@ -20,6 +21,7 @@ pub(in crate::simulation) struct Admin {
     pub(in crate::simulation) client: Client,
     /// Where records may be deleted.
     pub(in crate::simulation) scrap: Place,
+    pub(in crate::simulation) changes_voters: bool,
 }
 
 impl Worker for Admin {
@@ -29,6 +31,9 @@ impl Worker for Admin {
             Deed::DeleteRecords => delete_records(&mut self.client, &self.scrap).await,
             Deed::Reassign => reassign_any(&mut self.client).await,
             Deed::ElectLeaders => elect_preferred_leaders(&mut self.client).await,
+            Deed::Throttle => operator::change_throttles(&mut self.client).await,
+            Deed::ChangeVoters if self.changes_voters => operator::change_voters(&mut self.client).await,
+            Deed::ChangeVoters => {}
             _ => change_topics(&mut self.client).await,
         }
     }
@@ -104,22 +109,34 @@ async fn reassign_any(client: &mut Client) {
     let place = (topic.to_owned(), if topic == "scrap" { 0 } else { client.below(2) as i32 });
     let mut brokers = client.network.brokers();
     let replicas = (0..3).map(|_| brokers.remove(client.below(brokers.len() as u64) as usize)).collect();
-    reassign(client, &place, replicas).await;
+    if reassign(client, &place, replicas).await && client.below(3) == 0 {
+        tasks::sleep(tasks::millis([0, 5, 500][client.below(3) as usize])).await;
+        client.note(|| format!("cancels the reassignment of {place:?}"));
+        if alter_reassignment(client, &place, None).await {
+            client.history.lock().sometimes("a reassignment was cancelled");
+        }
+    }
 }
 
 /// Starts a reassignment. Returns false if that failed or is not known.
 pub(in crate::simulation) async fn reassign(client: &mut Client, place: &Place, replicas: Vec<NodeId>) -> bool {
     client.note(|| format!("reassigns {place:?} to {replicas:?}"));
-    let partition =
-        reassignment::Partition { partition_index: place.1, replicas: Some(replicas), ..Default::default() };
-    let topic =
-        reassignment::Topic { name: place.0.as_str().into(), partitions: vec![partition], ..Default::default() };
-    let request = AlterPartitionReassignmentsRequest { topics: vec![topic], ..Default::default() };
-    let is_started = client.ask(0, &request).await.is_ok_and(|it| it.responses[0].partitions[0].error_code == 0);
+    let is_started = alter_reassignment(client, place, Some(replicas)).await;
     if is_started {
         client.history.lock().sometimes("a partition was reassigned");
     }
     is_started
+}
+
+async fn alter_reassignment(client: &mut Client, place: &Place, replicas: Option<Vec<NodeId>>) -> bool {
+    let partition = reassignment::Partition { partition_index: place.1, replicas, ..Default::default() };
+    let topic =
+        reassignment::Topic { name: place.0.as_str().into(), partitions: vec![partition], ..Default::default() };
+    let request = AlterPartitionReassignmentsRequest { topics: vec![topic], ..Default::default() };
+    client
+        .ask(0, &request)
+        .await
+        .is_ok_and(|it| it.responses.first().is_some_and(|it| it.partitions[0].error_code == 0))
 }
 
 pub(in crate::simulation) async fn elect_preferred_leaders(client: &mut Client) {

@@ -4,6 +4,7 @@ pub(super) mod admin;
 mod classic;
 pub(super) mod committer;
 mod consumer;
+pub(super) mod operator;
 pub(super) mod reader;
 mod routes;
 mod transactor;

@@ -166,4 +166,9 @@ routed! {
     CreateAclsRequest: |_| Target::Any, |it| it.results[0].error_code;
     AlterPartitionReassignmentsRequest: |_| Target::Any, |it| it.error_code;
     ElectLeadersRequest: |_| Target::Any, |it| it.error_code;
+    IncrementalAlterConfigsRequest: |_| Target::Any, |it| it.responses[0].error_code;
+    UpdateFeaturesRequest: |_| Target::Any, |it| it.error_code;
+    DescribeQuorumRequest: |_| Target::Any, |it| it.error_code;
+    AddRaftVoterRequest: |_| Target::Any, |it| it.error_code;
+    RemoveRaftVoterRequest: |_| Target::Any, |it| it.error_code;
 }

@@ -55,6 +55,11 @@ impl Invariants {
         self.replicas.check(machines, node, has_new_image);
     }
 
+    /// A node gets an empty disk, which makes it another replica of the metadata log.
+    pub(super) fn forget_disk(&mut self, id: NodeId) {
+        self.quorum.forget_disk(id);
+    }
+
     /// A process ends.
     pub(super) fn forget(&mut self, id: NodeId) {
         self.quorum.forget(id);

@@ -47,6 +47,11 @@ impl Quorum {
         self.processes.remove(&id);
     }
 
+    pub(super) fn forget_disk(&mut self, id: NodeId) {
+        self.epochs.remove(&id);
+        self.votes.retain(|&(voter, _), _| voter != id);
+    }
+
     /// Returns true if the node has published a new image.
     pub(super) fn check(&mut self, node: &Node) -> bool {
         self.check_election(node);

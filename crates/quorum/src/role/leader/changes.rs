@@ -97,18 +97,49 @@ impl Quorum {
         out: &mut Vec<Output>,
     ) {
         self.expire_change(now, out);
-        let remaining = self.check_sender(&request.cluster_id).and_then(|()| {
+        let allowed = self.check_sender(&request.cluster_id).and_then(|()| {
             check_voter_key(&request.voter)?;
-            self.check_change()?;
-            self.membership.voters().without(&request.voter).ok_or(UNKNOWN)
+            self.check_change()
         });
-        match remaining {
+        if let Err((error, message)) = allowed {
+            return out.push(respond_remove(ticket, error, Some(message)));
+        }
+        match self.voters_without(now, &request.voter) {
             Ok(voters) => {
                 self.begin_change(now, ticket, ChangeKind::Remove);
                 self.write_voters(voters, out);
             }
-            Err((error, message)) => out.push(respond_remove(ticket, error, Some(message))),
+            Err((error, message)) => {
+                let response = RemoveVoterResponse { error, message: Some(message.into()) };
+                out.push(Output::Respond { ticket, response: Ok(Response::RemoveVoter(response)) });
+            }
         }
+    }
+
+    /// The voters that remain after a removal. A majority of them must be running: the new set takes effect before it
+    /// is committed, so without one the quorum would lose its leader and could not undo the change.
+    fn voters_without(&self, now: Now, voter: &ReplicaKey) -> Result<VoterSet, (ErrorCode, String)> {
+        let (voters, id) = (self.membership.voters(), voter.id);
+        let Some(remaining) = voters.without(voter) else {
+            let message = match voters.get(id).map(|it| it.key) {
+                None => format!("node {id} is not a voter; the voters are {:?}", voters.ids().collect::<Vec<_>>()),
+                Some(key) if key != *voter => format!("voter {id} has the directory id {}", key.directory_or_zero()),
+                Some(_) => format!("node {id} is the last voter; add another one first"),
+            };
+            return Err((ErrorCode::VoterNotFound, message));
+        };
+        let Role::Leader(leader) = &self.role else { return Err((TOO_YOUNG.0, TOO_YOUNG.1.to_owned())) };
+        let has_fetched =
+            |id: &NodeId| leader.voters.get(id).is_some_and(|it| it.fetched_within(self.options.fetch_timeout_ms, now));
+        let silent: Vec<NodeId> = remaining.ids().filter(|id| *id != leader.local.id && !has_fetched(id)).collect();
+        if silent.len() * 2 < remaining.len() {
+            return Ok(remaining);
+        }
+        let message = format!(
+            "the quorum needs voter {id} for its majority, because the voters {silent:?} do not fetch from the leader; \
+             start or remove those first"
+        );
+        Err((ErrorCode::InvalidRequest, message))
     }
 
     pub(crate) fn on_update_voter(

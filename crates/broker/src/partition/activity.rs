@@ -1,0 +1,37 @@
+//! `Activity`: what has happened in any partition since a periodic task last looked. An idle broker skips those tasks,
+//! so it does no work per partition.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tokio::sync::Notify;
+
+/// The reasons for which periodic tasks must visit the partitions.
+#[derive(Debug, Default)]
+pub(crate) struct Activity {
+    /// A follower of this broker may be behind.
+    pub(crate) lag: Flag,
+    /// A high watermark may have moved.
+    pub(crate) high_watermarks: Flag,
+    /// A topic may have `flush.ms` or `flush.messages`.
+    pub(crate) flush_rules: Flag,
+    /// The controller may have the wrong log directory for a replica.
+    pub(crate) directories: Notify,
+}
+
+/// Raised after a change, and taken before the scan that handles it.
+#[derive(Debug, Default)]
+pub(crate) struct Flag(AtomicBool);
+
+impl Flag {
+    pub(crate) fn raise(&self) {
+        // All appending threads share the flag, so they write it only if it is down.
+        if !self.0.load(Ordering::SeqCst) {
+            self.0.store(true, Ordering::SeqCst);
+        }
+    }
+
+    /// Was it raised since the last call?
+    pub(crate) fn take(&self) -> bool {
+        self.0.swap(false, Ordering::SeqCst)
+    }
+}
