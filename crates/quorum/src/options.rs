@@ -35,6 +35,8 @@ pub struct QuorumOptions {
     /// With an empty log, this replica needs the votes of all voters (`vltava.quorum.unanimous.bootstrap`). A voter
     /// with records rejects it, so voters that lost their disks cannot start the log again.
     pub unanimous_bootstrap: bool,
+    /// This replica is known to have lost its log. It wins no election until it has fetched from a leader.
+    pub has_lost_log: bool,
     /// `controller.quorum.voters`; used while the log holds no voters.
     pub static_voters: VoterSet,
     /// `controller.quorum.bootstrap.servers`; the static voters where it is empty.
@@ -71,6 +73,7 @@ impl QuorumOptions {
             can_become_voter: true,
             auto_join: false,
             unanimous_bootstrap: false,
+            has_lost_log: false,
             static_voters: VoterSet::default(),
             bootstrap_servers: Vec::new(),
             election_timeout_ms: 1_000,

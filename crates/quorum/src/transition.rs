@@ -166,7 +166,11 @@ impl Quorum {
 
     fn new_votes(&self) -> Votes {
         let votes = Votes::new(self.membership.voters(), self.options.local.id);
-        if self.options.unanimous_bootstrap && self.log_end_offset() == 0 { votes.unanimous() } else { votes }
+        match self.log_end_offset() {
+            0 if self.options.has_lost_log => votes.unwinnable(),
+            0 if self.options.unanimous_bootstrap => votes.unanimous(),
+            _ => votes,
+        }
     }
 
     pub(crate) fn candidate_role(&mut self, now: Now) -> Role {

@@ -30,6 +30,11 @@ impl Votes {
         Votes { needed: self.voters.len().max(1), ..self }
     }
 
+    /// The same round, which cannot be won.
+    pub(crate) fn unwinnable(self) -> Votes {
+        Votes { needed: self.voters.len() + 1, ..self }
+    }
+
     /// Records what a voter said; what a node says that is no voter, or that has spoken already, does not count.
     pub(crate) fn record(&mut self, id: NodeId, granted: bool) {
         if !self.voters.contains_key(&id) || self.granted.contains(&id) || self.rejected.contains(&id) {

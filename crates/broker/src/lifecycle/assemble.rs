@@ -108,7 +108,10 @@ pub(crate) fn assemble(
         peers: peers.clone(),
         lost: node.lost_brokers.clone(),
         clock: node.clock.clone(),
-        quorum: quorum_options(&node.settings, &node.cluster_id, node.directory_id, &node.random)?,
+        quorum: QuorumOptions {
+            has_lost_log: identity.has_lost_metadata,
+            ..quorum_options(&node.settings, &node.cluster_id, node.directory_id, &node.random)?
+        },
         controller: ControllerOptions {
             own_incarnation_id: Some(node.incarnation_id),
             ..controller_options(&node.settings, &node.cluster_id)

@@ -16,6 +16,8 @@ use crate::format::{Format, directories};
 pub(super) struct Identity {
     pub(super) cluster_id: String,
     pub(super) paths: Vec<PathBuf>,
+    /// This controller has partitions and no metadata log, which it must fetch from other voters.
+    pub(super) has_lost_metadata: bool,
 }
 
 /// Reads the directories' identity. Where all are empty and the settings allow it, they are formatted for a new cluster of one.
@@ -31,10 +33,18 @@ pub(super) fn establish(options: &ServerOptions, settings: &Settings) -> Result<
         format.run(disk, settings, clock)?;
         let cluster_id = format.cluster_id;
         tracing::info!(cluster_id, "formatted the empty log directories");
-        return Ok(Identity { cluster_id, paths });
+        return Ok(Identity { cluster_id, paths, has_lost_metadata: false });
     }
     let nothing = || StartError::Configuration("log.dirs is empty".to_owned());
-    Ok(Identity { cluster_id: survey.cluster_id.ok_or_else(nothing)?, paths })
+    let has_lost_metadata = survey.has_lost_metadata;
+    if has_lost_metadata {
+        tracing::warn!(
+            directory = settings.metadata_log_dir(),
+            "this node has partitions but no metadata log, and waits for a voter that has one; if none has, correct \
+             metadata.log.dir or restore the log"
+        );
+    }
+    Ok(Identity { cluster_id: survey.cluster_id.ok_or_else(nothing)?, paths, has_lost_metadata })
 }
 
 /// The directories of a node, as they are found.
@@ -43,6 +53,7 @@ pub(super) struct Survey {
     pub(super) cluster_id: Option<String>,
     /// One that is not formatted.
     unformatted: Option<PathBuf>,
+    has_lost_metadata: bool,
     /// Those that the node would start without, and why.
     pub(super) failed: Vec<(PathBuf, DirectoryError)>,
 }
@@ -55,7 +66,7 @@ pub(super) fn survey(
 ) -> Result<Survey, StartError> {
     let paths = directories(settings);
     let mut failures = Failures::none(settings);
-    let mut survey = Survey { cluster_id: None, unformatted: None, failed: Vec::new() };
+    let mut survey = Survey { cluster_id: None, unformatted: None, has_lost_metadata: false, failed: Vec::new() };
     for path in &paths {
         let found = match look(path) {
             Ok(Some(found)) => found,
@@ -77,8 +88,13 @@ pub(super) fn survey(
         }
     }
     // A node that is only a broker can always fetch the metadata log again.
-    if settings.is_controller() && !can_fetch_metadata(disk, settings, &paths) {
-        check_metadata(disk, Path::new(settings.metadata_log_dir()), &paths)?;
+    if settings.is_controller()
+        && let Err(error) = check_metadata(disk, Path::new(settings.metadata_log_dir()), &paths)
+    {
+        if !can_fetch_metadata(disk, settings, &paths) {
+            return Err(error);
+        }
+        survey.has_lost_metadata = true;
     }
     Ok(survey)
 }

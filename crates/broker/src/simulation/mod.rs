@@ -69,6 +69,9 @@ const SOMETIMES_IN_A_CLUSTER: &[&str] = &[
     "a partition was reassigned",
     "the quorum changed its leader",
     "a metadata snapshot was downloaded",
+    "replication was throttled",
+    "a voter was removed",
+    "a broker lost its partitions",
 ];
 
 fn script_of(shape: &Shape) -> Vec<Step> {

@@ -131,6 +131,25 @@ fn all_nodes_get_new_disks_one_after_the_other() {
 }
 
 #[test]
+fn voters_that_lost_their_metadata_logs_wait_for_one_that_has_it() {
+    let combined = Shape { controllers: vec![1, 2, 3], brokers: vec![1, 2, 3], has_dynamic_quorum: false, ..shape(2) };
+    let mut world = cluster(&combined, &[1, 2, 3], &[]);
+    world.write(1, "kept");
+    (1..=3).for_each(|node| world.stop(node));
+    for node in [1, 2] {
+        let log = Path::new(LOG_DIR).join("__cluster_metadata-0");
+        world.machine(node).simulated.disk().remove_dir_all(&log).unwrap();
+        world.forget_disk(node);
+        world.start(node);
+    }
+    world.run_for(10_000);
+    assert_eq!(world.active_controller(), None, "R5: a majority without the log has started another one");
+    world.restart(3);
+    world.settle();
+    assert_eq!(world.values(), ["kept"]);
+}
+
+#[test]
 fn brokers_report_their_directories_after_an_upgrade_of_the_metadata_version() {
     let shape = Shape { has_dynamic_quorum: false, ..shape(1) };
     let mut world = World::new(&shape);

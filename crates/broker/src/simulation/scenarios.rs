@@ -102,7 +102,7 @@ impl World {
         found.into_iter().filter_map(|it| if let What::Record { value, .. } = it.what { value } else { None }).collect()
     }
 
-    fn stop(&mut self, broker: NodeId) {
+    pub(super) fn stop(&mut self, broker: NodeId) {
         self.machine(broker).terminate();
         self.wait_for("R15: a broker does not stop", WAIT_MS, |world| world.machine(broker).node().is_none());
     }

@@ -191,8 +191,13 @@ impl World {
 
     /// Gives a node that does not run an empty disk.
     pub(super) fn replace_disk(&mut self, id: NodeId, format: &Format) {
-        self.invariants.forget_disk(id);
+        self.forget_disk(id);
         self.machines[id as usize - 1].replace_disk(format);
+    }
+
+    /// The node has lost its epoch and its votes.
+    pub(super) fn forget_disk(&mut self, id: NodeId) {
+        self.invariants.forget_disk(id);
     }
 
     /// Replaces the planned start of a node.
