@@ -94,8 +94,29 @@ fn take_bytes<'a>(rest: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
 pub fn walk_records(
     batch: &BatchView<'_>,
     limit: DecompressionLimit,
-    mut visit: impl FnMut(i32, RecordView<'_>, usize) -> ControlFlow<()>,
+    visit: impl FnMut(i32, RecordView<'_>, usize) -> ControlFlow<()>,
 ) -> Result<(), BatchError> {
+    walk(batch, limit, visit).map(drop)
+}
+
+/// Like [`walk_records`], for a visitor that never breaks. Returns true if every supported client can decompress the batch.
+pub(crate) fn walk_and_check_portable(
+    batch: &BatchView<'_>,
+    limit: DecompressionLimit,
+    visit: impl FnMut(i32, RecordView<'_>, usize) -> ControlFlow<()>,
+) -> Result<bool, BatchError> {
+    Ok(match walk(batch, limit, visit)? {
+        Frames::Plain(_) => true,
+        Frames::Packed { unpacker, .. } => unpacker.is_portable(),
+    })
+}
+
+#[inline(always)]
+fn walk<'a>(
+    batch: &BatchView<'a>,
+    limit: DecompressionLimit,
+    mut visit: impl FnMut(i32, RecordView<'_>, usize) -> ControlFlow<()>,
+) -> Result<Frames<'a>, BatchError> {
     batch.check_current_format()?;
     let codec = batch.codec().map_err(BatchError::UnknownCodec)?;
     let mut frames = Frames::new(codec, batch.body(), limit)?;
@@ -104,7 +125,7 @@ pub fn walk_records(
         let frame = frames.next(index)?.ok_or_else(|| invalid("the batch ends before it"))?;
         let record = RecordView::parse(frame.body).map_err(invalid)?;
         if visit(index, record, frame.size).is_break() {
-            return Ok(());
+            return Ok(frames);
         }
     }
     if frames.next(batch.count())?.is_some() {
@@ -113,7 +134,7 @@ pub fn walk_records(
             reason: "there are more records than the batch declares",
         });
     }
-    Ok(())
+    Ok(frames)
 }
 
 /// The first record of a batch that is not compressed, from its header and what follows it: control batches have no other.

@@ -4,6 +4,7 @@
 //! result shares the request's buffer and carries the 61 bytes of its header apart, where the writer patches base offset and
 //! leader epoch. Three things make a new header (timestamp type, highest timestamp, CRC) or a whole new batch: LogAppendTime,
 //! a header that lies about the highest timestamp, and a `compression.type` other than the producer's.
+//! A batch that some supported client could not decompress is recompressed with the same codec.
 
 use std::ops::ControlFlow;
 
@@ -13,7 +14,7 @@ use crate::codec::{Codec, Compression, DecompressionLimit};
 use crate::convert::rebuild;
 use crate::error::{BatchError, RecordError};
 use crate::header::{HEADER_LENGTH, Header, TimestampType};
-use crate::record::{RecordView, walk_records};
+use crate::record::{RecordView, walk_and_check_portable};
 use crate::view::{BatchView, Batches};
 
 /// What a topic demands of a produced batch.
@@ -127,7 +128,9 @@ pub fn validate_produce(records: &Bytes, rules: &ProduceRules, now_ms: i64) -> R
 
     let target = match rules.compression {
         Some(compression) if compression.codec() != codec => Some(compression),
-        _ if !found.offsets_in_order => Some(rules.compression.unwrap_or(Compression::new(codec))),
+        _ if !found.offsets_in_order || !found.is_portable => {
+            Some(rules.compression.unwrap_or(Compression::new(codec)))
+        }
         _ => None,
     };
     let (mut header, body, mut rewritten) = match target {
@@ -194,6 +197,8 @@ fn check_header(header: &Header) -> Result<(), BatchError> {
 struct Found {
     max_timestamp: i64,
     offsets_in_order: bool,
+    /// Every supported client can decompress them.
+    is_portable: bool,
 }
 
 fn check_records(
@@ -202,10 +207,10 @@ fn check_records(
     limit: DecompressionLimit,
     now_ms: i64,
 ) -> Result<Found, BatchError> {
-    let mut found = Found { max_timestamp: types::NO_TIMESTAMP, offsets_in_order: true };
+    let mut found = Found { max_timestamp: types::NO_TIMESTAMP, offsets_in_order: true, is_portable: true };
     let mut errors = Vec::new();
     let (mut timestamp_refused, mut without_key) = (false, 0);
-    walk_records(batch, limit, |index, record, _| {
+    found.is_portable = walk_and_check_portable(batch, limit, |index, record, _| {
         // A producer may claim the log's time for its batch; what is stored says who gave the records their time.
         let timestamp = record.create_time(batch);
         found.max_timestamp = found.max_timestamp.max(timestamp);
@@ -263,5 +268,7 @@ fn refuse(
     None
 }
 
+#[cfg(test)]
+mod portability_tests;
 #[cfg(test)]
 mod tests;

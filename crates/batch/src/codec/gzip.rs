@@ -1,14 +1,44 @@
-//! gzip. Several members may follow each other, as Java's reader allows.
+//! gzip. As in Java's reader, several members may follow each other, and other bytes after a member are ignored.
 
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 
-use flate2::bufread::MultiGzDecoder;
+use flate2::bufread::GzDecoder;
 use flate2::write::GzEncoder;
 
-pub(super) type Unpacker<'a> = MultiGzDecoder<&'a [u8]>;
+const MAGIC: [u8; 2] = [0x1f, 0x8b];
+
+pub(super) struct Unpacker<'a> {
+    member: GzDecoder<&'a [u8]>,
+    is_portable: bool,
+}
 
 pub(super) fn unpacker(input: &[u8]) -> Unpacker<'_> {
-    MultiGzDecoder::new(input)
+    Unpacker { member: GzDecoder::new(input), is_portable: true }
+}
+
+impl Unpacker<'_> {
+    /// After the last read: was the input exactly one member? librdkafka reads only the first member, and Go's reader
+    /// fails on trailing bytes.
+    pub(super) fn is_portable(&self) -> bool {
+        self.is_portable
+    }
+}
+
+impl Read for Unpacker<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        loop {
+            let read = self.member.read(buffer)?;
+            if read > 0 || buffer.is_empty() {
+                return Ok(read);
+            }
+            let rest = *self.member.get_ref();
+            self.is_portable &= rest.is_empty();
+            if !rest.starts_with(&MAGIC) {
+                return Ok(0);
+            }
+            self.member.reset(rest);
+        }
+    }
 }
 
 pub(super) fn pack(input: &[u8], level: Option<i32>) -> io::Result<Vec<u8>> {
@@ -21,7 +51,6 @@ pub(super) fn pack(input: &[u8], level: Option<i32>) -> io::Result<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::io::Read;
 
     #[test]
     fn members_that_follow_each_other_are_one_stream() {

@@ -12,6 +12,72 @@ pub(super) fn unpacker(input: &[u8]) -> Unpacker<'_> {
     FrameDecoder::new(input)
 }
 
+/// Is this one complete frame that Java and liblz4 can read? Java rejects legacy frames and linked blocks, and
+/// librdkafka rejects trailing bytes. The checksums are left to the decoder.
+pub(super) fn is_portable(frame: &[u8]) -> bool {
+    skip_portable_frame(frame).is_some_and(<[u8]>::is_empty)
+}
+
+/// Returns the bytes after the frame.
+fn skip_portable_frame(frame: &[u8]) -> Option<&[u8]> {
+    const MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
+    const INDEPENDENT_BLOCKS: u8 = 0x20;
+    const BLOCK_CHECKSUMS: u8 = 0x10;
+    const CONTENT_SIZE: u8 = 0x08;
+    const CONTENT_CHECKSUM: u8 = 0x04;
+    const UNCOMPRESSED: u32 = 1 << 31;
+
+    let (&[flags, _block_size], rest) = frame.strip_prefix(&MAGIC)?.split_first_chunk::<2>()?;
+    if flags & INDEPENDENT_BLOCKS == 0 {
+        return None;
+    }
+    let bytes_for = |flag: u8, bytes: usize| if flags & flag == 0 { 0 } else { bytes };
+    let mut rest = rest.get(bytes_for(CONTENT_SIZE, 8) + 1..)?;
+    loop {
+        let (header, after) = rest.split_first_chunk::<4>()?;
+        let header = u32::from_le_bytes(*header);
+        if header == 0 {
+            return after.get(bytes_for(CONTENT_CHECKSUM, 4)..);
+        }
+        let (block, after) = after.split_at_checked((header & !UNCOMPRESSED) as usize)?;
+        // Some readers take an empty block for the end mark, and others continue after it.
+        let is_valid =
+            if header & UNCOMPRESSED == 0 { last_literals(block)? >= LAST_LITERALS } else { !block.is_empty() };
+        if !is_valid {
+            return None;
+        }
+        rest = after.get(bytes_for(BLOCK_CHECKSUMS, 4)..)?;
+    }
+}
+
+/// The block format requires this many literals at the end of a block. liblz4 checks it, and `lz4_flex` does not.
+const LAST_LITERALS: usize = 5;
+
+/// The number of literals in the last sequence of a compressed block.
+fn last_literals(block: &[u8]) -> Option<usize> {
+    let length = |nibble: u8, at: &mut usize| {
+        let (mut length, mut continues) = (usize::from(nibble), nibble == 0x0f);
+        while continues {
+            let byte = *block.get(*at)?;
+            (*at, length, continues) = (*at + 1, length + usize::from(byte), byte == 0xff);
+        }
+        Some(length)
+    };
+    let mut at = 0;
+    loop {
+        let token = *block.get(at)?;
+        at += 1;
+        let literals = length(token >> 4, &mut at)?;
+        at += literals;
+        if at == block.len() {
+            return Some(literals);
+        }
+        // The offset of the match, then its length.
+        at += 2;
+        length(token & 0x0f, &mut at)?;
+    }
+}
+
 /// Corrects the checksum of a frame header. In record format 0, Kafka and its clients computed it over the wrong bytes
 /// (KAFKA-3160), and readers ignore it.
 pub(crate) fn repair_header(frame: &[u8]) -> Cow<'_, [u8]> {

@@ -158,6 +158,7 @@ pub(crate) fn pack(compression: Compression, input: &[u8]) -> Result<Vec<u8>, Ba
 /// A stream of a batch's unpacked records that ends with an error where it goes beyond the limit.
 pub(crate) struct Unpacker<'a> {
     codec: Codec,
+    input: &'a [u8],
     limit: u64,
     left: u64,
     stream: Stream<'a>,
@@ -183,7 +184,7 @@ impl<'a> Unpacker<'a> {
             Codec::Lz4 => Stream::Lz4(Box::new(lz4::unpacker(input))),
             Codec::Zstd => Stream::Zstd(zstd::unpacker(input).map_err(|error| unpack_error(codec, &error))?),
         };
-        Ok(Unpacker { codec, limit: limit.0, left: limit.0, stream, is_over: false })
+        Ok(Unpacker { codec, input, limit: limit.0, left: limit.0, stream, is_over: false })
     }
 
     /// Unpacks into the buffer; 0 is the end.
@@ -214,6 +215,18 @@ impl<'a> Unpacker<'a> {
         }
         self.is_over = read == 0 && !buffer.is_empty();
         Ok(read)
+    }
+
+    /// After the last read: can every supported client decompress the input? Each format allows more than some client
+    /// reads, and one such batch would block that client's consumers for good.
+    pub(crate) fn is_portable(&self) -> bool {
+        match &self.stream {
+            Stream::Plain(_) => true,
+            Stream::Gzip(stream) => stream.is_portable(),
+            Stream::Snappy(_) => snappy::is_portable(self.input),
+            Stream::Lz4(_) => lz4::is_portable(self.input),
+            Stream::Zstd(_) => zstd::is_portable(self.input),
+        }
     }
 
     /// Unpacks everything.

@@ -29,6 +29,22 @@ pub(super) fn pack(input: &[u8]) -> io::Result<Vec<u8>> {
     Ok(output)
 }
 
+/// Is this a raw block, or one framed stream with the usual header and no empty block? librdkafka cannot read a second
+/// header, and Java and kafka-python check the versions.
+pub(super) fn is_portable(input: &[u8]) -> bool {
+    let Some(rest) = input.strip_prefix(&MAGIC) else { return true };
+    let blocks = rest.strip_prefix(&VERSION.to_be_bytes()).and_then(|it| it.strip_prefix(&LOWEST_READER.to_be_bytes()));
+    let Some(mut rest) = blocks else { return false };
+    while let Some((length, after)) = rest.split_first_chunk::<4>() {
+        // A second header reads as a length above 2 GiB. A block starts with its decompressed length.
+        match after.split_at_checked(u32::from_be_bytes(*length) as usize) {
+            Some(([1..=u8::MAX, ..], after)) => rest = after,
+            _ => return false,
+        }
+    }
+    rest.is_empty()
+}
+
 pub(super) struct Unpacker<'a> {
     rest: &'a [u8],
     framed: bool,

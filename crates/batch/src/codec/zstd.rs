@@ -16,6 +16,11 @@ pub(super) fn unpacker(input: &[u8]) -> io::Result<Unpacker<'_>> {
     Ok(decoder)
 }
 
+/// Is this exactly one frame? kafka-python reads only the first frame, even if that is a skippable one.
+pub(super) fn is_portable(input: &[u8]) -> bool {
+    zstd::zstd_safe::find_frame_compressed_size(input) == Ok(input.len())
+}
+
 pub(super) fn pack(input: &[u8], level: Option<i32>) -> io::Result<Vec<u8>> {
     zstd::bulk::compress(input, level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL))
 }
