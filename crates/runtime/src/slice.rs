@@ -38,19 +38,24 @@ impl FileSlice {
     pub fn read_if_cached(&self) -> io::Result<Option<Bytes>> {
         #[cfg(target_os = "linux")]
         if let (None, Some(file)) = (&self.bytes, self.file.os_file()) {
-            let mut buffer = vec![0u8; self.length as usize];
             let flags = rustix::io::ReadWriteFlags::NOWAIT;
-            let read = rustix::io::preadv2(file, &mut [io::IoSliceMut::new(&mut buffer)], self.position, flags);
-            match read {
-                Ok(read) if read == buffer.len() => return Ok(Some(buffer.into())),
-                // Some of it, or none, is in memory.
-                Ok(_) | Err(rustix::io::Errno::AGAIN) => return Ok(None),
-                // Some file systems do not know the question.
-                Err(rustix::io::Errno::OPNOTSUPP) => {}
-                Err(error) => return Err(error.into()),
-            }
+            return self.read_without_waiting(|buffer| {
+                Ok(rustix::io::preadv2(file, &mut [io::IoSliceMut::new(buffer)], self.position, flags)?)
+            });
         }
         self.read().map(Some)
+    }
+
+    #[cfg(any(target_os = "linux", test))]
+    fn read_without_waiting(&self, read: impl FnOnce(&mut [u8]) -> io::Result<usize>) -> io::Result<Option<Bytes>> {
+        let mut buffer = vec![0u8; self.length as usize];
+        match read(&mut buffer) {
+            Ok(read) => Ok((read == buffer.len()).then(|| buffer.into())),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
+            // Old kernels, sandboxes and some file systems reject the call, each with another error. A real I/O error
+            // occurs again in the plain read.
+            Err(_) => self.read().map(Some),
+        }
     }
 
     /// Copies `length` bytes from `done` on into memory, or up to the slice's end.
@@ -71,5 +76,32 @@ impl FileSlice {
         buffer.resize(end, 0);
         self.file.read_exact_at(&mut buffer[filled..], position + (filled - HALF_A_PAGE) as u64)?;
         Ok(Bytes::from(buffer).slice(HALF_A_PAGE..))
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use rustix::io::Errno;
+
+    use super::*;
+    use crate::{Disk, Open};
+
+    /// The bytes `2345` of a file on the real disk.
+    pub(crate) fn slice_in(directory: &std::path::Path) -> FileSlice {
+        let file = Disk::os().open(&directory.join("segment"), Open::Create).unwrap();
+        file.write_all_at(&[io::IoSlice::new(b"0123456789")], 0).unwrap();
+        FileSlice { file, position: 2, length: 4, bytes: None }
+    }
+
+    #[test]
+    fn failed_preadv2_falls_back_to_a_plain_read() {
+        let directory = tempfile::tempdir().unwrap();
+        let slice = slice_in(directory.path());
+        let read_after = |errno: Errno| slice.read_without_waiting(|_| Err(errno.into())).unwrap();
+        for errno in [Errno::NOSYS, Errno::OPNOTSUPP, Errno::INVAL, Errno::PERM] {
+            assert_eq!(read_after(errno).unwrap(), "2345", "{errno}");
+        }
+        assert_eq!(read_after(Errno::AGAIN), None);
+        assert_eq!(slice.read_without_waiting(|_| Ok(3)).unwrap(), None);
     }
 }

@@ -14,6 +14,10 @@ pub fn listen(address: SocketAddr, backlog: u32) -> io::Result<TcpListener> {
     let socket = socket2::Socket::new(domain, socket2::Type::STREAM, Some(socket2::Protocol::TCP))?;
     // A restarted server must not wait for the connections of the former one to fade.
     socket.set_reuse_address(true)?;
+    if address.is_ipv6() {
+        // The wildcard address must accept IPv4 too, whatever `net.ipv6.bindv6only` says.
+        socket.set_only_v6(false)?;
+    }
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
     socket.listen(i32::try_from(backlog).unwrap_or(i32::MAX))?;
@@ -71,7 +75,8 @@ pub fn try_send_slice(stream: &TcpStream, slice: &FileSlice, done: u32) -> io::R
     let count = (slice.length - done) as usize;
     #[cfg(target_os = "linux")]
     if let Some(file) = slice.file.os_file() {
-        return stream.try_io(tokio::io::Interest::WRITABLE, || {
+        use rustix::io::Errno;
+        let sent = stream.try_io(tokio::io::Interest::WRITABLE, || {
             let mut offset = position;
             match rustix::fs::sendfile(stream, file, Some(&mut offset), count) {
                 // The file is shorter than the slice says: nothing that follows could be right.
@@ -80,8 +85,37 @@ pub fn try_send_slice(stream: &TcpStream, slice: &FileSlice, done: u32) -> io::R
                 Err(error) => Err(error.into()),
             }
         });
+        // A file system that cannot splice, or a sandbox that forbids the call: copy the bytes instead.
+        let errno = sent.as_ref().err().and_then(Errno::from_io_error);
+        if !matches!(errno, Some(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP | Errno::PERM)) {
+            return sent;
+        }
     }
     let mut buffer = vec![0u8; count.min(256 * 1024)];
     slice.file.read_exact_at(&mut buffer, position)?;
     stream.try_write(&buffer)
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use rustix::fs::OFlags;
+    use tokio::io::AsyncReadExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn slice_is_copied_when_sendfile_fails_with_einval() {
+        let directory = tempfile::tempdir().unwrap();
+        let slice = crate::slice::tests::slice_in(directory.path());
+        let listener = listen(([127, 0, 0, 1], 0).into(), 1).unwrap();
+        let sender = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (mut receiver, _) = listener.accept().await.unwrap();
+        // With this flag the kernel returns EINVAL, as it does for a file that cannot be spliced.
+        rustix::fs::fcntl_setfl(&sender, OFlags::APPEND | OFlags::NONBLOCK).unwrap();
+        sender.writable().await.unwrap();
+        assert_eq!(try_send_slice(&sender, &slice, 1).unwrap(), 3);
+        let mut received = [0; 3];
+        receiver.read_exact(&mut received).await.unwrap();
+        assert_eq!(&received, b"345");
+    }
 }
