@@ -46,9 +46,12 @@ impl Partition {
         search(work, |max_unpacked_bytes| self.log.offset_of_max_timestamp(max_unpacked_bytes))
     }
 
-    /// The epoch in which the record at an offset was written; −1 when the log does not say.
-    pub(crate) fn epoch_at(&self, offset: Offset) -> LeaderEpoch {
-        self.log.epoch_of(offset).ok().flatten().unwrap_or(NO_EPOCH)
+    /// The log start offset and the leader epoch there; −1 if the log does not know it. As in Kafka, the current epoch
+    /// counts from its start, even before it has a record.
+    pub(crate) fn earliest(&self) -> (Offset, LeaderEpoch) {
+        let offset = self.log_start();
+        let current = self.as_leader(|leader| (leader.start() <= offset).then_some(leader.epoch())).flatten();
+        (offset, current.or_else(|| self.log.epoch_of(offset).ok().flatten()).unwrap_or(NO_EPOCH))
     }
 
     /// The end of the largest epoch that is not above `epoch`; −1 and −1 when there is none. The present epoch ends with the log.
@@ -66,10 +69,13 @@ impl Partition {
         // Read first: an append can add the current epoch to the log at any time.
         let latest = self.log.latest_epoch().filter(|latest| *latest < epoch);
         let end = self.log.epoch_end_offset(epoch).map_err(|error| error.code())?;
+        let log_start = self.log_start();
         Ok(match end.epoch {
             NO_EPOCH if types::canary::planted("empty-epoch-unknown") => (NO_EPOCH, NO_OFFSET),
+            // No record of an earlier epoch is left.
+            _ if start <= log_start => (epoch, log_start),
             NO_EPOCH => (latest.unwrap_or(epoch), start),
-            found => (found, end.end_offset.min(start.max(self.log_start()))),
+            found => (found, end.end_offset.min(start)),
         })
     }
 

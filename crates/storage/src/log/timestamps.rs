@@ -1,10 +1,11 @@
 //! Offsets by time, for ListOffsets: the time index leads near, then batches are walked, and the records of one are looked at.
 
+use std::cmp::Reverse;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use batch::{BatchView, DecompressionLimit, walk_records};
-use types::{LeaderEpoch, Offset, TimestampMs};
+use types::{LeaderEpoch, NO_TIMESTAMP, Offset, TimestampMs};
 
 use super::Log;
 use super::state::LogState;
@@ -47,22 +48,70 @@ impl Log {
         Ok(None)
     }
 
-    /// The first record that has the highest timestamp of the log.
+    /// The first record that has the highest timestamp of the log. Deleted and compacted records do not count.
     pub fn offset_of_max_timestamp(&self, max_unpacked_bytes: u64) -> Result<Option<OffsetAndTimestamp>, StorageError> {
         let state = self.state.load();
-        let mut highest: Option<(usize, TimestampMs, Offset)> = None;
-        for (index, segment) in state.segments.iter().enumerate() {
-            if let Some((timestamp, offset)) = segment.largest_timestamp()?
-                && highest.is_none_or(|(_, before, _)| timestamp > before)
-            {
-                highest = Some((index, timestamp, offset));
-            }
+        // A segment's time index gives an upper bound: the record with that timestamp may be gone.
+        let mut bounds = Vec::new();
+        for (index, segment) in state.segments.iter().enumerate().skip(state.floor(state.log_start).unwrap_or(0)) {
+            bounds.extend(segment.largest_timestamp()?.map(|(timestamp, offset)| (Reverse(timestamp), index, offset)));
         }
-        let Some((index, timestamp, offset)) = highest else { return Ok(None) };
-        // The index may name a later batch with the same time: entries are made for the first, but not before 4 KiB.
-        let start = state.segments[index].position_before(offset)?;
-        first_record(&state, index, start, |batch| batch == timestamp, timestamp, max_unpacked_bytes)
+        bounds.sort_unstable();
+        let mut newest: Option<OffsetAndTimestamp> = None;
+        for (Reverse(bound), index, offset) in bounds {
+            let segment = &state.segments[index];
+            if newest.is_some_and(|newest| rank(&newest) > (bound, Reverse(segment.base_offset))) {
+                break;
+            }
+            let start = segment.position_before(offset.max(state.log_start))?;
+            let found = match first_record(&state, index, start, |batch| batch == bound, bound, max_unpacked_bytes)? {
+                None => newest_in_segment(&state, index, max_unpacked_bytes)?,
+                found => found,
+            };
+            newest = newest.into_iter().chain(found).max_by_key(rank);
+        }
+        Ok(newest)
     }
+}
+
+/// Orders records by timestamp. Of two with the same timestamp, the earlier one ranks higher.
+fn rank(record: &OffsetAndTimestamp) -> (TimestampMs, Reverse<Offset>) {
+    (record.timestamp, Reverse(record.offset))
+}
+
+/// Finds the record with the highest timestamp from the batch headers of a segment, without its time index.
+fn newest_in_segment(
+    state: &LogState,
+    index: usize,
+    max_unpacked_bytes: u64,
+) -> Result<Option<OffsetAndTimestamp>, StorageError> {
+    let segment = &state.segments[index];
+    let start = segment.position_before(state.log_start.max(segment.base_offset))?;
+    let mut headers = Headers::new(segment.file()?, start, state.size_of(index));
+    // The log may start inside the first batch, so only the headers of the others tell their highest timestamp.
+    let (mut first, mut highest, mut timestamp) = (None, None, NO_TIMESTAMP);
+    loop {
+        match headers.next().map_err(|error| segment.failed("read", error))? {
+            Step::Batch(_, header) if header.last_offset() < state.log_start || header.count() == 0 => {}
+            Step::Batch(position, header) if first.is_none() => first = Some((position, header.size() as u64)),
+            Step::Batch(position, header) if header.max_timestamp() > timestamp => {
+                (highest, timestamp) = (Some((position, header.size() as u64)), header.max_timestamp());
+            }
+            Step::Batch(..) => {}
+            Step::End => break,
+            Step::Broken(position, reason) => return Err(segment.damaged(position, reason)),
+        }
+    }
+    let mut newest: Option<OffsetAndTimestamp> = None;
+    for (position, size) in first.into_iter().chain(highest) {
+        visit_batch(segment, position, size, max_unpacked_bytes, |record| {
+            if record.offset >= state.log_start && record.timestamp > newest.map_or(NO_TIMESTAMP, |it| it.timestamp) {
+                newest = Some(record);
+            }
+            ControlFlow::Continue(())
+        })?;
+    }
+    Ok(newest)
 }
 
 /// The first record from this position on that is not older than `timestamp`, in the first batches whose highest time fits.
@@ -81,14 +130,11 @@ fn first_record(
             Step::Batch(position, header)
                 if fits(header.max_timestamp()) && header.last_offset() >= state.log_start =>
             {
-                let found = search_batch(
-                    segment,
-                    position,
-                    header.size() as u64,
-                    timestamp,
-                    state.log_start,
-                    max_unpacked_bytes,
-                )?;
+                let mut found = None;
+                visit_batch(segment, position, header.size() as u64, max_unpacked_bytes, |record| {
+                    found = Some(record).filter(|it| it.timestamp >= timestamp && it.offset >= state.log_start);
+                    if found.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+                })?;
                 if found.is_some() {
                     return Ok(found);
                 }
@@ -100,30 +146,24 @@ fn first_record(
     }
 }
 
-fn search_batch(
+/// Visits the records of the batch at this position.
+fn visit_batch(
     segment: &Arc<Segment>,
     position: u64,
     size: u64,
-    timestamp: TimestampMs,
-    log_start: Offset,
     max_unpacked_bytes: u64,
-) -> Result<Option<OffsetAndTimestamp>, StorageError> {
+    mut visit: impl FnMut(OffsetAndTimestamp) -> ControlFlow<()>,
+) -> Result<(), StorageError> {
     let mut batches = WholeBatches::new(segment.file()?, position, position + size);
     let Step::Batch(_, batch) = batches.next().map_err(|error| segment.failed("read", error))? else {
-        return Ok(None);
+        return Ok(());
     };
-    let mut found = None;
     let limit = DecompressionLimit::for_stored(batch.body().len()).min(DecompressionLimit::bytes(max_unpacked_bytes));
     let upgraded = batch.upgraded(limit)?;
     let batch = upgraded.as_deref().map_or(Ok(batch), BatchView::parse)?;
     walk_records(&batch, limit, |_, record, _| {
         let offset = batch.base_offset() + i64::from(record.offset_delta);
-        let time = record.timestamp(&batch);
-        if time >= timestamp && offset >= log_start {
-            found = Some(OffsetAndTimestamp { offset, timestamp: time, leader_epoch: batch.leader_epoch() });
-            return ControlFlow::Break(());
-        }
-        ControlFlow::Continue(())
+        visit(OffsetAndTimestamp { offset, timestamp: record.timestamp(&batch), leader_epoch: batch.leader_epoch() })
     })?;
-    Ok(found)
+    Ok(())
 }

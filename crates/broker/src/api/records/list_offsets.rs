@@ -4,7 +4,8 @@
 //! the greatest timestamp (7+), −4 earliest local (8+), −5 latest tiered (9+), −6 earliest pending upload (11+): without
 //! remote storage −4 is the log start, −5 and −6 have no answer (−1). A timestamp gives the first record that is not
 //! older, looked for inside compressed batches. A special timestamp that the version does not know: UNSUPPORTED_VERSION.
-//! Version notes: 4+ leader epochs are checked and told. A partition that is named twice: INVALID_REQUEST.
+//! Other replica ids than a consumer's see up to the log end, and the debugging id −2 may query a follower.
+//! Version notes: 4+ leader epochs are checked and told; 5+ OFFSET_NOT_AVAILABLE. A partition that is named twice: INVALID_REQUEST.
 //! Authorization: Describe on each topic, or ClusterAction on the cluster for a follower.
 
 use security::{Operation, Resource};
@@ -25,6 +26,8 @@ const LATEST_TIERED: TimestampMs = -5;
 const EARLIEST_PENDING_UPLOAD: TimestampMs = -6;
 /// Replica id of a consumer.
 const CONSUMER: i32 = -1;
+/// Replica id of tools that compare replicas.
+const DEBUGGING: i32 = -2;
 
 pub(crate) async fn handle(context: Context, request: ListOffsetsRequest) -> ListOffsetsResponse {
     let isolation = if request.isolation_level == 1 { Isolation::Committed } else { Isolation::Uncommitted };
@@ -64,7 +67,10 @@ fn look_up(
     replica_id: i32,
     isolation: Isolation,
 ) -> Result<Found, ErrorCode> {
-    partition.check_leader(asked.current_leader_epoch)?;
+    match partition.check_leader(asked.current_leader_epoch) {
+        Err(ErrorCode::NotLeaderOrFollower) if replica_id == DEBUGGING => {}
+        checked => checked?,
+    }
     let known = match asked.timestamp {
         MAX_TIMESTAMP => context.version() >= 7,
         EARLIEST_LOCAL => context.version() >= 8,
@@ -75,28 +81,26 @@ fn look_up(
     if !known {
         return Err(ErrorCode::UnsupportedVersion);
     }
-    let end = partition.readable_end(isolation);
+    let is_consumer = replica_id == CONSUMER;
+    // Checked before the end is read: a high watermark that is known stays known.
+    let is_end_known = !is_consumer || partition.knows_high_watermark();
+    let end = if is_consumer { partition.readable_end(isolation) } else { partition.log_end() };
     let work = &context.node.memory.work;
-    let consumer = replica_id == CONSUMER;
-    match asked.timestamp {
-        LATEST if consumer && !partition.knows_high_watermark() => Err(ErrorCode::OffsetNotAvailable),
-        LATEST => {
-            let offset = if consumer { end } else { partition.log_end() };
-            Ok(Some((offset, NO_TIMESTAMP, partition.leader_epoch())))
-        }
+    let found = match asked.timestamp {
+        LATEST if is_end_known => return Ok(Some((end, NO_TIMESTAMP, partition.leader_epoch()))),
         EARLIEST | EARLIEST_LOCAL => {
-            let offset = partition.log_start();
-            Ok(Some((offset, NO_TIMESTAMP, partition.epoch_at(offset))))
+            let (offset, epoch) = partition.earliest();
+            return Ok(Some((offset, NO_TIMESTAMP, epoch)));
         }
-        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(None),
-        MAX_TIMESTAMP => Ok(partition.newest_timestamp(work)?.filter(|&(offset, ..)| offset < end)),
-        timestamp => {
-            let found = partition.offset_for_timestamp(timestamp, work)?;
-            if found.is_none_or(|(offset, ..)| offset >= end) && consumer && !partition.knows_high_watermark() {
-                return Err(ErrorCode::OffsetNotAvailable);
-            }
-            Ok(found.filter(|&(offset, ..)| offset < end))
-        }
+        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => return Ok(None),
+        LATEST => None,
+        MAX_TIMESTAMP => partition.newest_timestamp(work)?,
+        timestamp => partition.offset_for_timestamp(timestamp, work)?,
+    };
+    match found.filter(|&(offset, ..)| offset < end) {
+        None if !is_end_known && context.version() >= 5 => Err(ErrorCode::OffsetNotAvailable),
+        None if !is_end_known => Err(ErrorCode::LeaderNotAvailable),
+        found => Ok(found),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Compaction against a model: whoever reads the log from its start comes to the same values, and all that is left is where it was.
 
 mod failures;
+mod lookups;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, HashSet};

@@ -1,0 +1,47 @@
+//! Lookups by time against a model: they see exactly the records that deletion and compaction have left.
+
+use super::*;
+
+/// Offset and timestamp of every record that a consumer can read.
+fn remaining(bench: &Bench) -> Vec<(Offset, i64)> {
+    let records = batches(bench).into_iter().flat_map(|batch| Records::new(&batch).unwrap().map(Result::unwrap));
+    records.map(|it| (it.offset, it.timestamp)).filter(|it| it.0 >= bench.log().log_start_offset()).collect()
+}
+
+fn check_lookups(bench: &Bench) {
+    let (log, records) = (bench.log(), remaining(bench));
+    let first_from = |timestamp: i64| records.iter().copied().find(|record| record.1 >= timestamp);
+    for timestamp in 0..31 {
+        let found = log.offset_for_timestamp(timestamp, u64::MAX).unwrap();
+        assert_eq!(found.map(|it| (it.offset, it.timestamp)), first_from(timestamp), "timestamp {timestamp}");
+    }
+    let highest = records.iter().map(|record| record.1).max().filter(|timestamp| *timestamp >= 0);
+    let found = log.offset_of_max_timestamp(u64::MAX).unwrap();
+    assert_eq!(found.map(|it| (it.offset, it.timestamp)), highest.and_then(first_from), "max timestamp");
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(48))]
+    #[test]
+    fn lookups_by_time_see_only_the_remaining_records(
+        written in prop::collection::vec(prop::collection::vec((0u8..8, -1i64..30), 1..4), 1..25),
+        deleted in 0.0..1.1f64,
+    ) {
+        let mut bench = Bench::new(options());
+        for (number, records) in written.iter().enumerate() {
+            // The last batch of a producer stays as an empty batch, with its old timestamps.
+            let mut builder = BatchBuilder::new(0).producer(number as i64, 0, 0);
+            for (key, timestamp) in records {
+                builder.append(*timestamp, Some(&[*key]), Some(&[b'v'; 150]), &[]);
+            }
+            append(&bench, trusted(builder));
+        }
+        clean(&bench, None, 0, &OPTIONS);
+        check_lookups(&bench);
+        let end = bench.log().log_end_offset();
+        bench.log().delete_records_before(end.min((end as f64 * deleted) as Offset)).unwrap();
+        check_lookups(&bench);
+        bench.restart();
+        check_lookups(&bench);
+    }
+}
