@@ -68,6 +68,7 @@ impl Partition {
         }
         let gate = self.write_gate.lock();
         self.log.write_queued();
+        self.forget_epochs_above(view.epoch);
         let mut role = self.role.lock();
         let (end, committed) = (self.log.log_end_offset(), self.log.high_watermark());
         let new_term = matches!(*role, Role::Follower { .. }).then_some(Term(view.epoch));
@@ -77,6 +78,17 @@ impl Partition {
         self.change_leader(|leader| Some(leader.high_watermark()));
         self.isr_changed();
         new_term
+    }
+
+    /// A log that was copied into a recreated topic has higher epochs than its leader, and would reject every append.
+    fn forget_epochs_above(&self, epoch: LeaderEpoch) {
+        let Some(latest) = self.log.latest_epoch().filter(|latest| *latest > epoch) else { return };
+        match self.log.begin_epoch(epoch) {
+            Ok(()) => {
+                tracing::warn!(partition = %self, epoch, latest, "the log has a higher leader epoch than the partition; keeping its records")
+            }
+            Err(error) => tracing::error!(partition = %self, %error, "cannot update the leader epochs"),
+        }
     }
 
     /// Applies a registration in which another broker leads, or none. Returns true if that ends a term.

@@ -236,6 +236,18 @@ mod tests {
     }
 
     #[test]
+    fn messages_of_format_1_are_read() {
+        // Size, CRC-32, magic, attributes, timestamp, no key, and the value "old".
+        let message = |offset: Offset| -> Bytes {
+            let body: &[u8] = b"\0\0\0\x19\x03\xaa\xe6\x70\x01\0\0\0\0\0\0\0\0\x01\xff\xff\xff\xff\0\0\0\x03old";
+            [&offset.to_be_bytes()[..], body].concat().into()
+        };
+        let batches = [message(0), message(1), values(2, None, &["new"])];
+        let expected = (["old", "new"].map(str::to_owned).to_vec(), 3);
+        assert_eq!(read(&batches, 1, Vec::new(), IsolationLevel::ReadCommitted), expected);
+    }
+
+    #[test]
     fn aborted_transactions_are_seen_by_nobody_who_reads_committed_records() {
         let batches = [
             values(0, Some(1), &["no 1"]),

@@ -151,7 +151,7 @@ impl Log {
         queued
     }
 
-    /// Epochs never fall in a log: recovery takes a batch of an older one for a torn end. The leader may have changed between the
+    /// Rejects a batch of an older epoch than the latest. The leader may have changed between the
     /// moment when it took the batch in and its turn to write.
     fn check_leadership(&self, open: &OpenLog, epoch: LeaderEpoch) -> Result<(), StorageError> {
         let latest = open.queue.as_ref().and_then(Group::leader_epoch).or_else(|| self.latest_epoch());

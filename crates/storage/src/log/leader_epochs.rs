@@ -67,7 +67,9 @@ impl Log {
     /// the first records; without any, it is forgotten at a restart.
     pub fn begin_epoch(&self, epoch: LeaderEpoch) -> Result<(), StorageError> {
         let log_end = self.log_end_offset();
-        self.change_epochs(|epochs| ((), epochs.assign(epoch, log_end)))
+        let falls = self.change_epochs(|epochs| (epochs.latest() > Some(epoch), epochs.assign(epoch, log_end)))?;
+        // Higher epochs were dropped, and must not come back from the file.
+        if falls { self.write_epochs(true) } else { Ok(()) }
     }
 
     /// Where the largest epoch ends that is not above this one.

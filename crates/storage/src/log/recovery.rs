@@ -4,7 +4,7 @@
 //!
 //! 1. Reading begins at the newest producer snapshot that is not above the recovery point, which is where the last checkpoint
 //!    took one. Segments before that are left alone, apart from indexes that are missing or invalid.
-//! 2. Every batch from there on is read: format, length, CRC, offsets and epochs that never fall. The first one that is not as
+//! 2. Every batch from there on is read: format, length, CRC, and offsets that never fall. The first one that is not as
 //!    it should be ends the log, and so do a tail of zeros and a gap that a loss of power left between two segments (`seams`); later
 //!    segments are removed.
 //! 3. That end is never before the recovery point, because everything before it was synced: damage there is reported, the
@@ -291,7 +291,9 @@ impl Recovery<'_> {
                 Step::Broken(..) if self.cut_padding(segment, position, expected)? => break None,
                 Step::Broken(_, reason) => break Some(reason),
             };
-            if let Err(reason) = check(&batch, segment.base_offset, expected, epoch) {
+            // Epochs fall in a partition that was copied into a recreated topic, and Kafka keeps such batches.
+            let min_epoch = if *self.home.partition.topic == *CLUSTER_METADATA { epoch } else { LeaderEpoch::MIN };
+            if let Err(reason) = check(&batch, segment.base_offset, expected, min_epoch) {
                 break Some(reason);
             }
             index.add(segment.base_offset, position, &batch, self.options.index_interval_bytes);

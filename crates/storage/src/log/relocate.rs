@@ -243,7 +243,8 @@ impl Copy<'_> {
             self.round(&state, false)?;
         }
         let mut writer = self.log.writer.lock();
-        let settled = if self.log.segment_count() > 0 {
+        // A log without segments still needs a directory if it has offsets, or a start after a crash would not find it.
+        let settled = if self.log.segment_count() > 0 || self.log.log_end_offset() > 0 {
             let open = self.log.opened(&mut writer)?;
             self.finish(open)?
         } else if writer.is_deleted() {

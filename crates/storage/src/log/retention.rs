@@ -213,9 +213,5 @@ fn is_too_old(segment: &Segment, size: u64, options: &LogOptions, now: Timestamp
     if size == 0 {
         return Ok(true);
     }
-    let newest = match segment.largest_timestamp()? {
-        Some((timestamp, _)) => Some(timestamp),
-        None => segment.modified_ms()?,
-    };
-    Ok(newest.is_some_and(|newest| now.saturating_sub(newest) > options.retention_ms))
+    Ok(segment.newest_ms()?.is_some_and(|newest| now.saturating_sub(newest) > options.retention_ms))
 }

@@ -4,6 +4,7 @@ mod appends;
 mod beside;
 mod changes;
 mod concurrent;
+mod epochs;
 pub(super) mod moves;
 mod old_formats;
 mod padding;

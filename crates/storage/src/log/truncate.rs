@@ -110,6 +110,8 @@ impl Log {
             self.home.sync_names()?;
         }
         segment.truncate(log_end, position)?;
+        // Otherwise a power loss could bring truncated batches back behind new ones, and recovery would keep them.
+        segment.sync()?;
         self.change_epochs(|epochs| ((), epochs.truncate_end(log_end)))?;
         // Their file is left for the next occasion. Written now, it would say less than a log that a loss of power brings back, and
         // whose recovery point is still above.

@@ -341,9 +341,13 @@ impl Segment {
         Ok(last.map(absolute))
     }
 
-    /// When it was last written, as far as the disk remembers that: the age of batches without a time of their own.
-    pub(crate) fn modified_ms(&self) -> Result<Option<TimestampMs>, StorageError> {
-        self.file()?.modified_ms().map_err(|error| self.failed("read", error))
+    /// The time from which retention and the compaction lag count: the largest timestamp, or the file's modification time
+    /// if no record has a timestamp.
+    pub(crate) fn newest_ms(&self) -> Result<Option<TimestampMs>, StorageError> {
+        match self.largest_timestamp()? {
+            Some((timestamp, _)) => Ok(Some(timestamp)),
+            None => self.file()?.modified_ms().map_err(|error| self.failed("read", error)),
+        }
     }
 
     /// Cuts the segment: batches with offsets from this one on, which begin at this position, are gone.

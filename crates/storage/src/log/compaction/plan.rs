@@ -98,7 +98,7 @@ fn first_young(
     }
     let limit = now_ms.saturating_sub(options.min_compaction_lag_ms);
     for segment in dirty {
-        if segment.largest_timestamp()?.is_some_and(|(timestamp, _)| timestamp > limit) {
+        if segment.size() > 0 && segment.newest_ms()?.is_some_and(|newest| newest > limit) {
             return Ok(Some(segment.base_offset));
         }
     }

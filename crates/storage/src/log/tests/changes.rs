@@ -116,6 +116,23 @@ fn records_without_a_time_are_as_old_as_their_file() {
 }
 
 #[test]
+fn min_compaction_lag_counts_from_the_file_for_records_without_timestamps() {
+    const HOUR: i64 = 3_600_000;
+    let root = tempfile::tempdir().unwrap();
+    let (disk, clock) = (Disk::os(), Clock::system());
+    LogDirectory::format(&disk, root.path(), CLUSTER, 1).unwrap();
+    let directory = LogDirectory::open(&disk, root.path(), CLUSTER, 1, clock.clone()).unwrap();
+    let options = LogOptions { compact: true, min_compaction_lag_ms: HOUR, ..LogOptions::default() };
+    let log = directory.create_log(partition(), Uuid::from_bytes([7; 16]), Arc::new(options));
+    log.append(Append::from_client(plain(3, 10, types::NO_TIMESTAMP), 0)).unwrap();
+    log.roll().unwrap();
+    log.advance_high_watermark(3);
+    let first_uncleanable = |now_ms| log.cleanable(None, now_ms).unwrap().unwrap().first_uncleanable;
+    assert_eq!(first_uncleanable(clock.now_ms()), 0);
+    assert_eq!(first_uncleanable(clock.now_ms() + 2 * HOUR), 3);
+}
+
+#[test]
 fn records_are_deleted_up_to_the_high_watermark_only() {
     let mut bench = Bench::new(LogOptions::default());
     bench.append(10, 10);

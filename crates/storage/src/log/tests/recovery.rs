@@ -187,8 +187,8 @@ fn damage_that_shows_between_two_segments_is_reported_at_every_start() {
         bench.append(1, 300);
     }
     bench.checkpoint();
-    // No checksum covers the leader epoch: it is the next batch whose epoch seems to fall.
-    bench.tamper("00000000000000000000.log", |content| content[12] ^= 0x10);
+    // No checksum covers the base offset: the second segment's batch seems to repeat the first one's offset.
+    bench.tamper("00000000000000000001.log", |content| content[7] = 0);
     for name in bench.names().iter().filter(|name| name.ends_with(".snapshot")) {
         bench.disk.remove_file(&bench.path(name)).unwrap();
     }
