@@ -273,3 +273,69 @@ async fn who_has_just_been_answered_is_not_idle() {
     tokio::time::sleep(Duration::from_millis(100)).await;
     create(&mut client, "u", 1).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn incremental_fetch_tells_deleted_recreated_and_unknown_topics_apart() {
+    use ErrorCode::{InconsistentTopicId, UnknownTopicId, UnknownTopicOrPartition};
+    let broker = TestBroker::in_memory().await;
+    let mut client = Client::connect(broker.address()).await;
+    let mut topics = Vec::new();
+    for name in ["in-first-fetch", "added-later"] {
+        let topic = NewTopic { name: name.into(), num_partitions: 1, replication_factor: 1, ..NewTopic::default() };
+        let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() };
+        let topic_id = client.ask(7, &request).await.topics[0].topic_id;
+        topics.push(Topic { topic_id, ..fetch("", 0, 0, 0).topics.remove(0) });
+    }
+    topics.push(Topic { topic_id: types::Uuid::from_bytes([7; 16]), ..topics[0].clone() });
+    let (mut session_id, mut session_epoch) = (0, 0);
+    let mut errors_after_adding = async |client: &mut Client, added: &[Topic]| {
+        let request = FetchRequest { session_id, session_epoch, topics: added.to_vec(), ..fetch("", 0, 0, 0) };
+        let response = client.ask(13, &request).await;
+        (session_id, session_epoch) = (response.session_id, session_epoch + 1);
+        let codes = response.responses.iter().map(|topic| ErrorCode::from_code(topic.partitions[0].error_code));
+        codes.collect::<Vec<_>>()
+    };
+    assert_eq!(errors_after_adding(&mut client, &topics[..1]).await, [ErrorCode::None]);
+    assert_eq!(errors_after_adding(&mut client, &topics[1..]).await, [ErrorCode::None, UnknownTopicId]);
+
+    let topic_names = vec!["in-first-fetch".into(), "added-later".into()];
+    client.ask(5, &wire::DeleteTopicsRequest { topic_names, timeout_ms: 10_000, ..Default::default() }).await;
+    let errors = errors_after_adding(&mut client, &[]).await;
+    assert_eq!(errors, [UnknownTopicOrPartition, UnknownTopicOrPartition, UnknownTopicId]);
+
+    create(&mut client, "added-later", 1).await;
+    let errors = errors_after_adding(&mut client, &[]).await;
+    assert_eq!(errors, [UnknownTopicOrPartition, InconsistentTopicId, UnknownTopicId]);
+
+    let without_session = client.ask(13, &FetchRequest { topics, ..fetch("", 0, 0, 0) }).await;
+    assert_eq!(without_session.responses[1].partitions[0].error_code, UnknownTopicId.code());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn partition_copied_from_a_topic_with_higher_leader_epochs_accepts_records() {
+    let disk = runtime::Disk::memory();
+    let broker = TestBroker::on(disk.clone(), &[]).await;
+    let mut client = Client::connect(broker.address()).await;
+    create(&mut client, "t", 1).await;
+    client.ask(9, &produce_request("t", 0, &["replaced"])).await;
+    let directory = broker.data().join("t-0");
+    broker.stop().await;
+    let mut copied = batch::BatchBuilder::new(0).leader_epoch(50);
+    copied.append(1_700_000_000_000, None, Some(b"copied"), &[]);
+    disk.write_durably(&directory.join("00000000000000000000.log"), &copied.build().expect("a batch"))
+        .expect("written");
+    disk.write_durably(&directory.join("leader-epoch-checkpoint"), b"0\n1\n50 0\n").expect("written");
+
+    // This run appends nothing.
+    TestBroker::on(disk.clone(), &[]).await.stop().await;
+    let mut expected = vec!["copied"];
+    for value in ["first", "second"] {
+        let broker = TestBroker::on(disk.clone(), &[]).await;
+        let mut client = Client::connect(broker.address()).await;
+        let response = client.ask(9, &produce_request("t", 0, &[value])).await;
+        assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+        expected.push(value);
+        assert_eq!(values(&client.ask(11, &fetch("t", 0, 0, 0)).await), expected);
+        broker.stop().await;
+    }
+}

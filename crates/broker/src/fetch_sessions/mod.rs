@@ -7,6 +7,7 @@
 //! Sessions are few, and so are the partitions in all of them together. Where there is no room, one gives way to a new one by Kafka's
 //! rules: it was not used for a while, or it is old and has fewer partitions. Who gets none fetches as before, naming every partition.
 
+mod names;
 mod replica;
 
 pub(crate) use replica::{ReplicaSession, Slot};
@@ -21,6 +22,8 @@ use parking_lot::Mutex;
 use runtime::Random;
 use types::{ErrorCode, Offset, Str, Uuid};
 use wire::fetch_request::ForgottenTopicsData;
+
+use names::TopicNames;
 
 /// A session that was not used for so long gives its place to a new one; one that is so old to a larger one.
 const EVICTABLE_AFTER: Duration = Duration::from_secs(120);
@@ -63,6 +66,7 @@ struct State {
     next_epoch: i32,
     partitions: BTreeMap<PartitionRef, (Wanted, Told)>,
     line: Vec<PartitionRef>,
+    names: TopicNames,
 }
 
 /// One session.
@@ -217,7 +221,9 @@ impl FetchSessions {
         let partitions: BTreeMap<_, _> =
             partitions.into_iter().map(|(partition, wanted, told)| (partition, (wanted, told))).collect();
         self.partitions.count.fetch_add(partitions.len(), Ordering::Relaxed);
-        let state = Mutex::new(State { next_epoch: 1, partitions, line });
+        let mut names = TopicNames::default();
+        partitions.keys().for_each(|(topic, _)| names.add(topic));
+        let state = Mutex::new(State { next_epoch: 1, partitions, line, names });
         let session = Arc::new(FetchSession { id, uses_ids, state, all: self.partitions.clone() });
         sessions.insert(id, Entry { session, size, begun: now, used: now });
         id
@@ -250,6 +256,7 @@ impl FetchSession {
                 None if is_too_long(&partition) => return Err(ErrorCode::FetchSessionIdNotFound),
                 None if !self.all.has_room_for(1) => return Err(ErrorCode::FetchSessionIdNotFound),
                 None => {
+                    state.names.add(&partition.0);
                     state.line.push(partition.clone());
                     state.partitions.insert(partition, (wanted, UNTOLD));
                     self.all.count.fetch_add(1, Ordering::Relaxed);
@@ -267,6 +274,7 @@ impl FetchSession {
         if !request.forgotten.is_empty() {
             let partitions = &state.partitions;
             state.line.retain(|partition| partitions.contains_key(partition));
+            state.names.retain_those_of(partitions);
             // What is forgotten is not counted any more.
             state.line.shrink_to(2 * partitions.len());
         }

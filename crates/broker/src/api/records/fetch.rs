@@ -90,7 +90,7 @@ pub(crate) async fn handle(context: Context, mut request: FetchRequest) -> Outco
     let reader = Reader {
         targets: partitions
             .iter()
-            .map(|(partition, wanted)| target(&context, partition, wanted, from, &request.rack_id))
+            .map(|(partition, wanted)| target(&context, &placed, partition, wanted, from, &request.rack_id))
             .collect(),
         allows_follower: read_replica::allows_follower(&context, &request),
         isolation: if request.isolation_level == 1 { Isolation::Committed } else { Isolation::Uncommitted },
@@ -182,7 +182,14 @@ struct Target {
     preferred_replica: Option<NodeId>,
 }
 
-fn target(context: &Context, (topic, number): &PartitionRef, wanted: &Wanted, from: Who, rack: &str) -> Target {
+fn target(
+    context: &Context,
+    placed: &FetchContext,
+    (topic, number): &PartitionRef,
+    wanted: &Wanted,
+    from: Who,
+    rack: &str,
+) -> Target {
     let partitions = &context.node.broker().partitions;
     let (found, unknown) = match topic {
         TopicRef::Id(id) => (partitions.topic_by_id(*id), ErrorCode::UnknownTopicId),
@@ -191,8 +198,12 @@ fn target(context: &Context, (topic, number): &PartitionRef, wanted: &Wanted, fr
     let name = match (&found, topic) {
         (Some(topic), _) => topic.name(),
         (None, TopicRef::Name(name)) => name,
-        (None, TopicRef::Id(_)) => {
-            let code = if from == Who::Stranger { ErrorCode::TopicAuthorizationFailed } else { unknown };
+        (None, TopicRef::Id(id)) => {
+            let may_read = |name: &str| context.allows(Operation::Read, Resource::topic(name));
+            let code = match from {
+                Who::Stranger => ErrorCode::TopicAuthorizationFailed,
+                Who::Consumer => placed.missing_id_error(*id, *number, &context.node.cluster.image(), may_read),
+            };
             return Target { found: Err(code), wanted: wanted.clone(), topic: None, preferred_replica: None };
         }
     };
@@ -394,6 +405,7 @@ fn answer(context: &Context, placed: FetchContext, results: Vec<Found>, uses_ids
                 answers.push((partition, answer));
             }
             session_id = node.broker().fetch_sessions.begin(uses_ids, begun, node.clock.monotonic());
+            node.broker().fetch_sessions.resolve_names(session_id, &node.cluster.image());
         }
         FetchContext::Incremental(session, partitions) => {
             session_id = session.id();
@@ -410,6 +422,7 @@ fn answer(context: &Context, placed: FetchContext, results: Vec<Found>, uses_ids
                 }
             }
             session.move_to_end(&gave);
+            session.resolve_names(&node.cluster.image());
         }
     }
     let mut response = FetchResponse { session_id, responses: by_topic(answers), ..FetchResponse::default() };

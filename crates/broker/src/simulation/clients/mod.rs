@@ -170,6 +170,7 @@ pub(super) fn is_passing(code: ErrorCode) -> bool {
             | ErrorCode::KafkaStorageError
             | ErrorCode::UnknownTopicOrPartition
             | ErrorCode::UnknownTopicId
+            | ErrorCode::InconsistentTopicId
             | ErrorCode::BrokerNotAvailable
             | ErrorCode::NotController
             | ErrorCode::LeaderNotAvailable
