@@ -232,7 +232,7 @@ impl<'h, S: Service> Connection<'h, S> {
             _ => (1, NARROW_OUTBOX_LIMIT),
         };
         // A frame that holds memory which others need is read to its end.
-        let is_paused = self.pause.is_some() && !self.frames.holds_budget();
+        let is_paused = (self.pause.is_some() || self.in_flight.has_pause()) && !self.frames.holds_budget();
         !is_paused && self.in_flight.len() < pipeline && self.outbox.bytes() + self.in_flight.held_back() < outbox
     }
 

@@ -46,6 +46,11 @@ impl Pipeline {
         }
     }
 
+    /// Does a throttled response wait behind earlier ones?
+    pub(crate) fn has_pause(&self) -> bool {
+        self.requests.iter().any(|request| matches!(request.answer, Some(Answer::Pause(..))))
+    }
+
     /// The memory that the requests were charged with.
     pub(crate) fn in_work(&self) -> usize {
         self.in_work

@@ -113,6 +113,34 @@ async fn who_produces_too_much_is_answered_at_once_and_not_heard_for_a_while() {
     heard.await.expect("the pause is over");
 }
 
+/// Sends three Produce requests in one write, and returns the number of records in the log after the first response.
+async fn appended_after_first_response(broker: &TestBroker, client: &mut Client, value: &str) -> f64 {
+    let request = produce_request("t", 0, &[value]);
+    let frame = |id| wire::frame::request_frame(id, Some("testkit"), 9, &request).and_then(wire::Encoded::into_bytes);
+    client.send_raw(&[101, 102, 103].map(|id| frame(id).expect("a valid request")).concat()).await;
+    let first = client.receive::<wire::ProduceRequest>(9, 101).await.expect("a response");
+    assert!(first.throttle_time_ms > 0);
+    broker.metric("kafka_log_log_logendoffset{topic=\"t\",partition=\"0\"}").expect("the metric exists")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pipelined_requests_wait_behind_a_throttled_produce() {
+    // The first request is throttled for more than 100 seconds.
+    let broker = limited("producer_byte_rate", 1.0).await;
+    let mut client = Client::connect(broker.address()).await;
+    create(&mut client, 7, "t", 1).await;
+    assert_eq!(appended_after_first_response(&broker, &mut client, &"x".repeat(100)).await, 1.0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn client_over_its_request_quota_gets_one_produce_for_each_throttle_time() {
+    let broker = limited("request_percentage", 1e-6).await;
+    let mut client = Client::connect(broker.address()).await;
+    assert_eq!(create(&mut client, 7, "t", 1).await, (ErrorCode::None, 1_000));
+    // The second request starts a second after the first response.
+    assert!(appended_after_first_response(&broker, &mut client, "x").await < 3.0);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fetch_over_the_quota_is_answered_without_records() {
     let broker = limited("consumer_byte_rate", 100.0).await;

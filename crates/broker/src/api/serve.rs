@@ -145,6 +145,8 @@ where
     F: Future<Output = O>,
 {
     let mut finish = context.finish();
+    let throttled = finish.blocks_later_requests().then(|| context.session.clone());
+    let _postponed = throttled.as_deref().map(Session::postpone);
     let mut handling = pin!(handler(context, request));
     let outcome = poll_fn(|task| finish.work(|| handling.as_mut().poll(task))).await;
     finish.answer(outcome.into())

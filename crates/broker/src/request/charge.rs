@@ -14,7 +14,9 @@ use crate::quotas::{Client, client};
 pub(crate) struct Charge {
     client: Client,
     session: Arc<Session>,
-    bytes: usize,
+    /// The throttle time for a Produce request's bytes. They count when the request starts, so that the requests behind
+    /// it can be stopped in time.
+    produce_pause: Duration,
     busy: Duration,
 }
 
@@ -26,7 +28,17 @@ impl Charge {
             return None;
         }
         let client = client(context.principal()?.name(), context.client_id());
-        Some(Charge { client, session: context.session.clone(), bytes: context.bytes(), busy: Duration::ZERO })
+        let mut produce_pause = Duration::ZERO;
+        if context.api == ApiKey::Produce {
+            let (bytes, now) = (context.bytes() as f64, context.node.clock.monotonic());
+            produce_pause = context.node.quotas.use_up(QuotaKey::ProducerByteRate, &client, bytes, now);
+        }
+        Some(Charge { client, session: context.session.clone(), produce_pause, busy: Duration::ZERO })
+    }
+
+    /// Will the response be throttled, or was the connection's last one? Request time is known only afterwards.
+    pub(crate) fn expects_pause(&self) -> bool {
+        !self.produce_pause.is_zero() || self.session.was_throttled()
     }
 
     /// Does a piece of the request's work, and counts how long it takes.
@@ -44,16 +56,14 @@ impl Charge {
     /// answer is free, as in Kafka.
     pub(crate) fn settle(&self, node: &Node, api: ApiKey, is_answered: bool) -> Duration {
         let (quotas, now) = (&node.quotas, node.clock.monotonic());
-        let mut pause = Duration::ZERO;
-        if api == ApiKey::Produce {
-            pause = quotas.use_up(QuotaKey::ProducerByteRate, &self.client, self.bytes as f64, now);
-        }
+        let mut pause = self.produce_pause;
         let is_free = matches!(api, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate | ApiKey::WriteTxnMarkers);
         if is_answered && !is_free {
             // What was written for several requests together is paid by the first of them that is answered.
             let percent = 100.0 * (self.busy + self.session.take_write_time()).as_secs_f64();
             pause = pause.max(quotas.use_up(QuotaKey::RequestPercentage, &self.client, percent, now));
         }
+        self.session.note_throttled(!pause.is_zero());
         pause
     }
 }

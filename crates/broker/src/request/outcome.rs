@@ -64,6 +64,13 @@ pub(crate) struct Finish {
 }
 
 impl Finish {
+    /// Must the connection's later requests wait for this one? Pipelined writes would otherwise start before the
+    /// throttle time of its response begins. Fetches and heartbeats are parked, so they must not block the connection.
+    pub(crate) fn blocks_later_requests(&self) -> bool {
+        matches!(self.api, ApiKey::Produce | ApiKey::OffsetCommit)
+            && self.charge.as_ref().is_some_and(Charge::expects_pause)
+    }
+
     /// Does a piece of the request's work, which ends where the request is done or waits.
     pub(crate) fn work<T>(&mut self, work: impl FnOnce() -> Poll<T>) -> Poll<T> {
         let done = match &mut self.charge {

@@ -2,7 +2,7 @@
 
 use std::future::poll_fn;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
@@ -40,6 +40,8 @@ pub(crate) struct Session {
     arrived: Notify,
     /// For how many reasons a request has not begun yet, and so none behind it may.
     postponed: AtomicU8,
+    /// The last response was throttled for produced bytes or request time.
+    was_throttled: AtomicBool,
     peer: PeerState,
     rejected_batches: RejectedBatches,
 }
@@ -70,6 +72,7 @@ impl Session {
             arrivals: AtomicU64::new(0),
             arrived: Notify::new(),
             postponed: AtomicU8::new(0),
+            was_throttled: AtomicBool::new(false),
             peer: PeerState::default(),
             rejected_batches: RejectedBatches::default(),
         }
@@ -83,6 +86,14 @@ impl Session {
 
     pub(crate) fn is_behind(&self) -> bool {
         self.postponed.load(Ordering::Relaxed) > 0
+    }
+
+    pub(crate) fn was_throttled(&self) -> bool {
+        self.was_throttled.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_throttled(&self, is_throttled: bool) {
+        self.was_throttled.store(is_throttled, Ordering::Relaxed);
     }
 
     /// What its user may do, as far as requests have wanted it.
