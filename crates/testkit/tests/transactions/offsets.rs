@@ -80,3 +80,23 @@ async fn a_fenced_producer_commits_no_offsets_and_groups_go_on() {
     new.end(true).await.expect("a commit");
     eventually(Ok(7), async || offset(&mut client, true).await).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn add_offsets_succeeds_before_any_group_was_used() {
+    let (broker, mut client) = broker_with_topic(1).await;
+    let mut producer = TransactionalProducer::start(broker.address(), "x", Versions::ONE).await;
+    assert_eq!(producer.add_offsets("g").await, Ok(()));
+    find_group(&mut client).await;
+    producer.write_offset("g", ("t", 0), 5).await.expect("a commit of an offset");
+    producer.end(true).await.expect("a commit");
+    eventually(Ok(5), async || offset(&mut client, true).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn add_offsets_succeeds_when_the_offsets_topic_cannot_be_created() {
+    let broker = testkit::TestBroker::in_memory_with(&[("offsets.topic.replication.factor", "3")]).await;
+    let mut producer = TransactionalProducer::start(broker.address(), "x", Versions::ONE).await;
+    assert_eq!(producer.add_offsets("g").await, Ok(()));
+    producer.end(false).await.expect("an abort");
+    eventually(Ok(()), async || producer.init().await).await;
+}

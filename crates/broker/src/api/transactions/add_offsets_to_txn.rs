@@ -1,6 +1,7 @@
 //! AddOffsetsToTxn (25), versions 0–4: the offsets of a group will be committed in a transaction.
 //!
-//! Behaviour: the partition of the offsets topic that holds the group becomes part of the transaction.
+//! Behaviour: the partition of the offsets topic that holds the group becomes part of the transaction. Clients
+//! send this request before they look for the group's coordinator, so it creates the topic if necessary.
 //! Version notes: 2+ PRODUCER_FENCED. Authorization: Write on the transactional id, Read on the group.
 
 use security::{Operation, Resource};
@@ -9,6 +10,7 @@ use types::{CONSUMER_OFFSETS, ErrorCode, Str};
 use wire::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
 use super::ask;
+use crate::api::topics::auto_create::auto_create;
 use crate::coordinator::partition_of;
 use crate::request::Context;
 
@@ -27,8 +29,7 @@ async fn add(context: &Context, request: AddOffsetsToTxnRequest) -> Result<(), E
     if !context.allows(Operation::Read, Resource::group(&request.group_id)) {
         return Err(ErrorCode::GroupAuthorizationFailed);
     }
-    let partitions = context.node.cluster.image().topic(CONSUMER_OFFSETS).map(|topic| topic.partitions.len());
-    let number = partition_of(&request.group_id, partitions.ok_or(ErrorCode::CoordinatorNotAvailable)?);
+    let number = partition_of(&request.group_id, offsets_partitions(context).await?);
     let command = Command::AddPartitions(AddPartitions {
         transactional_id: request.transactional_id.clone(),
         producer: Producer { id: request.producer_id, epoch: request.producer_epoch },
@@ -36,4 +37,14 @@ async fn add(context: &Context, request: AddOffsetsToTxnRequest) -> Result<(), E
         partitions: Partitions::from([(Str::from_static(CONSUMER_OFFSETS), [number].into())]),
     });
     ask::ask(&context.node, &request.transactional_id, command).await.map(|_| ())
+}
+
+/// The number of partitions that the offsets topic has, or will have once it can be created.
+async fn offsets_partitions(context: &Context) -> Result<usize, ErrorCode> {
+    let existing = || context.node.cluster.image().topic(CONSUMER_OFFSETS).map(|topic| topic.partitions.len());
+    if existing().is_none() && auto_create(context, CONSUMER_OFFSETS).await == ErrorCode::LeaderNotAvailable {
+        // The topic may exist without this broker knowing, and the transaction's markers would then skip it.
+        return Err(ErrorCode::CoordinatorNotAvailable);
+    }
+    Ok(existing().unwrap_or_else(|| context.node.settings.get_int("offsets.topic.num.partitions") as usize))
 }
