@@ -65,19 +65,39 @@ async fn many_who_announce_much_and_send_nothing_cost_nothing() {
     assert!(after.saturating_sub(before) < 200 * 1024 * 1024, "{before} to {after}");
 }
 
+/// Fetches that a client sends at once. Their responses have 54 MB, far more than the socket buffers hold.
+const UNREAD_FETCHES: i32 = 60;
+
+/// Starts a broker with this `vltava.connection.answer.bytes`, and sends it the fetches in one write.
+async fn send_fetches_without_reading(limit: &str) -> (TestBroker, Client) {
+    let set = [("vltava.connection.answer.bytes", limit), ("socket.send.buffer.bytes", "65536")];
+    let broker = TestBroker::in_memory_with(&set).await;
+    let mut client = Client::connect(broker.address()).await;
+    let topic = topics::Topic { name: "t".into(), num_partitions: 1, replication_factor: 1, ..Default::default() };
+    client.ask(5, &CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() }).await;
+    assert_eq!(write_much(&mut client).await, 0);
+    let frame = |id| wire::frame::request_frame(id, None, 11, &all_records(1, 0)).and_then(wire::Encoded::into_bytes);
+    let frames: Vec<_> = (0..UNREAD_FETCHES).map(|id| frame(id).expect("a valid request")).collect();
+    client.send_raw(&frames.concat()).await;
+    eventually("the broker has started on them", async || broker.metric(FETCHED) >= Some(1.0)).await;
+    (broker, client)
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_who_asks_and_never_reads_stops_itself() {
-    let broker = TestBroker::in_memory().await;
-    let mut deaf = Client::connect(broker.address()).await;
-    let request = wire::MetadataRequest::default();
-    let flood = async {
-        for _ in 0..20_000 {
-            deaf.send(1, &request).await;
-        }
-    };
-    // It gets stuck, or gets through; either way the others are served.
-    let _ = tokio::time::timeout(Duration::from_secs(3), flood).await;
-    still_serves(&broker).await;
+    let all = Some(f64::from(UNREAD_FETCHES));
+    let (limited, mut client) = send_fetches_without_reading("1048576").await;
+    // A broker with a high limit starts later and handles them all, so the first one has had the time too.
+    let (unlimited, _client) = send_fetches_without_reading("1073741824").await;
+    eventually("nothing else stops the client", async || unlimited.metric(FETCHED) == all).await;
+    still_serves(&limited).await;
+    let handled = limited.metric(FETCHED).expect("the metric exists");
+    assert!(handled < f64::from(UNREAD_FETCHES / 2), "the broker handled {handled} fetches");
+
+    for id in 0..UNREAD_FETCHES {
+        client.receive::<FetchRequest>(11, id).await.expect("the broker continues when the client reads");
+    }
+    assert_eq!(limited.metric(FETCHED), all);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
