@@ -124,7 +124,7 @@ async fn metrics(State(probes): State<Arc<Probes>>) -> impl IntoResponse {
 }
 
 async fn health(State(probes): State<Arc<Probes>>) -> (StatusCode, &'static str) {
-    match probes.node.get().is_some_and(|node| is_serving(node)) {
+    match probes.node.get().is_some_and(|node| is_serving(node) && !lacks_token_keys(node)) {
         true => (StatusCode::OK, "ok\n"),
         false => (StatusCode::SERVICE_UNAVAILABLE, "not serving\n"),
     }
@@ -156,6 +156,11 @@ fn is_serving(node: &Node) -> bool {
         }
         None => node.kraft.reaches_controller(),
     }
+}
+
+/// Does an OAUTHBEARER listener reject every token because it has no key?
+fn lacks_token_keys(node: &Node) -> bool {
+    node.doors.iter().filter_map(|door| door.bearer()?.keys()).any(|keys| keys.now().is_empty())
 }
 
 /// Counts this node's replicas outside the ISR. A replica that a reassignment is adding was never in it.

@@ -1,37 +1,41 @@
-//! `Endpoint`: an address that is asked over HTTP/1.1. Each question has a connection of its own: providers are asked seldom.
+//! `Endpoint`: a URL of an identity provider. Requests are rare, so each has its own connection.
+//!
+//! Redirects are followed, but never from https to http. The client secret and the client certificate go only to the
+//! configured origin.
 
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::fmt;
 use std::path::Path;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1;
-use hyper::header::{ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HOST, HeaderName};
-use hyper::http::uri::Scheme;
-use hyper::{Request, Uri};
-use hyper_util::rt::TokioIo;
+use hyper::Uri;
+use reqwest::header::{ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, LOCATION};
+use reqwest::{Client, Response, Url, redirect};
 use runtime::Disk;
-use tls::rustls::ClientConfig;
-use tls::rustls::pki_types::ServerName;
+use tls::rustls::{ClientConfig, RootCertStore, crypto};
 use tls::{Choice, ClientKeys};
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
 
-/// A longer answer is not read.
-const MAX_ANSWER_BYTES: usize = 1 << 20;
+use crate::proxy::Proxies;
+
+/// A longer response is rejected.
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
+/// Redirects that one request follows.
+const MAX_REDIRECTS: usize = 5;
+/// Characters of a provider's error code, or of its description, that are shown.
+const MAX_ERROR_CHARS: usize = 200;
+/// Some web application firewalls reject requests without this header.
+const USER_AGENT: &str = concat!("vltava/", env!("CARGO_PKG_VERSION"));
 
 /// How long a provider may take.
 #[derive(Clone, Copy, Debug)]
 pub struct EndpointTimes {
     /// Until there is a connection, the TLS handshake included.
     pub connect: Duration,
-    /// From then on until the whole answer is there.
+    /// For the response. A request may take `connect` and `read` together.
     pub read: Duration,
 }
 
@@ -44,9 +48,18 @@ impl Default for EndpointTimes {
 /// An address of an identity provider.
 pub struct Endpoint {
     uri: Uri,
-    /// None: everybody on the way may listen.
-    tls: Option<Arc<ClientConfig>>,
+    url: Url,
+    tls: Arc<ClientConfig>,
+    /// The same without a client certificate, for other origins.
+    anonymous_tls: Arc<ClientConfig>,
+    proxies: Proxies,
     times: EndpointTimes,
+}
+
+/// A POST request's content.
+struct Form<'a> {
+    authorization: &'a str,
+    body: String,
 }
 
 impl fmt::Debug for Endpoint {
@@ -81,111 +94,173 @@ pub enum EndpointError {
         /// What it says about that, if it says it in the words of RFC 6749 §5.2.
         reason: String,
     },
+    /// It redirects in a way that is not safe to follow.
+    #[error("it redirects to {to}: {reason}")]
+    Redirect {
+        /// The origin and path of the target.
+        to: String,
+        /// Why the redirect is not followed.
+        reason: &'static str,
+    },
 }
 
 impl EndpointError {
     /// Will the same question be refused again?
     pub fn is_final(&self) -> bool {
-        matches!(self, EndpointError::Refused { status: 300..=499, .. })
+        matches!(self, EndpointError::Refused { status: 300..=499, .. } | EndpointError::Redirect { .. })
             && !matches!(self, EndpointError::Refused { status: 408 | 429, .. })
     }
 }
 
 impl Endpoint {
-    /// Trusts whom the options `ssl.*` of a login module say, and without them the authorities of the operating system. The error says which
-    /// option does not fit.
+    /// Takes the trust store (`ssl.*`) and the proxy (`https.proxyHost` and others) from the options of a login module.
+    /// The default is the system trust store and no proxy. The error names the invalid option.
     pub fn new(
         uri: &Uri,
         options: &BTreeMap<String, String>,
         disk: &Disk,
         times: EndpointTimes,
     ) -> Result<Endpoint, String> {
-        let keys = ClientKeys {
-            value: |name: &str| options.get(name).map(String::as_str).filter(|value| !value.is_empty()),
-            read: |path: &str| disk.read(Path::new(path)).map_err(|error| error.to_string()),
+        let url = Url::parse(&uri.to_string()).map_err(|error| format!("{uri} is not a valid URL: {error}"))?;
+        let tls_with = |has_identity: bool| match tls_config(options, disk, has_identity) {
+            // An http URL needs TLS only after a redirect, so it also works on a machine without a trust store.
+            Err(_) if url.scheme() == "http" => tls_without_trust(),
+            config => config,
         };
-        let of_system = || Some(rustls_native_certs::load_native_certs().certs).filter(|roots| !roots.is_empty());
-        let tls = match uri.scheme() == Some(&Scheme::HTTPS) {
-            true => Some(keys.client_config(Choice::all(), of_system)?),
-            false => None,
-        };
-        Ok(Endpoint { uri: uri.clone(), tls, times })
+        let tls = tls_with(true)?;
+        let anonymous_tls = if tls.client_auth_cert_resolver.has_certs() { tls_with(false)? } else { tls.clone() };
+        Ok(Endpoint { uri: uri.clone(), url, tls, anonymous_tls, proxies: Proxies::of(options)?, times })
     }
 
-    /// What is there.
+    /// Returns the body of a GET request.
     pub(crate) async fn get(&self) -> Result<Bytes, EndpointError> {
-        self.ask(Request::get(self.path()).body(Full::default())).await
+        self.request(None).await
     }
 
-    /// The answer to a form, sent with this authorization.
-    pub(crate) async fn post(&self, authorization: &str, form: String) -> Result<Bytes, EndpointError> {
-        let request = Request::post(self.path())
-            .header(AUTHORIZATION, authorization)
-            .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
-            .body(Full::from(form));
-        self.ask(request).await
+    /// Posts a form with this Authorization header, and returns the body of the response.
+    pub(crate) async fn post(&self, authorization: &str, body: String) -> Result<Bytes, EndpointError> {
+        self.request(Some(Form { authorization, body })).await
     }
 
-    fn path(&self) -> &str {
-        self.uri.path_and_query().map_or("/", |path| path.as_str())
+    async fn request(&self, form: Option<Form<'_>>) -> Result<Bytes, EndpointError> {
+        let limit = self.times.connect.saturating_add(self.times.read);
+        timeout(limit, self.follow_redirects(form.as_ref())).await.map_err(|_| EndpointError::Silent(limit))?
     }
 
-    async fn ask(&self, request: hyper::http::Result<Request<Full<Bytes>>>) -> Result<Bytes, EndpointError> {
-        let mut request = request.map_err(|error| EndpointError::Unreadable(error.to_string()))?;
-        let host = self.uri.authority().map_or("", |authority| authority.as_str());
-        let of_every_request: [(HeaderName, &str); 4] =
-            [(HOST, host), (ACCEPT, "application/json"), (CACHE_CONTROL, "no-cache"), (CONNECTION, "close")];
-        for (name, value) in of_every_request {
-            let value = value.parse().map_err(|_| EndpointError::Unreadable("the host name is invalid".to_owned()))?;
-            request.headers_mut().insert(name, value);
+    async fn follow_redirects(&self, form: Option<&Form<'_>>) -> Result<Bytes, EndpointError> {
+        let (mut url, mut redirects) = (self.url.clone(), 0);
+        loop {
+            let response = self.send(&url, form).await.map_err(|error| self.unreachable(error))?;
+            let Some(next) = redirect_target(&url, &response) else { return body_of(response).await };
+            let reason = if url.scheme() == "https" && next.scheme() != "https" {
+                "a redirect from https must lead to https"
+            } else if form.is_some() && next.origin() != self.url.origin() {
+                "the client secret is not sent to another origin; configure that URL if you trust it"
+            } else if redirects == MAX_REDIRECTS {
+                "too many redirects"
+            } else {
+                (url, redirects) = (next, redirects + 1);
+                continue;
+            };
+            let to = format!("{}{}", next.origin().ascii_serialization(), printable(next.path()));
+            return Err(EndpointError::Redirect { to, reason });
         }
-        let EndpointTimes { connect, read } = self.times;
-        let stream = timeout(connect, self.connect()).await.map_err(|_| EndpointError::Silent(connect))??;
-        timeout(read, exchange(stream, request)).await.map_err(|_| EndpointError::Silent(read))?
     }
 
-    async fn connect(&self) -> Result<Box<dyn Stream>, EndpointError> {
-        let unreachable = |error: std::io::Error| EndpointError::Unreachable(error.to_string());
-        let host = self.uri.host().unwrap_or_default().trim_matches(['[', ']']);
-        let port = self.uri.port_u16().unwrap_or(if self.tls.is_some() { 443 } else { 80 });
-        let stream = TcpStream::connect((host, port)).await.map_err(unreachable)?;
-        let Some(tls) = &self.tls else { return Ok(Box::new(stream)) };
-        let name =
-            ServerName::try_from(host.to_owned()).map_err(|error| EndpointError::Unreachable(error.to_string()))?;
-        let stream = TlsConnector::from(tls.clone()).connect(name, stream).await.map_err(unreachable)?;
-        Ok(Box::new(stream))
+    async fn send(&self, url: &Url, form: Option<&Form<'_>>) -> reqwest::Result<Response> {
+        let tls = if url.origin() == self.url.origin() { &self.tls } else { &self.anonymous_tls };
+        let builder = Client::builder()
+            .tls_backend_preconfigured(ClientConfig::clone(tls))
+            .redirect(redirect::Policy::none())
+            .user_agent(USER_AGENT)
+            .connect_timeout(self.times.connect);
+        // Both calls also turn off the proxy variables of the environment, which Kafka ignores too.
+        let client = match self.proxies.for_url(url) {
+            Some(proxy) => builder.proxy(proxy.clone()).build()?,
+            None => builder.no_proxy().build()?,
+        };
+        let request = match form {
+            None => client.get(url.clone()),
+            Some(form) => client
+                .post(url.clone())
+                .header(AUTHORIZATION, form.authorization)
+                .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
+                .body(form.body.clone()),
+        };
+        request.header(ACCEPT, "application/json").header(CACHE_CONTROL, "no-cache").send().await
+    }
+
+    fn unreachable(&self, error: reqwest::Error) -> EndpointError {
+        if error.is_timeout() {
+            return EndpointError::Silent(self.times.connect);
+        }
+        let is_proxied = error.url().is_some_and(|url| self.proxies.for_url(url).is_some());
+        EndpointError::Unreachable(root_cause(error) + if is_proxied { " (through the proxy)" } else { "" })
     }
 }
 
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
-
-async fn exchange(stream: Box<dyn Stream>, request: Request<Full<Bytes>>) -> Result<Bytes, EndpointError> {
-    let broken = |error: hyper::Error| EndpointError::Unreachable(error.to_string());
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(broken)?;
-    let answered = async {
-        let answer = sender.send_request(request).await.map_err(broken)?;
-        let status = answer.status().as_u16();
-        let body = Limited::new(answer.into_body(), MAX_ANSWER_BYTES).collect().await;
-        let body = body.map_err(|error| EndpointError::Unreadable(error.to_string()))?.to_bytes();
-        if (200..300).contains(&status) {
-            Ok(body)
-        } else {
-            Err(EndpointError::Refused { status, reason: reason(&body) })
-        }
+fn tls_config(
+    options: &BTreeMap<String, String>,
+    disk: &Disk,
+    has_identity: bool,
+) -> Result<Arc<ClientConfig>, String> {
+    let applies = |name: &str| has_identity || !name.starts_with("ssl.key");
+    let keys = ClientKeys {
+        value: |name: &str| options.get(name).map(String::as_str).filter(|value| !value.is_empty() && applies(name)),
+        read: |path: &str| disk.read(Path::new(path)).map_err(|error| error.to_string()),
     };
-    let (mut answered, connection) = (pin!(answered), pin!(connection));
-    tokio::select! {
-        answer = &mut answered => answer,
-        // It has ended: what it has read is there all the same.
-        _ = connection => answered.await,
+    let of_system = || Some(rustls_native_certs::load_native_certs().certs).filter(|roots| !roots.is_empty());
+    keys.client_config(Choice::all(), of_system)
+}
+
+/// Settings that reject every server certificate.
+fn tls_without_trust() -> Result<Arc<ClientConfig>, String> {
+    let builder = ClientConfig::builder_with_provider(Arc::new(crypto::aws_lc_rs::default_provider()));
+    let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
+    Ok(Arc::new(builder.with_root_certificates(RootCertStore::empty()).with_no_client_auth()))
+}
+
+fn redirect_target(url: &Url, response: &Response) -> Option<Url> {
+    let is_redirect = matches!(response.status().as_u16(), 301..=303 | 307 | 308);
+    let location = response.headers().get(LOCATION).filter(|_| is_redirect)?;
+    url.join(location.to_str().ok()?).ok()
+}
+
+async fn body_of(mut response: Response) -> Result<Bytes, EndpointError> {
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(|error| EndpointError::Unreadable(root_cause(error)))? {
+        if body.len() + chunk.len() > MAX_RESPONSE_BYTES {
+            return Err(EndpointError::Unreadable(format!("it has more than {MAX_RESPONSE_BYTES} bytes")));
+        }
+        body.extend_from_slice(&chunk);
+    }
+    match response.status() {
+        status if status.is_success() => Ok(body.into()),
+        status => Err(EndpointError::Refused { status: status.as_u16(), reason: reason(&body) }),
     }
 }
 
-/// The error codes of RFC 6749 §5.2 are words; anything longer stays out of logs.
+/// The outer errors of reqwest say only that the request failed.
+fn root_cause(error: reqwest::Error) -> String {
+    let error = error.without_url();
+    let mut cause: &dyn Error = &error;
+    while let Some(source) = cause.source() {
+        cause = source;
+    }
+    cause.to_string()
+}
+
+/// The error code and description of RFC 6749 §5.2.
 fn reason(body: &[u8]) -> String {
-    let told = serde_json::from_slice::<serde_json::Value>(body).ok();
-    let code = told.as_ref().and_then(|told| told.get("error")?.as_str()).unwrap_or_default();
-    let is_word = code.len() <= 64 && code.bytes().all(|byte| byte.is_ascii_graphic());
-    if is_word { code.to_owned() } else { String::new() }
+    let json = serde_json::from_slice::<serde_json::Value>(body).unwrap_or_default();
+    let field = |name: &str| json.get(name).and_then(|value| value.as_str()).map(printable).filter(|it| !it.is_empty());
+    match (field("error"), field("error_description")) {
+        (Some(code), Some(description)) => format!("{code} ({description})"),
+        (code, description) => code.or(description).unwrap_or_default(),
+    }
+}
+
+/// The start of a provider's text, as one line of ASCII.
+fn printable(text: &str) -> String {
+    text.chars().take(MAX_ERROR_CHARS).map(|it| if it.is_ascii_graphic() { it } else { ' ' }).collect()
 }

@@ -86,10 +86,15 @@ impl Keys {
         let _ = timeout(PATIENCE, readings.wait_for(|count| *count > before)).await;
     }
 
-    /// Reads the keys now.
+    /// Reads the keys now. A set without a usable key is an error, but still replaces the old keys: the provider has
+    /// withdrawn them.
     pub async fn read(&self) -> Result<(), String> {
         let bytes = self.source.read().await?;
-        let keys = KeySet::parse(&bytes).map_err(|error| error.to_string())?;
+        let keys = KeySet::parse_allowing_empty(&bytes).map_err(|error| error.to_string())?;
+        if keys.is_empty() {
+            self.current.store(Arc::new(keys));
+            return Err("the key set has no signing key, so all tokens are rejected".to_owned());
+        }
         if keys != **self.current.load() {
             tracing::info!(from = %self.source, ?keys, "loaded the token signing keys (JWKS)");
             self.current.store(Arc::new(keys));
@@ -100,18 +105,22 @@ impl Keys {
     /// Reads the keys, and again when it is time; never returns. What cannot be read changes nothing.
     pub async fn keep_current(&self) {
         let mut failures = 0u32;
+        let mut last_error = None;
         let mut last_wanted: Option<Instant> = None;
         loop {
             let pause = match self.read().await {
                 Ok(()) => {
+                    if last_error.take().is_some() {
+                        tracing::info!(from = %self.source, "the token signing keys (JWKS) can be loaded again");
+                    }
                     failures = 0;
                     self.until_next()
                 }
                 Err(error) => {
-                    // Once is enough until they can be read again.
-                    if failures == 0 {
+                    if last_error.as_ref() != Some(&error) {
                         tracing::warn!(from = %self.source, %error, "cannot load the token signing keys (JWKS)");
                     }
+                    last_error = Some(error);
                     failures = failures.saturating_add(1);
                     let doubled = self.times.backoff.saturating_mul(1u32.checked_shl(failures - 1).unwrap_or(u32::MAX));
                     doubled.min(self.times.backoff_max)

@@ -3,16 +3,17 @@
 //! | question | file |
 //! |---|---|
 //! | where something is: a file, or an address | `location.rs` |
-//! | how an address is asked | `endpoint.rs` |
+//! | how an address is asked | `endpoint.rs`, `proxy.rs` |
 //! | how a node has the newest keys, however many tokens with unknown ones come | `keys.rs` |
 //! | how a client has a token, and a new one before the old one ends | `tokens.rs` |
 //!
-//! What a token says is judged in the crate `security`. Answers have a limit in length and time, redirections are not followed, and neither an
+//! What a token says is judged in the crate `security`. Answers have a limit in length and time, and neither an
 //! error nor `Debug` shows a token or a secret.
 
 mod endpoint;
 mod keys;
 mod location;
+mod proxy;
 mod tokens;
 
 pub use endpoint::{Endpoint, EndpointError, EndpointTimes};

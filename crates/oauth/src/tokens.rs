@@ -164,7 +164,7 @@ impl Tokens {
                 Err(error) => error,
             };
             if error.is_final() || Instant::now() + pause >= until {
-                return Err(self.none(explained(&error), error.is_final()));
+                return Err(self.none(explained(&error, &credentials.secret), error.is_final()));
             }
             sleep(pause).await;
             pause = pause.saturating_mul(2);
@@ -201,11 +201,19 @@ impl RenewalTimes {
     }
 }
 
-fn explained(error: &EndpointError) -> String {
-    match error {
-        EndpointError::Refused { status: 400 | 401, .. } => format!("{error}; check the client id and secret"),
-        error => error.to_string(),
-    }
+/// The error with its remedy. A provider may quote the request in its description, so the secret is removed.
+fn explained(error: &EndpointError, secret: &str) -> String {
+    let EndpointError::Refused { status, reason } = error else { return error.to_string() };
+    let (code, description) = reason.split_at(reason.find(' ').unwrap_or(reason.len()));
+    let remedy = match (status, code) {
+        (_, "invalid_scope") => "; check sasl.oauthbearer.scope",
+        (401, _) | (_, "invalid_client") => "; check the client id and secret",
+        _ => "",
+    };
+    let hide =
+        |text: &str, secret: &str| if secret.is_empty() { text.to_owned() } else { text.replace(secret, "[hidden]") };
+    let reason = format!("{code}{}", hide(&hide(description, secret), &in_form(secret)));
+    format!("{}{remedy}", EndpointError::Refused { status: *status, reason })
 }
 
 /// RFC 6749 §5.1; some providers have an `id_token` only.

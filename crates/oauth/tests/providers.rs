@@ -1,5 +1,10 @@
 //! Against a provider that answers, is silent, talks nonsense, or changes its keys.
 
+#[path = "providers/http.rs"]
+mod http;
+#[path = "providers/mock.rs"]
+mod mock;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,10 +60,23 @@ async fn what_is_no_key_changes_nothing() {
     let keys = Keys::new(source(&provider.keys_url(), &BTreeMap::new(), &Disk::memory()), KEY_TIMES);
     keys.read().await.expect("they are there");
     let token = provider.token("alice");
-    for nonsense in ["", "{}", r#"{"keys":[]}"#, &"x".repeat(2 << 20)] {
+    for nonsense in ["", "{}", r#"{"keys":7}"#, &"x".repeat(2 << 20)] {
         provider.answer_instead(Some(nonsense));
         keys.read().await.expect_err("no keys");
         assert!(!keys.now().may_lack_key_of(&token), "the old ones are still there");
+    }
+}
+
+#[tokio::test]
+async fn withdrawn_keys_are_dropped() {
+    let provider = IdentityProvider::start().await;
+    let keys = Keys::new(source(&provider.keys_url(), &BTreeMap::new(), &Disk::memory()), KEY_TIMES);
+    for withdrawn in [r#"{"keys":[]}"#, r#"{"keys":[{"kty":"oct","k":"AAAA"}]}"#] {
+        provider.answer_instead(None);
+        keys.read().await.expect("they are there");
+        provider.answer_instead(Some(withdrawn));
+        assert!(keys.read().await.expect_err("no keys").contains("no signing key"));
+        assert!(keys.now().may_lack_key_of(&provider.token("alice")));
     }
 }
 
@@ -105,10 +123,14 @@ async fn unknown_keys_are_asked_for_once_in_a_while() {
 }
 
 fn tokens(provider: &IdentityProvider, secret: &str, clock: &Clock) -> Tokens {
-    let Location::Web(uri) = Location::parse(&provider.tokens_url()).expect("an address") else { panic!("a file") };
+    tokens_from(&provider.tokens_url(), &BTreeMap::new(), secret, clock)
+}
+
+fn tokens_from(url: &str, options: &BTreeMap<String, String>, secret: &str, clock: &Clock) -> Tokens {
+    let Location::Web(uri) = Location::parse(url).expect("an address") else { panic!("a file") };
     let credentials =
         ClientCredentials { id: "alice".to_owned(), secret: secret.to_owned(), scope: None, encodes_header: false };
-    let endpoint = Endpoint::new(&uri, &BTreeMap::new(), &Disk::memory(), EndpointTimes::default()).expect("it fits");
+    let endpoint = Endpoint::new(&uri, options, &Disk::memory(), EndpointTimes::default()).expect("it fits");
     Tokens::new(Grant::Credentials(endpoint, credentials), RENEWAL_TIMES, clock.clone(), Random::seeded(1))
 }
 

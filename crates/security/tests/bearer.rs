@@ -61,7 +61,7 @@ fn whatever_is_wrong_with_the_claims_is_a_reason() {
         ("no subject", r#""sub":"alice","#, "", claim("sub")),
         ("an empty subject", "alice", "", claim("sub")),
         ("a subject with blanks around it", "alice", " admin", claim("sub")),
-        ("an empty scope", r#""sub""#, r#""scope":"","sub""#, claim("scope")),
+        ("a scope that is no text", r#""sub""#, r#""scope":7,"sub""#, claim("scope")),
         ("a claim twice", r#""sub":"alice""#, r#""sub":"alice","sub":"admin""#, TokenError::Malformed),
     ];
     for (name, before, after, expected) in rows {
@@ -173,4 +173,30 @@ fn a_modulus_may_begin_with_zeros() {
     let key = SigningKey::rsa("a");
     let set = jwk_set(&[&key]).replace(r#""n":""#, r#""n":"AAAA"#);
     assert!(rules().judge(&key.sign(CLAIMS), &KeySet::parse(set.as_bytes()).expect("keys"), NOW_MS).is_ok());
+}
+
+#[test]
+fn null_and_empty_scopes_are_accepted() {
+    let key = SigningKey::ec("a");
+    for scope in ["null", r#""""#, "[]", r#"[""]"#] {
+        let claims = CLAIMS.replace(r#""sub""#, &format!(r#""scope":{scope},"sub""#));
+        assert!(rules().judge(&key.sign(&claims), &keys(&[&key]), NOW_MS).is_ok(), "{scope}");
+    }
+}
+
+#[test]
+fn key_may_be_padded_or_use_the_standard_base64_alphabet() {
+    use base64::engine::general_purpose::{STANDARD, URL_SAFE};
+    for key in [SigningKey::rsa("a"), SigningKey::ec("b")] {
+        for engine in [URL_SAFE, STANDARD] {
+            let mut set: serde_json::Value = serde_json::from_str(&jwk_set(&[&key])).unwrap();
+            for name in ["n", "e", "x", "y"] {
+                if let Some(value) = set["keys"][0].get_mut(name) {
+                    *value = engine.encode(URL_SAFE_NO_PAD.decode(value.as_str().unwrap()).unwrap()).into();
+                }
+            }
+            assert!(set.to_string().contains('='));
+            assert_eq!(KeySet::parse(set.to_string().as_bytes()), Ok(keys(&[&key])));
+        }
+    }
 }

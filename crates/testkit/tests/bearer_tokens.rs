@@ -125,3 +125,39 @@ async fn unsigned_tokens_open_where_they_are_asked_for_by_name() {
     let (_, answer) = login(&broker, &token("out")).await;
     assert_eq!(answer.auth_bytes, r#"{"scope":"in","status":"insufficient_scope"}"#);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn token_without_audience_is_accepted_only_when_the_check_is_turned_off() {
+    let provider = IdentityProvider::start().await;
+    let token_of =
+        |issuer: &str| provider.key().sign(&format!(r#"{{"iss":"{issuer}","sub":"alice","iat":1,"exp":99999999999}}"#));
+    let allowed = ("sasl.oauthbearer.allow.unverified.audience", "true");
+    let unchecked = provider.broker(&[allowed, ("sasl.oauthbearer.expected.audience", "")]).await;
+    assert!(can_ask(&mut login(&unchecked, &token_of(testkit::ISSUER)).await.0).await);
+    is_refused(&unchecked, &token_of("https://other.test")).await;
+    let with_audience = provider.broker(&[allowed]).await;
+    is_refused(&with_audience, &token_of(testkit::ISSUER)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_is_unhealthy_while_a_listener_has_no_keys() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    let provider = IdentityProvider::start().await;
+    provider.answer_instead(Some("not a key set"));
+    let set = [("vltava.metrics.listener", "127.0.0.1:0"), ("sasl.oauthbearer.jwks.endpoint.refresh.ms", "100")];
+    let broker = provider.broker(&set).await;
+    let address = broker.server().metrics_address().expect("a metrics listener");
+    let health_is = async |status: &str| {
+        let mut stream = tokio::net::TcpStream::connect(address).await.expect("a connection");
+        stream.write_all(b"GET /health HTTP/1.0\r\n\r\n").await.expect("a request");
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.expect("a response");
+        response.starts_with(&format!("HTTP/1.0 {status}"))
+    };
+    assert!(health_is("503").await);
+    provider.answer_instead(None);
+    eventually("the keys are loaded", async || health_is("200").await).await;
+    provider.answer_instead(Some(r#"{"keys":[]}"#));
+    eventually("the keys are withdrawn", async || health_is("503").await).await;
+    is_refused(&broker, &provider.token("alice")).await;
+}

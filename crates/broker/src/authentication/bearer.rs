@@ -1,7 +1,8 @@
 //! `Bearer`: which tokens of identity providers a listener accepts, from the keys `sasl.oauthbearer.*`.
 //!
 //! Kafka accepts unsigned tokens unless it is told otherwise, and any issuer and audience that are not asked for. Here a token is signed, and issuer and
-//! audience are set, or the node does not start; unsigned tokens are accepted only where Kafka's class for them is named.
+//! audience are set (unless the audience check is turned off explicitly), or the node does not start;
+//! unsigned tokens are accepted only where Kafka's class for them is named.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,12 +23,13 @@ const VALIDATORS: [&str; 2] = [
     "org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator",
     "org.apache.kafka.common.security.oauthbearer.BrokerJwtValidator",
 ];
+const ANY_AUDIENCE: &str = "sasl.oauthbearer.allow.unverified.audience";
 const JWKS: &str = "sasl.oauthbearer.jwks.endpoint.url";
 
 /// Which tokens of identity providers a listener accepts.
 #[derive(Debug)]
 pub(crate) enum Bearer {
-    /// Signed ones that follow these rules.
+    /// Signed ones that follow these rules. Without audiences, `aud` is not checked.
     Signed(SignedRules, Arc<Keys>),
     /// Unsigned ones.
     Unsecured(UnsecuredRules),
@@ -60,15 +62,23 @@ impl Bearer {
                  Java classes; remove the setting"
             ));
         }
-        let rules = SignedRules {
+        let mut rules = SignedRules {
             issuer: source.text("sasl.oauthbearer.expected.issuer")?,
             audiences: source.value("sasl.oauthbearer.expected.audience").items().to_vec(),
             clock_skew: Duration::from_secs(source.number("sasl.oauthbearer.clock.skew.seconds")),
             subject_claim: source.text("sasl.oauthbearer.sub.claim.name")?,
             scope_claim: source.text("sasl.oauthbearer.scope.claim.name")?,
         };
-        if rules.audiences.iter().all(String::is_empty) {
-            return Err(source.missing("sasl.oauthbearer.expected.audience"));
+        rules.audiences.retain(|audience| !audience.is_empty());
+        if rules.audiences.is_empty() {
+            if source.value(ANY_AUDIENCE) != Value::Bool(true) {
+                let missing = source.missing("sasl.oauthbearer.expected.audience");
+                return Err(format!("{missing}; if the provider's tokens have no `aud`, set {ANY_AUDIENCE}=true"));
+            }
+            tracing::warn!(
+                listener,
+                "{ANY_AUDIENCE} is true: tokens that the provider issued for other services are accepted"
+            );
         }
         let url = source.text(JWKS)?;
         let location = Location::parse(&url)
@@ -94,6 +104,9 @@ impl Bearer {
     /// Whom a token stands for.
     pub(super) fn judge(&self, token: &str, now_ms: i64) -> Result<Accepted, TokenError> {
         match self {
+            Bearer::Signed(rules, keys) if rules.audiences.is_empty() => {
+                rules.judge_for_any_audience(token, &keys.now(), now_ms)
+            }
             Bearer::Signed(rules, keys) => rules.judge(token, &keys.now(), now_ms),
             Bearer::Unsecured(rules) => rules.judge(token, now_ms),
         }

@@ -24,10 +24,10 @@ impl Claims {
         text.filter(|text| !text.is_empty() && text.trim() == *text).ok_or_else(|| wrong(name))
     }
 
-    /// One text, or a list of them (RFC 7519 §4.1.3); none where the claim is missing.
+    /// One text, or a list of them (RFC 7519 §4.1.3); none where the claim is missing or null.
     pub(super) fn texts(&self, name: &str) -> Result<Vec<&str>, TokenError> {
         match self.0.get(name) {
-            None => Ok(Vec::new()),
+            None | Some(Value::Null) => Ok(Vec::new()),
             Some(Value::String(text)) => Ok(vec![text]),
             Some(Value::Array(items)) => items.iter().map(|item| item.as_str().ok_or_else(|| wrong(name))).collect(),
             Some(_) => Err(wrong(name)),

@@ -69,10 +69,19 @@ impl fmt::Debug for KeySet {
 impl KeySet {
     /// Reads a JWK Set. Keys for something else, or of kinds that are not served, are passed over, as RFC 7517 §5 asks.
     pub fn parse(bytes: &[u8]) -> Result<KeySet, MalformedKeys> {
+        Some(KeySet::parse_allowing_empty(bytes)?).filter(|keys| !keys.is_empty()).ok_or(MalformedKeys)
+    }
+
+    /// Like [`KeySet::parse`], but a set without a usable key is not an error.
+    pub fn parse_allowing_empty(bytes: &[u8]) -> Result<KeySet, MalformedKeys> {
         let set = json::object(bytes).ok_or(MalformedKeys)?;
         let keys = set.get("keys").and_then(Value::as_array).ok_or(MalformedKeys)?;
-        let keys: Vec<Key> = keys.iter().filter_map(Key::of).collect();
-        if keys.is_empty() { Err(MalformedKeys) } else { Ok(KeySet(keys)) }
+        Ok(KeySet(keys.iter().filter_map(Key::of).collect()))
+    }
+
+    /// Does it have no key?
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     /// Could a newer set hold the key of this token? Only for one that names a key which is not here.
@@ -117,7 +126,7 @@ impl KeySet {
 impl Key {
     fn of(jwk: &Value) -> Option<Key> {
         let text = |name: &str| jwk.get(name).and_then(Value::as_str);
-        let bytes = |name: &str| URL_SAFE_NO_PAD.decode(text(name)?).ok();
+        let bytes = |name: &str| decode_leniently(text(name)?);
         let is_for = |operation: &Value| operation == "verify";
         let verifies = text("use").is_none_or(|purpose| purpose == "sig")
             && jwk.get("key_ops").and_then(Value::as_array).is_none_or(|all| all.iter().any(is_for));
@@ -149,4 +158,9 @@ impl Key {
                 _ => false,
             }
     }
+}
+
+/// RFC 7517 requires Base64url without padding, but some providers pad it or use the standard alphabet.
+fn decode_leniently(text: &str) -> Option<Vec<u8>> {
+    URL_SAFE_NO_PAD.decode(text.trim_end_matches('=').replace('+', "-").replace('/', "_")).ok()
 }

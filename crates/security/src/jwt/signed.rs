@@ -1,4 +1,4 @@
-//! `SignedRules`: which signed tokens are accepted. Issuer, audience and end are always asked for (RFC 8725 §3.8, §3.9).
+//! `SignedRules`: which signed tokens are accepted. Issuer, audience and expiry are checked (RFC 8725 §3.8, §3.9).
 
 use std::time::Duration;
 
@@ -22,21 +22,31 @@ pub struct SignedRules {
 impl SignedRules {
     /// Whom a token stands for, if it is signed with one of these keys and everything about it is as it must be.
     pub fn judge(&self, token: &str, keys: &KeySet, now_ms: i64) -> Result<Accepted, TokenError> {
+        self.validate(token, keys, now_ms, true)
+    }
+
+    /// Like [`SignedRules::judge`], but ignores `aud`. Some providers do not set it.
+    pub fn judge_for_any_audience(&self, token: &str, keys: &KeySet, now_ms: i64) -> Result<Accepted, TokenError> {
+        self.validate(token, keys, now_ms, false)
+    }
+
+    fn validate(&self, token: &str, keys: &KeySet, now_ms: i64, checks_audience: bool) -> Result<Accepted, TokenError> {
         let jwt = Jwt::parse(token)?;
         keys.verify(&jwt)?;
         let claims = &jwt.claims;
         if claims.text("iss")? != self.issuer {
             return Err(TokenError::Issuer);
         }
-        if !claims.texts("aud")?.iter().any(|given| self.audiences.iter().any(|audience| audience == given)) {
+        if checks_audience
+            && !claims.texts("aud")?.iter().any(|given| self.audiences.iter().any(|audience| audience == given))
+        {
             return Err(TokenError::Audience);
         }
         let valid_for = claims.valid_for(now_ms, self.clock_skew)?;
-        // Kafka asks for it as well, and for scopes that have a form where there are some.
+        // Kafka requires it too.
         claims.time_ms("iat")?;
-        if claims.texts(&self.scope_claim)?.iter().any(|scope| scope.trim().is_empty()) {
-            return Err(TokenError::Claim(self.scope_claim.clone()));
-        }
+        // Scopes grant nothing here, so only their type is checked. Keycloak sends an empty one.
+        claims.texts(&self.scope_claim)?;
         Ok(Accepted { subject: claims.text(&self.subject_claim)?.to_owned(), valid_for })
     }
 }
