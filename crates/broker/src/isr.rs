@@ -8,7 +8,7 @@ use std::time::Duration;
 use metadata::controller::{AlterPartition, AlterPartitionTopic, IsrMember, NewPartitionState, PartitionState};
 use metadata::image::LeaderRecoveryState;
 use metadata::{Answer, Command};
-use observe::Seldom;
+use observe::{Seldom, info_up_to};
 use replication::{IsrChange, IsrReason};
 use runtime::Clock;
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -22,8 +22,8 @@ use crate::tasks;
 
 /// Partitions in one request.
 const MAX_PARTITIONS: usize = 5_000;
-/// Changes of one request that are logged at INFO. The controller logs the others.
-const MAX_LINES: usize = 20;
+/// ISR changes per minute that are logged at INFO.
+const MAX_LINES: u32 = 100;
 /// The pause after a request in which a change failed.
 const BACKOFF: Duration = Duration::from_millis(50);
 /// A follower that takes a partition out of its fetch session has this long to put it back.
@@ -42,6 +42,8 @@ pub(crate) struct IsrManager {
     pub(crate) controller: Arc<ControllerLink>,
     pub(crate) partitions: Arc<Partitions>,
     pub(crate) metrics: Arc<Replication>,
+    /// Limits the log lines about accepted changes.
+    pub(crate) lines: Seldom,
 }
 
 impl IsrManager {
@@ -116,7 +118,7 @@ impl IsrManager {
                 static LINE: Seldom = Seldom::new();
                 LINE.say(
                     self.clock.monotonic(),
-                    |left_out| tracing::warn!(%code, left_out, "AlterPartition failed; retrying"),
+                    |left_out| tracing::warn!(target: "replication", %code, left_out, "AlterPartition failed; retrying"),
                 );
                 return false;
             }
@@ -129,7 +131,7 @@ impl IsrManager {
                 let code = match altered.result {
                     Ok(state) => {
                         accepted += 1;
-                        self.accept(&partition, &change, &state, accepted <= MAX_LINES);
+                        self.accept(&partition, &change, &state);
                         continue;
                     }
                     Err(refusal) => refusal.code,
@@ -153,7 +155,7 @@ impl IsrManager {
         accepted == asked
     }
 
-    fn accept(&self, partition: &Arc<Partition>, change: &IsrChange, state: &PartitionState, is_logged: bool) {
+    fn accept(&self, partition: &Arc<Partition>, change: &IsrChange, state: &PartitionState) {
         // If the change completed a reassignment, the registration differs from the proposal, and the metadata says how.
         let is_as_proposed =
             state.isr.len() == change.isr.len() && change.isr.iter().all(|it| state.isr.contains(&it.0));
@@ -169,9 +171,8 @@ impl IsrManager {
             IsrReason::Recovered => return,
         };
         counter.add(1);
-        if is_logged {
-            tracing::info!(%partition, isr = ?state.isr, reason = %change.reason, "{what}");
-        }
+        let (now, reason) = (self.clock.monotonic(), change.reason.to_string());
+        info_up_to!(self.lines, MAX_LINES, now, target: "replication", %partition, isr = ?state.isr, reason, "{what}");
     }
 
     fn command(&self, changes: &Changes) -> AlterPartition {

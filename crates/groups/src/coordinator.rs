@@ -12,7 +12,7 @@ use crate::consumer::{ConsumerEntry, ConsumerGroup, ConsumerRecord};
 use crate::offsets::{OffsetAndMetadata, Offsets, PendingOffsets};
 use crate::room::Room;
 use crate::timers::Timer;
-use crate::{Answer, Command, Decision, GroupOptions, GroupRecord, Soft, StoredGroup};
+use crate::{Answer, Command, Decision, GroupOptions, GroupRecord, Soft, StoredGroup, Timeout};
 
 /// About what a group takes that is nothing but its name.
 const GROUP_BYTES: usize = 512;
@@ -264,11 +264,11 @@ impl<'a> Turn<'a> {
             Timer::Join(group_id) => self.with_living(&group_id, |mut group| group.join_phase_ended()),
             Timer::Sync(group_id) => self.with_living(&group_id, |mut group| group.sync_phase_ended()),
             Timer::Session { group, member } if self.consumer_group(&group).is_some() => {
-                self.fence_consumer(&group, &member);
+                self.fence_consumer(&group, &member, Timeout::Session);
             }
-            Timer::Revocation { group, member }
-            | Timer::ClassicJoin { group, member }
-            | Timer::ClassicSync { group, member } => self.fence_consumer(&group, &member),
+            Timer::Revocation { group, member } => self.fence_consumer(&group, &member, Timeout::Revocation),
+            Timer::ClassicJoin { group, member } => self.fence_consumer(&group, &member, Timeout::Join),
+            Timer::ClassicSync { group, member } => self.fence_consumer(&group, &member, Timeout::Sync),
             Timer::Consumers(group_id) => self.tend_consumers(&group_id),
             Timer::Session { group, member } => {
                 self.with_living(&group, |mut group| group.session_ended(&member));
@@ -312,6 +312,7 @@ impl<'a> Turn<'a> {
             now: self.now,
             out: &mut self.out,
             tally: &mut self.soft.tally,
+            events: &mut self.soft.events,
         })
     }
 
@@ -339,6 +340,7 @@ impl<'a> Turn<'a> {
             now: self.now,
             out: &mut self.out,
             tally: &mut self.soft.tally,
+            events: &mut self.soft.events,
         }
     }
 

@@ -29,6 +29,7 @@ mod consumer;
 mod coordinator;
 mod delete_groups;
 mod describe;
+mod events;
 mod list;
 mod offsets;
 mod options;
@@ -56,6 +57,7 @@ pub use consumer::{
 pub use coordinator::GroupCoordinator;
 pub use delete_groups::{DeleteGroups, DeletedGroup};
 pub use describe::{DescribeGroups, DescribedGroup, DescribedMember};
+pub use events::{EventKind, GroupEvent, RebalanceReason, Timeout};
 pub use list::{GroupType, ListGroups, ListedGroup};
 pub use offsets::{
     CommitOffsets, CommitPartition, CommitTopic, CommittedTopic, DeleteOffsets, DeleteOffsetsAnswer, DeletedOffsets,

@@ -9,6 +9,7 @@ use types::{ErrorCode, Str};
 use crate::classic::ClassicGroup;
 use crate::consumer::{ConsumerHeartbeatAnswer, LivingMembers, NoTopics, Topics};
 use crate::delete_groups::Deletion;
+use crate::events::{Events, GroupEvent};
 use crate::offsets::DeletedTopic;
 use crate::tally::Tally;
 use crate::timers::{Timer, Timers};
@@ -46,6 +47,7 @@ pub struct Soft {
     /// Those of which the last decision has removed the rest, if the log takes it.
     pub(crate) cleared_topics: Vec<DeletedTopic>,
     pub(crate) tally: Tally,
+    pub(crate) events: Events,
 }
 
 impl Soft {
@@ -70,6 +72,7 @@ impl Soft {
             deleted_topics: VecDeque::new(),
             cleared_topics: Vec::new(),
             tally: Tally::default(),
+            events: Events::default(),
         }
     }
 
@@ -99,6 +102,11 @@ impl Soft {
     /// What was decided since this was asked last.
     pub fn take_tally(&mut self) -> Tally {
         std::mem::take(&mut self.tally)
+    }
+
+    /// Takes the rebalances and timeouts since the last call.
+    pub fn take_events(&mut self) -> Vec<GroupEvent> {
+        self.events.take()
     }
 
     /// The log has refused the last decision: these are the deleted topics whose offsets may still be there.

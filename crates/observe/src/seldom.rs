@@ -27,20 +27,37 @@ impl Seldom {
     /// Writes a line, unless there were many of its kind in this minute of a monotonic clock. It gets the number of those that were left
     /// out before it, if there were any, and should carry it as `left_out`.
     pub fn say(&self, now: Duration, line: impl FnOnce(Option<u64>)) {
+        self.say_up_to(A_MINUTE, now, line);
+    }
+
+    /// Like [`Seldom::say`], with another limit of lines per minute. Returns false if the line was left out.
+    pub fn say_up_to(&self, limit: u32, now: Duration, line: impl FnOnce(Option<u64>)) -> bool {
         let mut state = self.0.lock();
         let minute = now.as_secs() / 60;
         if state.minute != minute {
             (state.minute, state.written) = (minute, 0);
         }
-        if state.written == A_MINUTE {
+        if state.written >= limit {
             state.left_out += 1;
-            return;
+            return false;
         }
         state.written += 1;
         let left_out = std::mem::take(&mut state.left_out);
         drop(state);
         line(Some(left_out).filter(|&count| count > 0));
+        true
     }
+}
+
+/// Logs an event of normal operation that can occur once per partition or group: at INFO up to a limit per minute, and
+/// at DEBUG beyond it. The next INFO line counts the others in `left_out`. The caller must depend on `tracing`.
+#[macro_export]
+macro_rules! info_up_to {
+    ($seldom:expr, $limit:expr, $now:expr, target: $target:expr, $($line:tt)+) => {
+        if !$seldom.say_up_to($limit, $now, |left_out| ::tracing::info!(target: $target, left_out, $($line)+)) {
+            ::tracing::debug!(target: $target, $($line)+);
+        }
+    };
 }
 
 #[cfg(test)]

@@ -41,7 +41,7 @@ async fn a_member_is_given_partitions_by_topic_id_and_is_described() {
     let (_broker, mut client) = broker_with_topic().await;
     let id = topic_id(&mut client).await;
     let told = client.ask(1, &joins(&["t"])).await;
-    assert_eq!((told.error_code, told.member_epoch), (0, 1), "{:?}", told.error_message);
+    assert_eq!((told.error_code, told.member_epoch), (0, 2), "{:?}", told.error_message);
     let given = told.assignment.expect("an assignment").topic_partitions;
     assert_eq!((given[0].topic_id, given[0].partitions.as_slice()), (id, [0, 1, 2].as_slice()));
     let asked = ConsumerGroupDescribeRequest { group_ids: vec!["g".into()], ..Default::default() };

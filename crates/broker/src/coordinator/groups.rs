@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use batch::{BatchBuilder, BatchError, BatchView, EndTransactionMarker, NO_SEQUENCE, Record, Records};
 use bytes::Bytes;
@@ -13,6 +14,7 @@ use observe::Counter;
 use storage::Origin;
 use types::ErrorCode;
 
+use super::group_log::GroupLog;
 use super::host::Host;
 use super::hosted::{Hosted, Terms};
 use super::topics::ClusterTopics;
@@ -76,6 +78,10 @@ impl Hosted for GroupCoordinator {
         }
     }
 
+    fn log_events(soft: &mut Soft, counts: &GroupCounts, now: Duration) {
+        soft.take_events().iter().for_each(|event| counts.log.event(event, now));
+    }
+
     fn carry_out(_: &Arc<Host<GroupCoordinator>>, _: Answer) {
         unreachable!("groups give no orders");
     }
@@ -91,6 +97,7 @@ pub(crate) struct GroupCounts {
     consumer_rebalances: Counter,
     /// A group has gone without its assignment since that was last said.
     lacks_memory: AtomicBool,
+    pub(crate) log: GroupLog,
 }
 
 impl GroupCounts {

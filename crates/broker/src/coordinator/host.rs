@@ -297,6 +297,7 @@ impl<L: Hosted> Host<L> {
                 }
                 decision.records.iter().for_each(|record| ledger.apply(record));
                 ledger.count(soft, &self.counted.decisions);
+                L::log_events(soft, &self.counted.decisions, self.clock.monotonic());
                 let end = self.partition.log_end();
                 state.held_back.extend(decision.answers.into_iter().map(|(ticket, answer)| (end, ticket, answer)));
                 self.release(state);

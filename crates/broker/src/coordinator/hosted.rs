@@ -2,6 +2,7 @@
 
 use std::fmt::Debug;
 use std::sync::Arc;
+use std::time::Duration;
 
 use batch::BatchError;
 use bytes::Bytes;
@@ -59,6 +60,9 @@ pub(crate) trait Hosted:
 
     /// Counts what was decided since this was called last, and the memory that it takes.
     fn count(&self, soft: &mut Self::Soft, counts: &Self::Counts);
+
+    /// Logs the events of the decisions since the last call.
+    fn log_events(_soft: &mut Self::Soft, _counts: &Self::Counts, _now: Duration) {}
 
     /// Carries out what the ledger has ordered; see `machine::DRIVER`.
     fn carry_out(host: &Arc<Host<Self>>, order: Self::Answer);

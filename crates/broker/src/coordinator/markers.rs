@@ -194,7 +194,7 @@ impl MarkerWriter {
     async fn carry_out(&self, host: &Arc<Host<TransactionCoordinator>>, epoch: LeaderEpoch, order: MarkerOrder) {
         if order.ending == Ending::TimedOut {
             let (id, producer) = (&order.transactional_id, order.producer.id);
-            tracing::info!(transactional_id = %id, producer, "aborting a transaction that exceeded its timeout");
+            tracing::info!(target: "transactions", transactional_id = %id, producer, "aborting a transaction that exceeded its timeout");
         }
         let name = (host.number(), epoch, order.transactional_id.clone());
         // A coordinator that pauses shows nothing, and orders again when it goes on.
@@ -239,12 +239,12 @@ impl MarkerWriter {
                     // A newer incarnation has written there: nothing of this one can be open.
                     ErrorCode::InvalidProducerEpoch => {
                         let id = &order.transactional_id;
-                        tracing::warn!(transactional_id = %id, topic = %place.0, partition = place.1, "skipping a transaction marker: the partition has a newer producer epoch");
+                        tracing::warn!(target: "transactions", transactional_id = %id, topic = %place.0, partition = place.1, "skipping a transaction marker: the partition has a newer producer epoch");
                     }
                     ErrorCode::TransactionCoordinatorFenced => return false,
                     code => {
                         let id = &order.transactional_id;
-                        tracing::debug!(transactional_id = %id, topic = %place.0, partition = place.1, %code, "a transaction marker is not written yet");
+                        tracing::debug!(target: "transactions", transactional_id = %id, topic = %place.0, partition = place.1, %code, "a transaction marker is not written yet");
                         again.push(place);
                     }
                 }

@@ -9,6 +9,7 @@
 
 #[cfg(test)]
 mod crash_tests;
+mod group_log;
 mod groups;
 mod host;
 mod hosted;

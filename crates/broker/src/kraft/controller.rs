@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use types::{ErrorCode, LeaderEpoch, Offset};
 
 use super::Decided;
-use super::events::{self, Cause};
+use super::events::{Cause, EventLog};
 
 /// The records of one decision, each with the version to write.
 pub(super) type Draft = Vec<(MetadataRecord, i16)>;
@@ -21,6 +21,7 @@ pub(super) struct Active {
     pub(super) epoch: LeaderEpoch,
     ledger: Controller,
     soft: Soft,
+    events: EventLog,
     /// Decisions that are not in the log yet.
     drafts: Vec<Draft>,
     drafted_records: usize,
@@ -31,7 +32,15 @@ pub(super) struct Active {
 impl Active {
     pub(super) fn new(epoch: LeaderEpoch, options: ControllerOptions, image: ClusterImage) -> Active {
         let (ledger, soft) = (Controller::from_image(options, image), Soft::default());
-        Active { epoch, ledger, soft, drafts: Vec::new(), drafted_records: 0, waiting: VecDeque::new() }
+        Active {
+            epoch,
+            ledger,
+            soft,
+            events: EventLog::default(),
+            drafts: Vec::new(),
+            drafted_records: 0,
+            waiting: VecDeque::new(),
+        }
     }
 
     pub(super) fn image(&self) -> &ClusterImage {
@@ -61,7 +70,7 @@ impl Active {
         }
         let cause = Cause::of(&command);
         let Decision { records, mut answers } = self.ledger.decide(&mut self.soft, now, 0, command);
-        self.draft(records, cause);
+        self.draft(records, cause, now);
         if let Some(((_, answer), reply)) = answers.pop().zip(reply) {
             self.waiting.push_back((log_end + self.drafted_records as Offset, answer, reply));
         }
@@ -70,10 +79,10 @@ impl Active {
     /// Fences brokers whose session has expired, and runs the periodic work.
     pub(super) fn expire(&mut self, now: Now) {
         let decision = self.ledger.expire(&mut self.soft, now);
-        self.draft(decision.records, Cause::Timer);
+        self.draft(decision.records, Cause::Timer, now);
     }
 
-    fn draft(&mut self, records: Vec<MetadataRecord>, cause: Cause) {
+    fn draft(&mut self, records: Vec<MetadataRecord>, cause: Cause, now: Now) {
         if records.is_empty() {
             return;
         }
@@ -84,7 +93,7 @@ impl Active {
             self.ledger.apply(&record);
             draft.push((record, version));
         }
-        events::log(&before, self.ledger.image(), cause);
+        self.events.decided(&before, self.ledger.image(), cause, now.monotonic);
         self.drafted_records += draft.len();
         self.drafts.push(draft);
     }

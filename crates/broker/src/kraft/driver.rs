@@ -24,6 +24,7 @@ use super::checkpoint::Checkpoint;
 use super::controller::Active;
 use super::log::{AppendFailure, MetadataLog};
 use super::network::Network;
+use super::roles::Step;
 use super::status::Notes;
 use super::{ActiveController, Committed, Inbox, Kraft, QueuedCommand, QuorumMessage, fetched};
 use crate::cluster::Cluster;
@@ -85,6 +86,7 @@ pub(crate) struct Driver {
     /// Bytes of the log after the last snapshot.
     since_snapshot: u64,
     notes: Notes,
+    role_lines: Seldom,
     /// Set by a shutdown: when the driver ends at the latest.
     stop_by: Option<Duration>,
 }
@@ -116,6 +118,7 @@ impl Driver {
             next_ticket: 0,
             since_snapshot: replayed.bytes,
             notes: Notes::of(replayed.last_ms, &replayed.facts.snapshots),
+            role_lines: Seldom::new(),
             stop_by: None,
             parts,
         };
@@ -201,7 +204,7 @@ impl Driver {
             &Input::LeaderLost { epoch, leader_id } if self.lost_epoch != Some(epoch) => {
                 self.lost_epoch = Some(epoch);
                 tracing::info!(
-                    epoch,
+                    target: "quorum", epoch,
                     leader = leader_id,
                     "the leader of the metadata quorum refuses connections; starting an election"
                 );
@@ -217,7 +220,9 @@ impl Driver {
 
     fn input(&mut self, input: Input) -> Result<(), String> {
         let mut out = Vec::new();
-        self.machine.step(self.now(), input, &mut out);
+        let (now, step) = (self.now(), Step::before(&self.machine, &input));
+        self.machine.step(now, input, &mut out);
+        step.log(&self.machine, &out, &self.role_lines, now.monotonic);
         self.carry_out(out)
     }
 
@@ -257,18 +262,18 @@ impl Driver {
             }
             Output::Commit { high_watermark } => self.commit(high_watermark)?,
             Output::BecameLeader { epoch, epoch_start_offset } => {
-                tracing::info!(epoch, "became the leader of the metadata quorum");
+                tracing::info!(target: "quorum", epoch, "became the leader of the metadata quorum");
                 self.leading = Some((epoch, epoch_start_offset));
                 self.catch_up_to.get_or_insert(epoch_start_offset + 1);
             }
             Output::LostLeadership { epoch } => {
-                tracing::info!(epoch, "no longer the leader of the metadata quorum");
+                tracing::info!(target: "quorum", epoch, "no longer the leader of the metadata quorum");
                 self.deactivate();
             }
             Output::LeaderChanged { epoch, leader_id } => {
                 self.notes.leader_changed(leader_id, self.parts.clock.monotonic(), self.parts.kraft.status());
                 if let Some(leader) = leader_id.filter(|&id| id != self.parts.quorum.local_id()) {
-                    tracing::info!(epoch, leader, "following the leader of the metadata quorum");
+                    tracing::info!(target: "quorum", epoch, leader, "following the leader of the metadata quorum");
                 }
             }
             Output::BeginSnapshot(id) => self.log.abandon_snapshot(id),
@@ -283,7 +288,7 @@ impl Driver {
             Output::Alarm(alarm) => {
                 static LINE: Seldom = Seldom::new();
                 LINE.say(self.parts.clock.monotonic(), |left_out| {
-                    tracing::warn!(%alarm, left_out, "unexpected event in the metadata quorum");
+                    tracing::warn!(target: "quorum", %alarm, left_out, "unexpected event in the metadata quorum");
                 });
             }
         }

@@ -18,6 +18,7 @@ mod fetched;
 mod liveness;
 mod log;
 mod network;
+mod roles;
 mod rules;
 mod snapshots;
 mod status;

@@ -190,6 +190,7 @@ fn broker(node: &Node, peers: &Peers, background: &Group) -> Broker {
         controller: node.controller.clone(),
         partitions: partitions.clone(),
         metrics: node.metrics.replication.clone(),
+        lines: observe::Seldom::new(),
     };
     Broker {
         partitions,

@@ -86,7 +86,7 @@ impl Partition {
         self.as_follower(epoch, || match self.log_end() {
             end if end > leader_end => self.truncate(directory, leader_end),
             end if end < leader_start => {
-                tracing::info!(partition = %self, end, leader_start, "the leader has deleted the records after this replica's log end offset; restarting at the \
+                tracing::info!(target: "replication", partition = %self, end, leader_start, "the leader has deleted the records after this replica's log end offset; restarting at the \
                      leader's log start offset");
                 self.restart_log(directory, leader_start)
             }
@@ -103,9 +103,9 @@ impl Partition {
         self.context.activity.high_watermarks.raise();
         let to = truncated.log_end;
         if to < high_watermark {
-            tracing::warn!(partition = %self, from, to, high_watermark, "truncated committed records that were lost in an unclean leader election");
+            tracing::warn!(target: "replication", partition = %self, from, to, high_watermark, "truncated committed records that were lost in an unclean leader election");
         } else {
-            tracing::info!(partition = %self, from, to, "truncated records that the leader does not have");
+            tracing::info!(target: "replication", partition = %self, from, to, "truncated records that the leader does not have");
         }
         directory.lower_recovery_points(std::slice::from_ref(&self.log))
     }

@@ -15,7 +15,7 @@ use types::{ErrorCode, Str};
 use super::member::{Member, bytes_of, bytes_with, detached_protocols};
 use super::{GroupState, GroupTurn};
 use crate::coordinator::Turn;
-use crate::{Answer, GroupRecord};
+use crate::{Answer, GroupRecord, RebalanceReason};
 
 /// The longest protocol type. It is kept with the group's name, also when no member is left to be charged with it.
 const MOST_TYPE_BYTES: usize = 255;
@@ -278,13 +278,14 @@ impl GroupTurn<'_> {
         self.answer_held_heartbeat(&member_id, ErrorCode::None);
         let member = self.group.members.get(&member_id);
         let is_changed = member.is_some_and(|member| !member.has_protocols(&command.protocols));
+        let reason = if is_changed { RebalanceReason::SubscriptionChanged } else { RebalanceReason::LeaderRejoined };
         match self.group.state() {
-            GroupState::PreparingRebalance => self.update_member(ticket, &member_id, command),
+            GroupState::PreparingRebalance => self.update_member(ticket, &member_id, command, reason),
             // With the same metadata its join answer was probably lost: it gets it again.
-            GroupState::CompletingRebalance if is_changed => self.update_member(ticket, &member_id, command),
+            GroupState::CompletingRebalance if is_changed => self.update_member(ticket, &member_id, command, reason),
             // The leader rejoins when what it assigns has changed, say the number of partitions.
             GroupState::Stable if is_changed || self.group.is_leader(&member_id) => {
-                self.update_member(ticket, &member_id, command);
+                self.update_member(ticket, &member_id, command, reason);
             }
             GroupState::CompletingRebalance | GroupState::Stable => {
                 let answer = self.group.join_answer(&member_id);
@@ -321,13 +322,13 @@ impl GroupTurn<'_> {
             is_new: true,
         });
         // It cannot heartbeat yet: its join itself must be answered, or sent again, within this time.
-        self.expect_member(member_id, self.options.new_member_join_timeout_ms);
-        self.rebalance_or_complete_join();
+        self.expect_member(member_id.clone(), self.options.new_member_join_timeout_ms);
+        self.rebalance_or_complete_join(RebalanceReason::Joined, &member_id);
     }
 
-    fn update_member(&mut self, ticket: Ticket, member_id: &Str, command: JoinGroup) {
+    fn update_member(&mut self, ticket: Ticket, member_id: &Str, command: JoinGroup, reason: RebalanceReason) {
         self.renew_member(ticket, member_id, command);
-        self.rebalance_or_complete_join();
+        self.rebalance_or_complete_join(reason, member_id);
     }
 
     /// Takes over what a member says anew, and lets its join wait.

@@ -6,8 +6,8 @@ use machine::Ticket;
 use types::{ErrorCode, Str};
 
 use super::{GroupState, GroupTurn};
-use crate::Answer;
 use crate::coordinator::Turn;
+use crate::{Answer, RebalanceReason};
 
 /// Members leave a group.
 #[derive(Clone, Debug, PartialEq)]
@@ -74,18 +74,20 @@ impl Turn<'_> {
 impl GroupTurn<'_> {
     fn leave(&mut self, members: &[LeavingMember]) -> Vec<ErrorCode> {
         let mut codes = Vec::with_capacity(members.len());
+        let mut first_to_leave = None;
         for leaving in members {
             let code = match self.member_to_leave(leaving) {
                 Ok(member_id) => {
                     self.drop_member(&member_id);
+                    first_to_leave.get_or_insert(member_id);
                     ErrorCode::None
                 }
                 Err(code) => code,
             };
             codes.push(code);
         }
-        if codes.contains(&ErrorCode::None) && self.group.state() != GroupState::Empty {
-            self.rebalance_or_complete_join();
+        if let Some(member_id) = first_to_leave.filter(|_| self.group.state() != GroupState::Empty) {
+            self.rebalance_or_complete_join(RebalanceReason::Left, &member_id);
         }
         codes
     }

@@ -6,15 +6,17 @@ use types::{ErrorCode, Str};
 
 use super::group::InitialDelay;
 use super::{GroupState, GroupTurn, SyncAnswer};
-use crate::Answer;
 use crate::timers::Timer;
+use crate::{Answer, EventKind, RebalanceReason, Timeout};
 
 /// When nobody has rejoined the join phase goes on, in steps of the rebalance timeout but never in a tight loop.
 const MIN_RETRY_MS: i32 = 100;
 
 impl GroupTurn<'_> {
     /// Begins a rebalance: who waits for an assignment, or holds a heartbeat, hears of it now and rejoins.
-    pub(crate) fn prepare_rebalance(&mut self) {
+    pub(crate) fn prepare_rebalance(&mut self, reason: RebalanceReason, member_id: Option<&str>) {
+        let started = EventKind::ClassicRebalance { generation: self.group.generation, reason };
+        self.events.push(&self.group.id, member_id, started);
         if self.group.state() == GroupState::CompletingRebalance {
             self.fail_syncs(ErrorCode::RebalanceInProgress);
         }
@@ -75,7 +77,7 @@ impl GroupTurn<'_> {
         let missing = self.group.members.iter().filter(|member| !member.is_awaiting_join() && !member.is_static());
         let missing: Vec<Str> = missing.map(|member| member.member_id.clone()).collect();
         for member_id in &missing {
-            self.drop_member(member_id);
+            self.time_out_member(member_id, Timeout::Join);
         }
         if self.group.members.is_empty() {
             self.next_generation(GroupState::Empty);
@@ -105,6 +107,8 @@ impl GroupTurn<'_> {
         self.group.generation = self.group.generation.checked_add(1).unwrap_or(1);
         self.group.protocol_name = self.group.members.elected_protocol();
         self.transition_to(state);
+        let (generation, members) = (self.group.generation, self.group.members.len());
+        self.events.push(&self.group.id, None, EventKind::NewGeneration { generation, members });
         self.group.pending_syncs.clear();
     }
 
@@ -130,9 +134,9 @@ impl GroupTurn<'_> {
         }
         let missing: Vec<Str> = self.group.pending_syncs.iter().cloned().collect();
         for member_id in &missing {
-            self.drop_member(member_id);
+            self.time_out_member(member_id, Timeout::Sync);
         }
-        self.prepare_rebalance();
+        self.prepare_rebalance(RebalanceReason::TimedOut(Timeout::Sync), missing.first().map(Str::as_str));
     }
 
     /// Takes every assignment back and tells all who wait for one why.

@@ -1,6 +1,7 @@
 //! What happens when a member was silent for too long.
 
 use super::{GroupState, GroupTurn};
+use crate::{RebalanceReason, Timeout};
 
 impl GroupTurn<'_> {
     /// The session of a member, or the patience with a pending one, is over.
@@ -11,15 +12,17 @@ impl GroupTurn<'_> {
         }
         if self.group.pending_joins.contains(member_id) || self.group.members.contains(member_id) {
             let was_member = self.group.members.contains(member_id);
-            self.drop_member(member_id);
-            self.go_on_without_member(was_member);
+            self.time_out_member(member_id, Timeout::Session);
+            self.go_on_without_member(member_id, was_member);
         }
     }
 
     /// A member that goes makes the others rebalance; in a join phase it may have been the last one missing.
-    fn go_on_without_member(&mut self, was_member: bool) {
+    fn go_on_without_member(&mut self, member_id: &str, was_member: bool) {
         match self.group.state() {
-            GroupState::Stable | GroupState::CompletingRebalance if was_member => self.prepare_rebalance(),
+            GroupState::Stable | GroupState::CompletingRebalance if was_member => {
+                self.prepare_rebalance(RebalanceReason::TimedOut(Timeout::Session), Some(member_id));
+            }
             GroupState::PreparingRebalance if self.group.all_joined() => self.complete_join(),
             _ => {}
         }

@@ -6,7 +6,7 @@ use types::{ErrorCode, Str};
 
 use super::join::{JoinAnswer, JoinGroup};
 use super::{GroupState, GroupTurn};
-use crate::Answer;
+use crate::{Answer, RebalanceReason};
 
 impl GroupTurn<'_> {
     pub(crate) fn replace_static_member(&mut self, ticket: Ticket, command: JoinGroup, old_id: Str, new_id: Str) {
@@ -20,7 +20,9 @@ impl GroupTurn<'_> {
                 self.keep_generation(&new_id, old_leader, can_skip);
             }
             // In CompletingRebalance the leader may be assigning to the old id right now.
-            GroupState::Stable | GroupState::CompletingRebalance => self.prepare_rebalance(),
+            GroupState::Stable | GroupState::CompletingRebalance => {
+                self.prepare_rebalance(RebalanceReason::StaticMemberReplaced, Some(&new_id));
+            }
             _ => self.complete_join_if_all_joined(),
         }
     }
@@ -53,7 +55,7 @@ impl GroupTurn<'_> {
     fn keep_generation(&mut self, new_id: &Str, old_leader: Option<Str>, can_skip: bool) {
         let record = self.group.record();
         if record.estimated_bytes() > self.options.max_record_bytes {
-            self.prepare_rebalance();
+            self.prepare_rebalance(RebalanceReason::StaticMemberReplaced, Some(new_id));
             return;
         }
         self.store(record);

@@ -130,7 +130,7 @@ impl GroupTurn<'_> {
         let record = self.group.record();
         if let Err(code) = self.check_assigned(&record, before) {
             self.fail_syncs(code);
-            self.prepare_rebalance();
+            self.prepare_rebalance(crate::RebalanceReason::AssignmentTooLarge, None);
             return;
         }
         self.store(record);

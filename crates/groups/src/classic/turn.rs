@@ -7,9 +7,10 @@ use types::{ErrorCode, Str};
 
 use super::member::Member;
 use super::{ClassicGroup, GroupState, JoinAnswer, SyncAnswer};
+use crate::events::Events;
 use crate::tally::Tally;
 use crate::timers::{Timer, Timers};
-use crate::{Answer, Decision, GroupOptions};
+use crate::{Answer, Decision, EventKind, GroupOptions, RebalanceReason, Timeout};
 
 /// A living group and what can be done with it now.
 pub(crate) struct GroupTurn<'a> {
@@ -19,6 +20,7 @@ pub(crate) struct GroupTurn<'a> {
     pub(crate) now: Now,
     pub(crate) out: &'a mut Decision,
     pub(crate) tally: &'a mut Tally,
+    pub(crate) events: &'a mut Events,
 }
 
 impl GroupTurn<'_> {
@@ -43,7 +45,7 @@ impl GroupTurn<'_> {
     pub(crate) fn resume(&mut self) {
         self.restart_sessions();
         if self.group.members.len() > self.options.max_group_size && self.group.state().can_rebalance() {
-            self.prepare_rebalance();
+            self.prepare_rebalance(RebalanceReason::TooManyMembers, None);
         }
     }
 
@@ -90,6 +92,12 @@ impl GroupTurn<'_> {
         }
     }
 
+    /// Removes a member that has missed a deadline.
+    pub(crate) fn time_out_member(&mut self, member_id: &str, timeout: Timeout) {
+        self.events.push(&self.group.id, Some(member_id), EventKind::MemberTimedOut(timeout));
+        self.drop_member(member_id);
+    }
+
     /// Answers the sync and the heartbeat of a member that is not in the group any more.
     pub(crate) fn turn_away(&mut self, member: Member, code: ErrorCode) {
         if let Some(ticket) = member.awaiting_sync {
@@ -106,9 +114,9 @@ impl GroupTurn<'_> {
     }
 
     /// Members have come or gone or said something new: rebalance, or go on with the rebalance that is under way.
-    pub(crate) fn rebalance_or_complete_join(&mut self) {
+    pub(crate) fn rebalance_or_complete_join(&mut self, reason: RebalanceReason, member_id: &str) {
         if self.group.state().can_rebalance() {
-            self.prepare_rebalance();
+            self.prepare_rebalance(reason, Some(member_id));
         } else {
             self.complete_join_if_all_joined();
         }

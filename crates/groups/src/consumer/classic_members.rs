@@ -23,7 +23,8 @@ use crate::classic::CONSUMER;
 use crate::coordinator::Turn;
 use crate::timers::Timer;
 use crate::{
-    Answer, Heartbeat, JoinAnswer, JoinGroup, LeaveAnswer, LeaveGroup, LeavingMember, LeftMember, SyncAnswer, SyncGroup,
+    Answer, Heartbeat, JoinAnswer, JoinGroup, LeaveAnswer, LeaveGroup, LeavingMember, LeftMember, RebalanceReason,
+    SyncAnswer, SyncGroup,
 };
 
 impl Turn<'_> {
@@ -67,7 +68,7 @@ impl Turn<'_> {
         let has_changed = names_changed || regex_changed;
         let topics = self.soft.topics.clone();
         if has_changed {
-            draft.bump_epoch(&topics, true);
+            draft.bump_epoch(&topics, change.rebalance_reason(is_member), Some(&change.id));
         }
         let owned = owned_partitions(&said, &topics);
         if may_downgrade {
@@ -165,7 +166,7 @@ impl Turn<'_> {
         leaving.dedup();
         let removed = match leaving.is_empty() {
             true => Ok(()),
-            false => self.remove_consumers(draft, &leaving, ErrorCode::UnknownMemberId),
+            false => self.remove_consumers(draft, &leaving, RebalanceReason::Left),
         };
         let answer = match removed {
             Ok(()) => {

@@ -17,7 +17,7 @@ use super::partitions::Partitions;
 use crate::classic::{CONSUMER, ClassicGroup};
 use crate::coordinator::Turn;
 use crate::stored::{StoredGroup, StoredMember};
-use crate::{GroupRecord, JoinAnswer, JoinGroup};
+use crate::{GroupRecord, JoinAnswer, JoinGroup, RebalanceReason};
 
 impl Turn<'_> {
     /// Is the group classic once this member is gone?
@@ -37,10 +37,15 @@ impl Turn<'_> {
     }
 
     /// The member leaves, and the others go on as a classic group.
-    pub(super) fn downgrade_without(&mut self, draft: Draft<'_>, member_id: &Str) -> Result<(), Refusal> {
+    pub(super) fn downgrade_without(
+        &mut self,
+        draft: Draft<'_>,
+        member_id: &Str,
+        reason: RebalanceReason,
+    ) -> Result<(), Refusal> {
         let group_id = draft.id.clone();
         self.become_classic(draft, Some(member_id))?;
-        self.open_group(&group_id).prepare_rebalance();
+        self.open_group(&group_id).prepare_rebalance(reason, Some(member_id));
         Ok(())
     }
 
@@ -65,7 +70,7 @@ impl Turn<'_> {
         }
         let mut group = self.open_group(&group_id);
         if has_changed || !is_settled {
-            group.prepare_rebalance();
+            group.prepare_rebalance(RebalanceReason::StaticMemberReplaced, Some(&change.id));
         }
         let answer = group.group.join_answer(&change.id);
         // The assignment that it would make is not wanted: the group has one.
@@ -83,6 +88,8 @@ impl Turn<'_> {
             classic.members.set_protocols(&id, protocols);
         }
         draft.write_beside(classic.record());
+        // The classic group reports its own rebalance.
+        draft.rebalance = None;
         self.commit_draft(draft)?;
         self.drafts.insert(group_id.clone(), None);
         for id in group.member_ids() {

@@ -7,7 +7,7 @@ use types::Str;
 
 use super::group::ConsumerGroup;
 use super::record::{ConsumerEntry, ConsumerRecord};
-use crate::GroupRecord;
+use crate::{GroupRecord, RebalanceReason};
 
 /// A group with what is being decided about it.
 #[derive(Clone)]
@@ -17,6 +17,8 @@ pub(crate) struct Draft<'a> {
     changed: Option<ConsumerGroup>,
     empty: ConsumerGroup,
     pub(crate) records: Vec<GroupRecord>,
+    /// Why the epoch was raised, and by which member. It becomes an event if the draft is committed.
+    pub(crate) rebalance: Option<(RebalanceReason, Option<Str>)>,
     /// About what the records take.
     bytes: usize,
 }
@@ -24,7 +26,15 @@ pub(crate) struct Draft<'a> {
 impl<'a> Draft<'a> {
     /// A group that exists, or a new one.
     pub(crate) fn of(id: Str, base: Option<&'a ConsumerGroup>) -> Draft<'a> {
-        Draft { id, base, changed: None, empty: ConsumerGroup::default(), records: Vec::new(), bytes: 0 }
+        Draft {
+            id,
+            base,
+            changed: None,
+            empty: ConsumerGroup::default(),
+            records: Vec::new(),
+            rebalance: None,
+            bytes: 0,
+        }
     }
 
     /// A group that was changed before in this decision.

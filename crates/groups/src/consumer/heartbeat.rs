@@ -20,10 +20,11 @@ use super::member::{AWAY, ConsumerMember, JOINS, LEAVES, MemberState, partitions
 use super::partitions::{Partitions, collect, contains};
 use super::record::ConsumerEntry;
 use super::regex::{ResolvedRegex, Viewer, compile, resolve};
+use super::target::INITIAL_EPOCH;
 use super::{Assignor, ConsumerOptions};
-use crate::Answer;
 use crate::coordinator::Turn;
 use crate::timers::Timer;
+use crate::{Answer, RebalanceReason};
 
 /// A member is alive, and perhaps has something to say. `None` stands for "as before".
 #[derive(Clone, Debug, PartialEq)]
@@ -136,6 +137,19 @@ pub(super) struct Change {
     pub(super) replaced: Option<Str>,
 }
 
+impl Change {
+    /// Why the member's topics are different now.
+    pub(super) fn rebalance_reason(&self, is_known: bool) -> RebalanceReason {
+        if !is_known && self.replaced.is_none() {
+            RebalanceReason::Joined
+        } else if self.before.topics == self.after.topics && self.before.pattern() == self.after.pattern() {
+            RebalanceReason::TopicsChanged
+        } else {
+            RebalanceReason::SubscriptionChanged
+        }
+    }
+}
+
 impl Turn<'_> {
     pub(crate) fn consumer_heartbeat(&mut self, ticket: Ticket, command: ConsumerHeartbeat) {
         let done = check_request(&command, self.soft.options.of_group(&command.group_id));
@@ -164,8 +178,10 @@ impl Turn<'_> {
         take_in(&mut change.after, &command);
         let (names_changed, regex_changed) = self.note_subscription(&mut draft, &change, &command.viewer, &options)?;
         let topics = self.soft.topics.clone();
-        if names_changed || regex_changed || draft.group().epoch == 0 {
-            draft.bump_epoch(&topics, true);
+        if names_changed || regex_changed {
+            draft.bump_epoch(&topics, change.rebalance_reason(is_known), Some(&change.id));
+        } else if draft.group().epoch == 0 {
+            draft.write(ConsumerEntry::epoch(INITIAL_EPOCH, topics.hash_of(&draft.group().subscribed_topics())));
         }
         let target = self.retarget(&mut draft)?;
         let owned = command.owned.clone().map(collect);

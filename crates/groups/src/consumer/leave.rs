@@ -11,9 +11,9 @@ use super::heartbeat::{ConsumerHeartbeat, Refusal, check_instance, unknown_membe
 use super::member::{AWAY, ConsumerMember};
 use super::partitions::HeldPartitions;
 use super::record::ConsumerEntry;
-use crate::Answer;
 use crate::coordinator::Turn;
 use crate::timers::Timer;
+use crate::{Answer, EventKind, RebalanceReason, Timeout};
 
 impl Turn<'_> {
     pub(super) fn consumer_leave(&mut self, ticket: Ticket, command: &ConsumerHeartbeat) -> Result<(), Refusal> {
@@ -38,7 +38,7 @@ impl Turn<'_> {
         if command.member_epoch == AWAY {
             self.go_away(draft, &member_id)?;
         } else {
-            self.remove_consumers(draft, &[member_id], ErrorCode::UnknownMemberId)?;
+            self.remove_consumers(draft, &[member_id], RebalanceReason::Left)?;
         }
         self.answer(ticket, Answer::ConsumerHeartbeat(answer));
         Ok(())
@@ -59,18 +59,18 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// Takes members out of the group. Their held heartbeats are answered with this code.
+    /// Takes members out of the group. Their held heartbeats fail with UNKNOWN_MEMBER_ID.
     pub(super) fn remove_consumers(
         &mut self,
         mut draft: Draft<'_>,
         member_ids: &[Str],
-        code: ErrorCode,
+        reason: RebalanceReason,
     ) -> Result<(), Refusal> {
         let group_id = draft.id.clone();
         if let [member_id] = member_ids
             && self.may_downgrade_without(draft.group(), member_id)
         {
-            return self.downgrade_without(draft, member_id);
+            return self.downgrade_without(draft, member_id, reason);
         }
         for member_id in member_ids {
             let pattern = draft.group().member(member_id).and_then(|member| member.pattern().cloned());
@@ -80,22 +80,25 @@ impl Turn<'_> {
             }
         }
         let topics = self.soft.topics.clone();
-        draft.bump_epoch(&topics, true);
+        draft.bump_epoch(&topics, reason, member_ids.first());
         let target = self.retarget(&mut draft)?;
         self.commit_draft(draft)?;
         for member_id in member_ids {
-            self.forget_consumer(&group_id, member_id, code);
+            self.forget_consumer(&group_id, member_id, ErrorCode::UnknownMemberId);
         }
         self.expect_target(&group_id, target, true);
         Ok(())
     }
 
     /// A member was silent for too long, or did not do in time what it was asked to.
-    pub(crate) fn fence_consumer(&mut self, group_id: &Str, member_id: &Str) {
+    pub(crate) fn fence_consumer(&mut self, group_id: &Str, member_id: &Str, timeout: Timeout) {
         let draft = self.draft(group_id);
         if draft.group().member(member_id).is_some() {
-            let removed = self.remove_consumers(draft, std::slice::from_ref(member_id), ErrorCode::UnknownMemberId);
-            if removed.is_err() {
+            let removed =
+                self.remove_consumers(draft, std::slice::from_ref(member_id), RebalanceReason::TimedOut(timeout));
+            if removed.is_ok() {
+                self.soft.events.push(group_id, Some(member_id), EventKind::MemberTimedOut(timeout));
+            } else {
                 // The log could not take it now. The group may be smaller when the member is silent for as long again.
                 let session_ms = self.soft.options.of_group(group_id).session_timeout_ms;
                 self.restart_classic_session(group_id, member_id, session_ms);

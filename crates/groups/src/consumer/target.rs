@@ -14,6 +14,10 @@ use super::group::ConsumerGroup;
 use super::partitions::Partitions;
 use super::record::ConsumerEntry;
 use super::topics::Topics;
+use crate::RebalanceReason;
+
+/// The epoch of a new group, as in Kafka. The first subscription raises it, so the first assignment has epoch 2.
+pub(super) const INITIAL_EPOCH: i32 = 1;
 
 /// Whether a target could be computed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,16 +29,20 @@ pub(crate) enum Target {
 }
 
 impl Draft<'_> {
-    /// Lets the epoch grow if it must, or if the topics that the group reads have changed; says whether it did.
-    pub(crate) fn bump_epoch(&mut self, topics: &Topics, must: bool) -> bool {
+    /// Raises the group epoch, which starts a rebalance.
+    pub(crate) fn bump_epoch(&mut self, topics: &Topics, reason: RebalanceReason, member_id: Option<&Str>) {
         let group = self.group();
         let hash = topics.hash_of(&group.subscribed_topics());
-        let grows = must || hash != group.metadata_hash;
-        if grows {
-            let epoch = group.epoch.checked_add(1).unwrap_or(1);
-            self.write(ConsumerEntry::epoch(epoch, hash));
+        let epoch = group.epoch.max(INITIAL_EPOCH).checked_add(1).unwrap_or(INITIAL_EPOCH);
+        self.write(ConsumerEntry::epoch(epoch, hash));
+        self.rebalance = Some((reason, member_id.cloned()));
+    }
+
+    /// Raises the group epoch if the subscribed topics have changed.
+    pub(crate) fn follow_topics(&mut self, topics: &Topics) {
+        if topics.hash_of(&self.group().subscribed_topics()) != self.group().metadata_hash {
+            self.bump_epoch(topics, RebalanceReason::TopicsChanged, None);
         }
-        grows
     }
 
     /// Computes the target for the group's epoch, unless the interval forbids it. That of a group without members is

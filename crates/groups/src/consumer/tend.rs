@@ -49,7 +49,7 @@ impl Turn<'_> {
         let mut draft = self.draft(group_id);
         if is_stale && !draft.group().is_empty() {
             self.look_at_patterns(&mut draft);
-            draft.bump_epoch(&topics, false);
+            draft.follow_topics(&topics);
         }
         let target = self.retarget(&mut draft).unwrap_or(Target::Current);
         let (news, is_complete) = self.find_news(&mut draft);

@@ -14,9 +14,9 @@ use super::partitions::Partitions;
 use super::reconcile::Step;
 use super::record::ConsumerEntry;
 use super::target::Target;
-use crate::Answer;
 use crate::coordinator::Turn;
 use crate::timers::Timer;
+use crate::{Answer, EventKind};
 
 impl<'a> Turn<'a> {
     /// A group of the consumer protocol, as the decision so far leaves it.
@@ -66,6 +66,10 @@ impl<'a> Turn<'a> {
         let growth = self.check_memory(&draft)?;
         // One decision may let many groups grow.
         self.soft.consumer_bytes.set(self.soft.consumer_bytes.amount() + growth);
+        if let Some((reason, member_id)) = &draft.rebalance {
+            let raised = EventKind::ConsumerRebalance { epoch: draft.group().epoch, reason: *reason };
+            self.soft.events.push(&draft.id, member_id.as_deref(), raised);
+        }
         let id = draft.id.clone();
         let (mut records, changed) = draft.finish();
         if let Some(changed) = changed {

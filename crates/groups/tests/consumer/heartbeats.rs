@@ -11,7 +11,7 @@ fn a_member_alone_gets_everything_with_its_first_answer() {
     let mut on = Coordinated::with_topics(&[("t", 3)]);
     let mut a = Client::new("a", &["t"]);
     a.beat(&mut on);
-    assert_eq!((a.epoch, a.count()), (1, 3));
+    assert_eq!((a.epoch, a.count()), (2, 3));
     assert_eq!(on.group().state(), ConsumerGroupState::Stable);
 }
 
@@ -66,7 +66,7 @@ fn a_client_that_cannot_be_held_is_answered_at_once() {
     let mut a = Client::new("a", &["t"]);
     a.beat(&mut on);
     let told = a.ask(&mut on, ConsumerHeartbeat { may_hold: false, ..a.clone().heartbeat() });
-    assert_eq!((told.error, told.member_epoch), (ErrorCode::None, 1));
+    assert_eq!((told.error, told.member_epoch), (ErrorCode::None, 2));
 }
 
 #[test]
@@ -109,12 +109,12 @@ fn a_lost_answer_is_given_again() {
     a.beat(&mut on);
     on.set_topic("t", 4);
     on.pass(0);
-    // The answer with epoch 2 never arrives; what is sent again has the epoch before and no more than the member may hold.
+    // The answer with epoch 3 never arrives; what is sent again has the epoch before and no more than the member may hold.
     a.says_all = true;
     let told = a.ask(&mut on, ConsumerHeartbeat { ..a.clone().heartbeat() });
-    assert_eq!((told.error, told.member_epoch), (ErrorCode::None, 2));
+    assert_eq!((told.error, told.member_epoch), (ErrorCode::None, 3));
     let told = a.ask(&mut on, ConsumerHeartbeat { ..a.clone().heartbeat() });
-    assert_eq!((told.error, told.member_epoch), (ErrorCode::None, 2));
+    assert_eq!((told.error, told.member_epoch), (ErrorCode::None, 3));
 }
 
 #[test]
@@ -247,10 +247,10 @@ fn many_that_join_within_the_interval_are_assigned_once() {
     on.set_topic("t", 10);
     let mut clients: Vec<Client> = (0..5).map(|number| Client::new(&format!("m{number}"), &["t"])).collect();
     clients.iter_mut().for_each(|client| client.beat(&mut on));
-    assert_eq!((on.group().epoch(), on.group().target_epoch()), (5, 1));
+    assert_eq!((on.group().epoch(), on.group().target_epoch()), (6, 2));
     assert_eq!(on.group().state(), ConsumerGroupState::Assigning);
     on.pass(1_000);
-    assert_eq!(on.group().target_epoch(), 5);
+    assert_eq!(on.group().target_epoch(), 6);
     settle(&mut on, &mut clients.iter_mut().collect::<Vec<_>>());
     assert!(clients.iter().all(|client| client.count() == 2));
 }
@@ -283,5 +283,5 @@ fn a_release_answers_the_heartbeat_that_is_held_and_no_newer_one() {
     on.told(release(held + 100));
     assert!(on.take(held).is_none());
     on.told(release(held));
-    assert!(matches!(on.take(held), Some(Answer::ConsumerHeartbeat(told)) if told.member_epoch == 1));
+    assert!(matches!(on.take(held), Some(Answer::ConsumerHeartbeat(told)) if told.member_epoch == 2));
 }

@@ -2,6 +2,7 @@
 
 mod client;
 mod coordinator;
+mod epochs;
 mod heartbeats;
 mod migration;
 mod offsets;

@@ -45,14 +45,14 @@ fn a_member_commits_in_its_epoch_and_in_those_since_it_holds_the_partition() {
     settle(&mut on, &mut [&mut a]);
     settle(&mut on, &mut [&mut a, &mut b]);
     let epoch = a.epoch;
-    assert!(epoch > 1);
+    assert!(epoch > 2);
     let (mine, others): (Vec<i32>, Vec<i32>) = (0..4).partition(|number| a.owned[&on.id("t")].contains(number));
     commit(&mut on, "a", epoch, mine[0], 1);
     commit(&mut on, "a", epoch, others[0], 1);
-    commit(&mut on, "a", 1, mine[0], 2);
-    assert_eq!(committed(&mut on, "a", 1, others[0], 3, true), ErrorCode::StaleMemberEpoch);
-    assert_eq!(committed(&mut on, "b", 1, others[0], 3, true), ErrorCode::StaleMemberEpoch, "b got it later");
-    for stale in [1, epoch + 1] {
+    commit(&mut on, "a", 2, mine[0], 2);
+    assert_eq!(committed(&mut on, "a", 2, others[0], 3, true), ErrorCode::StaleMemberEpoch);
+    assert_eq!(committed(&mut on, "b", 2, others[0], 3, true), ErrorCode::StaleMemberEpoch, "b got it later");
+    for stale in [2, epoch + 1] {
         let transaction = Some(Producer { id: 7, epoch: 0 });
         let told = outcome(&mut on, CommitOffsets { transaction, ..command("a", stale, others[0], 3) });
         assert_eq!(told, ErrorCode::IllegalGeneration, "the word that producers know");
@@ -115,7 +115,7 @@ fn a_fetch_in_the_wrong_epoch_is_stale() {
         (groups[0].error, groups[0].topics.first().map(|topic| topic.partitions[0].offset))
     };
     assert_eq!(fetch(None, -1), (ErrorCode::None, Some(7)));
-    assert_eq!(fetch(Some("a"), 1), (ErrorCode::None, Some(7)));
+    assert_eq!(fetch(Some("a"), 2), (ErrorCode::None, Some(7)));
     assert_eq!(fetch(Some("a"), 0), (ErrorCode::StaleMemberEpoch, None));
     assert_eq!(fetch(Some("x"), 1), (ErrorCode::UnknownMemberId, None));
 }

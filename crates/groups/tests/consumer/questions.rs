@@ -45,7 +45,7 @@ fn a_description_shows_what_members_have_and_shall_have() {
     else {
         panic!("not described")
     };
-    assert_eq!((told[0].state, told[0].epoch, told[0].target_epoch), (ConsumerGroupState::Reconciling, 2, 2));
+    assert_eq!((told[0].state, told[0].epoch, told[0].target_epoch), (ConsumerGroupState::Reconciling, 3, 3));
     assert_eq!(told[0].assignor.as_str(), "uniform");
     let sizes = |members: &[groups::ConsumerMemberDescription]| -> Vec<(usize, usize)> {
         let count = |partitions: &groups::Partitions| partitions.values().map(|numbers| numbers.len()).sum();

@@ -2,6 +2,7 @@
 
 mod commands;
 mod counts;
+mod events;
 mod groups;
 mod heartbeats;
 mod memory;

@@ -43,6 +43,11 @@ pub(crate) fn has_line(parts: &[&str]) -> bool {
     LINES.lock().iter().any(|line| parts.iter().all(|part| line.contains(part)))
 }
 
+/// The number of lines that contain all these parts.
+pub(crate) fn count_lines(parts: &[&str]) -> usize {
+    LINES.lock().iter().filter(|line| parts.iter().all(|part| line.contains(part))).count()
+}
+
 /// The panics of the threads with this name.
 pub(crate) fn panics_of(thread: &str) -> Vec<String> {
     PANICS.lock().iter().filter(|(name, _)| name == thread).map(|(_, message)| message.clone()).collect()

@@ -16,6 +16,7 @@ pub(crate) async fn handle(context: Context, request: LeaveGroupRequest) -> Leav
         return refused(ErrorCode::GroupAuthorizationFailed);
     }
     let several = context.version() >= 3;
+    let reasons: Vec<_> = request.members.iter().map(|member| member.reason.clone()).collect();
     let members = if several {
         let members = request.members.into_iter();
         members.map(|each| LeavingMember { member_id: each.member_id, instance_id: each.group_instance_id }).collect()
@@ -25,7 +26,15 @@ pub(crate) async fn handle(context: Context, request: LeaveGroupRequest) -> Leav
     let group_id = request.group_id.clone();
     let command = Command::Leave(LeaveGroup { group_id: request.group_id, members });
     match ask::ask(&context, &group_id, command).await {
-        Ok(Answer::Leave(answer)) => told(answer, several),
+        Ok(Answer::Leave(answer)) => {
+            let log = &context.node.broker().groups.counted().decisions.log;
+            for (member, reason) in answer.members.iter().zip(reasons).filter(|(member, _)| member.error.is_none()) {
+                if let Some(reason) = reason.filter(|reason| !reason.is_empty()) {
+                    log.left(&group_id, &member.member_id, &reason, context.node.clock.monotonic());
+                }
+            }
+            told(answer, several)
+        }
         Ok(_) => refused(ask::UNEXPECTED),
         Err(code) => refused(code),
     }

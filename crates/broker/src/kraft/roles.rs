@@ -1,0 +1,90 @@
+//! Why this node's role in the metadata quorum changed, for the logger `quorum`. The state machine logs nothing, so the
+//! reason is derived from its input and its roles before and after.
+
+use std::time::Duration;
+
+use observe::{Seldom, info_up_to};
+use quorum::message::Request;
+use quorum::{Alarm, Input, Output, Quorum, RoleName};
+use types::{LeaderEpoch, NodeId};
+
+/// Lines per minute at INFO. A node without a quorum changes its role at every election timeout.
+const MAX_LINES: u32 = 30;
+
+/// The kind of input that caused a step.
+#[derive(Clone, Copy, Debug)]
+enum Trigger {
+    Timer,
+    Vote,
+    BeginEpoch,
+    EndEpoch,
+    Response(NodeId),
+    LeaderLost,
+    Shutdown,
+    Other,
+}
+
+/// The role before a step of the state machine, and the step's input.
+#[derive(Debug)]
+pub(super) struct Step {
+    role: RoleName,
+    epoch: LeaderEpoch,
+    trigger: Trigger,
+}
+
+impl Step {
+    pub(super) fn before(machine: &Quorum, input: &Input) -> Step {
+        let trigger = match input {
+            Input::Tick => Trigger::Timer,
+            Input::Request { request: Request::Vote(_), .. } => Trigger::Vote,
+            Input::Request { request: Request::BeginQuorumEpoch(_), .. } => Trigger::BeginEpoch,
+            Input::Request { request: Request::EndQuorumEpoch(_), .. } => Trigger::EndEpoch,
+            Input::Response { from, .. } => Trigger::Response(*from),
+            Input::LeaderLost { .. } => Trigger::LeaderLost,
+            Input::Shutdown => Trigger::Shutdown,
+            _ => Trigger::Other,
+        };
+        Step { role: machine.role(), epoch: machine.epoch(), trigger }
+    }
+
+    /// Logs a line if the step changed the role or the epoch. A sole voter has no elections to explain.
+    pub(super) fn log(&self, machine: &Quorum, out: &[Output], lines: &Seldom, now: Duration) {
+        let (role, epoch) = (machine.role(), machine.epoch());
+        if (role, epoch) == (self.role, self.epoch) || (machine.is_voter() && machine.voters().ids().count() == 1) {
+            return;
+        }
+        let has_lost_quorum = out.iter().any(|output| matches!(output, Output::Alarm(Alarm::QuorumLost(_))));
+        let (reason, leader) = (self.reason(role, epoch, has_lost_quorum), machine.leader_id());
+        info_up_to!(lines, MAX_LINES, now, target: "quorum", from = %self.role, to = %role, epoch, leader, reason, "changed its role in the metadata quorum");
+    }
+
+    fn reason(&self, role: RoleName, epoch: LeaderEpoch, has_lost_quorum: bool) -> String {
+        use RoleName::{Candidate, Follower, Leader, Prospective, Resigned};
+        let reason = match (self.role, role, self.trigger) {
+            (_, Resigned, _) if has_lost_quorum => "a majority of the voters did not fetch in time",
+            (_, Resigned, Trigger::Shutdown) => "the node is shutting down",
+            (_, Resigned, _) => "the node was removed from the voters, or its controller resigned",
+            (_, Leader, _) => "a majority of the voters voted for this node",
+            (_, Candidate, _) => "a majority of the voters granted the pre-vote",
+            (_, _, Trigger::Vote) => "a candidate requested a vote in a higher epoch",
+            (_, _, Trigger::BeginEpoch) => "the leader announced its epoch",
+            (_, _, Trigger::EndEpoch) => "the leader resigned",
+            (_, _, Trigger::LeaderLost) => "the leader refused a connection",
+            (Follower, Prospective, _) => {
+                "the leader resigned, is unreachable, or did not respond within controller.quorum.fetch.timeout.ms"
+            }
+            (_, _, Trigger::Response(node)) if epoch > self.epoch => {
+                return format!("node {node} reported a higher epoch");
+            }
+            (_, Follower, Trigger::Response(node)) => return format!("node {node} reported the leader"),
+            (Prospective | Candidate, _, Trigger::Response(_)) => {
+                "a majority of the voters rejected the vote or is unreachable"
+            }
+            (_, _, Trigger::Timer | Trigger::Response(_)) => {
+                "no leader was elected within controller.quorum.election.timeout.ms"
+            }
+            (_, _, Trigger::Shutdown | Trigger::Other) => "a request or a log record changed the epoch or the voters",
+        };
+        reason.to_owned()
+    }
+}
