@@ -81,7 +81,7 @@ async fn two_voters_with_empty_disks_wait_for_the_one_that_has_the_log() {
 }
 
 #[tokio::test]
-#[ignore = "waits ten seconds for the check of the key stores"]
+#[ignore = "may wait ten seconds for the check of the key stores"]
 async fn broker_presents_its_replaced_certificate_to_other_nodes() {
     let (old, new, files) = (Authority::default(), Authority::default(), tempfile::tempdir().expect("a directory"));
     let path = files.path().join("broker.pem");

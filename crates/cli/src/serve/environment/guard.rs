@@ -33,12 +33,13 @@ const SECURITY_WORDS: &[&str] = &[
     "user",
 ];
 
-/// Whether a key or its value names a security feature. An empty value asks for nothing.
+/// Whether a key or its value names a security feature. An empty value, `none` and `PLAINTEXT` ask for nothing.
 pub(super) fn asks_for_security(key: &str, value: &str) -> bool {
     let mut words = key.split(['.', '_', '-']);
     let value = value.trim().to_uppercase();
     let in_value = ["SASL_", "SSL:", ":SSL", "AUTHORIZER"].iter().any(|word| value.contains(word));
-    !value.is_empty() && (in_value || words.any(|word| SECURITY_WORDS.iter().any(|start| word.starts_with(start))))
+    !["", "NONE", "PLAINTEXT"].contains(&value.as_str())
+        && (in_value || words.any(|word| SECURITY_WORDS.iter().any(|start| word.starts_with(start))))
 }
 
 /// Fails for security variables that are not understood, and warns of those that no listener uses.
