@@ -12,6 +12,8 @@ mod faults;
 mod librdkafka;
 #[path = "histories/load.rs"]
 mod load;
+#[path = "histories/migration.rs"]
+mod migration;
 #[path = "histories/nodes.rs"]
 mod nodes;
 #[path = "histories/state.rs"]

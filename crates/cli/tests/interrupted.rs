@@ -1,6 +1,9 @@
 //! Ctrl-C, SIGTERM and pipes that are closed: the program ends well, a group has committed what was printed and no more, and what a writer was
-//! given before is written.
+//! given before is written. `operations.rs` runs and interrupts the `cluster` subcommands.
 #![allow(clippy::disallowed_methods, reason = "tests touch real processes")]
+
+#[path = "interrupted/operations.rs"]
+mod operations;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Stdio};

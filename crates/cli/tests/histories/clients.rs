@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use testkit::history::{Outcome, Place, Recorder, Recording};
 use vltava_client::{
-    Admin, AdminConfig, Consumer, ConsumerConfig, ConsumerError, ConsumerRecords, Execution, IsolationLevel, NewTopic,
-    OffsetReset, OffsetSpec, Producer, ProducerConfig, RebalanceListener, TopicPartition,
+    Admin, AdminConfig, Consumer, ConsumerConfig, ConsumerError, ConsumerRecords, Execution, GroupProtocol,
+    IsolationLevel, NewTopic, OffsetReset, OffsetSpec, Producer, ProducerConfig, RebalanceListener, TopicPartition,
 };
 
 use crate::{COPY, PARTITIONS, PATIENCE, TOPIC};
@@ -23,6 +23,10 @@ pub const POLL: Duration = Duration::from_millis(200);
 pub struct Clients {
     pub recorder: Recorder,
     servers: String,
+    /// Writers wait this long in each operation, which keeps their transactions open and the load light.
+    pub pause: Duration,
+    /// The protocol of the group [`READERS`].
+    pub readers_protocol: GroupProtocol,
 }
 
 /// A record as a reader got it: its value, and for copies that of the original.
@@ -75,7 +79,12 @@ pub fn note(recording: &mut Recording, records: &ConsumerRecords) {
 
 impl Clients {
     pub fn new(servers: String) -> Clients {
-        Clients { recorder: Recorder::default(), servers }
+        Clients {
+            recorder: Recorder::default(),
+            servers,
+            pause: Duration::ZERO,
+            readers_protocol: GroupProtocol::Classic,
+        }
     }
 
     /// Where the node is reached.
@@ -97,10 +106,12 @@ impl Clients {
         let mut config = ConsumerConfig::new(self.servers.as_str())
             .offset_reset(OffsetReset::Earliest)
             .isolation_level(IsolationLevel::ReadCommitted)
-            .session_timeout(Duration::from_secs(6))
-            .heartbeat_interval(Duration::from_secs(1))
             .auto_commit(group.is_some_and(|group| group != COPIERS))
             .auto_commit_interval(Duration::from_millis(300));
+        config = match self.readers_protocol {
+            GroupProtocol::Consumer if group == Some(READERS) => config.group_protocol(GroupProtocol::Consumer),
+            _ => config.session_timeout(Duration::from_secs(6)).heartbeat_interval(Duration::from_secs(1)),
+        };
         config.group_id = group.map(str::to_owned);
         let mut consumer = Consumer::new(config).expect("a valid configuration");
         let moves = Moves::default();

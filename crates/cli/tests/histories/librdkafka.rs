@@ -128,6 +128,7 @@ impl Work {
                     break;
                 }
                 recording.end(Outcome::Done);
+                std::thread::sleep(self.clients.pause);
             }
         }
     }
@@ -148,6 +149,7 @@ impl Work {
                 }
                 let sources = vec![None; 1 + (self.random.next_u64() % 5) as usize];
                 let sent = self.send(&mut client, &mut recording, TOPIC, &sources);
+                std::thread::sleep(self.clients.pause);
                 if !client.end(recording, sent && !self.random.next_u64().is_multiple_of(4)).1 {
                     break;
                 }

@@ -30,7 +30,7 @@ impl Clients {
                     recording.end(Outcome::Done);
                 }
             }
-            tokio::time::sleep(Duration::from_millis(random.next_u64() % 20)).await;
+            tokio::time::sleep(self.pause + Duration::from_millis(random.next_u64() % 20)).await;
         }
         producer.close().await;
     }
@@ -63,6 +63,9 @@ impl Clients {
                 let mut waiting = Vec::new();
                 for _ in 0..1 + random.next_u64() % 5 {
                     waiting.push(self.send(&producer, &mut recording, TOPIC, None, &random).await);
+                }
+                if !self.pause.is_zero() {
+                    tokio::time::sleep(self.pause).await;
                 }
                 let commits = !random.next_u64().is_multiple_of(4) && waiting.iter().all(|(_, sent)| sent.is_some());
                 if !end(&producer, recording, waiting, commits).await.1 {

@@ -13,6 +13,9 @@ use super::rounds::{Call, Route, answer, by_topic, controller_moves, key};
 use super::{Admin, AdminError, Each, only};
 use crate::cluster::refusal_of;
 
+/// The first version of AlterPartitionReassignments that can forbid a change of the replication factor.
+const FACTOR_CHECK_SINCE: i16 = 1;
+
 /// A partition whose replicas are on the move.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reassignment {
@@ -40,9 +43,25 @@ impl Admin {
         &self,
         targets: impl IntoIterator<Item = (TopicPartition, Option<Vec<NodeId>>)>,
     ) -> Each<TopicPartition, ()> {
-        let targets: BTreeMap<TopicPartition, Option<Vec<NodeId>>> = targets.into_iter().collect_map();
+        self.reassign(targets.into_iter().collect_map(), true).await
+    }
+
+    /// Reassigns partitions without changing their replication factor. The controller rejects a target of another size
+    /// with INVALID_REPLICATION_FACTOR (KIP-860). Apache Kafka before 4.1 does not check this.
+    pub async fn move_partitions(
+        &self,
+        targets: impl IntoIterator<Item = (TopicPartition, Vec<NodeId>)>,
+    ) -> Each<TopicPartition, ()> {
+        self.reassign(targets.into_iter().map(|(key, replicas)| (key, Some(replicas))).collect_map(), false).await
+    }
+
+    async fn reassign(
+        &self,
+        targets: BTreeMap<TopicPartition, Option<Vec<NodeId>>>,
+        may_change_factor: bool,
+    ) -> Each<TopicPartition, ()> {
         let timeout_ms = self.broker_timeout_ms();
-        let build = |keys: &[TopicPartition], _| {
+        let build = |keys: &[TopicPartition], version| {
             let topics = by_topic(keys).into_iter().map(|(name, partitions)| {
                 let partitions = partitions.into_iter().map(|partition_index| Partition {
                     partition_index,
@@ -51,8 +70,12 @@ impl Admin {
                 });
                 Topic { partitions: partitions.collect(), name: name.clone(), ..Topic::default() }
             });
-            let topics = topics.collect();
-            Ok(AlterPartitionReassignmentsRequest { timeout_ms, topics, ..Default::default() })
+            Ok(AlterPartitionReassignmentsRequest {
+                timeout_ms,
+                allow_replication_factor_change: may_change_factor || version < FACTOR_CHECK_SINCE,
+                topics: topics.collect(),
+                ..Default::default()
+            })
         };
         let call = Call::new("alter_partition_reassignments", controller_moves);
         self.rounds(call, Route::Controller, targets.keys().cloned(), build, |keys, response| {

@@ -1,4 +1,29 @@
-//! `vltava cluster describe`.
+//! `vltava cluster`: the nodes of a cluster, its health, and moving replicas between brokers.
+//!
+//! All subcommands use only the admin client, so they also work against Apache Kafka.
+//!
+//! | Topic | File |
+//! |---|---|
+//! | Reading the state of the cluster | `snapshot.rs`, `voters.rs` |
+//! | Findings, their output and the exit codes | `findings.rs` |
+//! | The checks | `health.rs`, `safe_to_stop.rs`, `migration/` |
+//! | Choosing the moves, without I/O | `placement.rs`, `plan/` |
+//! | Running, resuming and cancelling moves | `moving.rs`, `mover.rs`, `throttle.rs` |
+
+mod drain;
+mod findings;
+mod health;
+mod migration;
+mod mover;
+mod moving;
+mod placement;
+mod plan;
+mod progress;
+mod rebalance;
+mod safe_to_stop;
+mod snapshot;
+mod throttle;
+mod voters;
 
 use std::process::ExitCode;
 
@@ -6,11 +31,12 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use vltava_client::{Admin, AdminError};
 
-use crate::connect::Connect;
+use self::findings::Outcome;
+use crate::connect::{Connect, block_on};
 use crate::exit::Failure;
-use crate::output::{Report, Table, dash};
+use crate::output::{Report, Table, dash, terminal};
 
-/// Describe the cluster and unregister brokers.
+/// Describe, check and rebalance the cluster, and remove nodes.
 #[derive(Debug, Args)]
 pub(crate) struct Cluster {
     #[command(flatten)]
@@ -22,7 +48,12 @@ pub(crate) struct Cluster {
 #[derive(Debug, Subcommand)]
 enum Verb {
     Describe(Describe),
+    Health(health::Health),
+    SafeToStop(safe_to_stop::SafeToStop),
+    Rebalance(rebalance::Rebalance),
+    Drain(drain::Drain),
     Unregister(Unregister),
+    CheckMigration(migration::CheckMigration),
 }
 
 /// Show the cluster's id and its nodes.
@@ -48,10 +79,23 @@ struct Unregister {
 impl Cluster {
     pub(crate) fn run(self) -> Result<ExitCode, Failure> {
         let Cluster { connect, verb } = self;
-        connect.run(async |admin| match verb {
-            Verb::Describe(verb) => verb.run(&admin).await,
-            Verb::Unregister(verb) => verb.run(&admin).await,
-        })
+        let outcome = block_on(async { verb.run(&connect.admin()?).await });
+        terminal::end_progress();
+        Ok(outcome?.print(connect.json)?)
+    }
+}
+
+impl Verb {
+    async fn run(self, admin: &Admin) -> Result<Outcome, Failure> {
+        match self {
+            Verb::Describe(verb) => verb.run(admin).await.map(Outcome::success),
+            Verb::Health(verb) => verb.run(admin).await,
+            Verb::SafeToStop(verb) => verb.run(admin).await,
+            Verb::Rebalance(verb) => verb.run(admin).await,
+            Verb::Drain(verb) => verb.run(admin).await,
+            Verb::Unregister(verb) => verb.run(admin).await.map(Outcome::success),
+            Verb::CheckMigration(verb) => verb.run(admin).await,
+        }
     }
 }
 

@@ -1,0 +1,97 @@
+//! Evening out bytes by swapping a large replica for a small one, which keeps the replica counts.
+
+use std::collections::BTreeSet;
+
+use super::layout::{Balance, Layout, level};
+
+/// Brokers may differ by this fraction of the mean.
+const TOLERANCE_DIVISOR: u64 = 10;
+/// Brokers may always differ by this much, so that the normal growth of small logs causes no moves.
+pub(super) const MIN_TOLERANCE: u64 = 64 << 20;
+/// A swap may copy at most this many bytes for each byte by which it brings the two brokers closer to their mean.
+const MAX_COST: u64 = 5;
+/// A swap must gain at least this fraction of the mean replica size.
+const MIN_GAIN_DIVISOR: u64 = 10;
+
+/// Returns whether any replica moved.
+pub(super) fn even_out(layout: &mut Layout<'_>) -> bool {
+    let brokers = layout.available.clone();
+    let total: u64 = brokers.iter().map(|&broker| layout.brokers[broker].bytes).sum();
+    let replicas: u64 = brokers.iter().map(|&broker| layout.count(broker)).sum();
+    let mean = total / brokers.len().max(1) as u64;
+    let tolerance = (mean / TOLERANCE_DIVISOR).max(MIN_TOLERANCE);
+    let min_gain = (total / replicas.max(1) / MIN_GAIN_DIVISOR).max(1);
+    level(&mut Bytes { layout, mean, tolerance, min_gain }, &brokers, tolerance)
+}
+
+struct Bytes<'a, 'b> {
+    layout: &'a mut Layout<'b>,
+    mean: u64,
+    tolerance: u64,
+    min_gain: u64,
+}
+
+/// Replicas as pairs of size and partition.
+type BySize = BTreeSet<(u64, usize)>;
+
+impl Bytes<'_, '_> {
+    fn movable(&self, from: usize, to: usize) -> BySize {
+        let layout = &*self.layout;
+        let movable = layout.brokers[from].partitions.iter().filter(|&&it| layout.may_move(it, from, to));
+        movable.map(|&it| (layout.size(it), it)).collect()
+    }
+
+    /// The bytes to transfer: until one of the brokers reaches the mean, and at most half their difference.
+    fn amount(&self, from: usize, to: usize) -> u64 {
+        let (heavy, light) = (self.load(from), self.load(to));
+        match heavy > self.mean && self.mean > light {
+            true => (heavy - self.mean).min(self.mean - light).max(self.tolerance / 2),
+            false => (heavy - light) / 2,
+        }
+    }
+
+    fn is_worthwhile(&self, large: u64, small: u64, gap: u64) -> bool {
+        let transferred = large.saturating_sub(small);
+        let gain = transferred.min(gap.saturating_sub(transferred));
+        gain >= self.min_gain && gain.saturating_mul(MAX_COST) >= large + small
+    }
+}
+
+impl Balance for Bytes<'_, '_> {
+    fn load(&self, broker: usize) -> u64 {
+        self.layout.brokers[broker].bytes
+    }
+
+    /// Makes all swaps between the two brokers in one pass, so their replicas are sorted only once.
+    fn shift(&mut self, from: usize, to: usize) -> bool {
+        let (outgoing, mut incoming) = (self.movable(from, to), self.movable(to, from));
+        let (mut remaining, mut has_moved) = (self.amount(from, to), false);
+        for &(size, large) in outgoing.iter().rev() {
+            if remaining <= self.tolerance / 8 {
+                break;
+            }
+            let gap = self.load(from) - self.load(to);
+            // With a smaller replica in return, the transfer would overshoot by more than now remains.
+            let smallest = (size + 1).saturating_sub(2 * remaining);
+            let returned = match smallest == 0 && self.layout.count(from) > self.layout.count(to) {
+                true => None,
+                false => match incoming.range((smallest, 0)..).next() {
+                    Some(&(size, small)) if self.layout.fits(small, from) => Some((size, small)),
+                    _ => continue,
+                },
+            };
+            let returned_size = returned.map_or(0, |(size, _)| size);
+            if !self.layout.fits(large, to) || !self.is_worthwhile(size, returned_size, gap) {
+                continue;
+            }
+            self.layout.relocate(large, from, to);
+            if let Some(returned) = returned {
+                self.layout.relocate(returned.1, to, from);
+                incoming.remove(&returned);
+            }
+            remaining = remaining.saturating_sub(size - returned_size);
+            has_moved = true;
+        }
+        has_moved
+    }
+}

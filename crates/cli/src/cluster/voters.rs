@@ -1,0 +1,112 @@
+//! The voters of the controller quorum, and which of them are caught up with its leader.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use types::{NodeId, TimestampMs};
+use vltava_client::{Admin, AdminError, QuorumDescription, QuorumReplica};
+
+use super::findings::Finding;
+use super::progress;
+use crate::output::explain;
+
+/// A voter that has not had the leader's whole log for this long is behind. This is the default of
+/// `controller.quorum.fetch.timeout.ms`. A running voter fetches at least every 500 ms.
+const MAX_LAG_MS: i64 = 2_000;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_POLLS: u32 = 20;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Voters {
+    pub(super) leader: NodeId,
+    /// The voters with their state. A node appears twice while its replaced disk is still a voter.
+    pub(super) members: Vec<Voter>,
+    pub(super) observers: BTreeSet<NodeId>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Voter {
+    pub(super) id: NodeId,
+    pub(super) directory_id: types::Uuid,
+    pub(super) is_caught_up: bool,
+}
+
+impl Voters {
+    /// A voter counts as caught up only if it fetches during this call, so one that has just stopped does not.
+    pub(super) async fn read(admin: &Admin) -> Result<Voters, AdminError> {
+        progress::show(0, 1, "reading the quorum");
+        let mut quorum = admin.describe_quorum().await?;
+        let (mut epoch, mut began) = (quorum.leader_epoch, leader_time(&quorum));
+        for _ in 0..MAX_POLLS {
+            let is_undecided = |it: &QuorumReplica| is_recent(&quorum, it) && !has_fetched(&quorum, it, began);
+            if !quorum.voters.iter().any(is_undecided) {
+                break;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+            quorum = admin.describe_quorum().await?;
+            if quorum.leader_epoch != epoch {
+                (epoch, began) = (quorum.leader_epoch, leader_time(&quorum));
+            }
+        }
+        let members = quorum.voters.iter().map(|it| Voter {
+            id: it.id,
+            directory_id: it.directory_id,
+            is_caught_up: is_recent(&quorum, it) && has_fetched(&quorum, it, began),
+        });
+        let observers = quorum.observers.iter().map(|it| it.id).collect();
+        Ok(Voters { leader: quorum.leader, members: members.collect(), observers })
+    }
+
+    pub(super) fn contains(&self, id: NodeId) -> bool {
+        self.members.iter().any(|it| it.id == id)
+    }
+
+    pub(super) fn behind(&self) -> Vec<NodeId> {
+        self.members.iter().filter(|it| !it.is_caught_up).map(|it| it.id).collect()
+    }
+
+    /// The number of voters on other nodes, and how many of them are caught up.
+    pub(super) fn others(&self, id: NodeId) -> (usize, usize) {
+        let others = || self.members.iter().filter(|it| it.id != id);
+        (others().count(), others().filter(|it| it.is_caught_up).count())
+    }
+}
+
+pub(super) fn majority(voters: usize) -> usize {
+    voters / 2 + 1
+}
+
+/// Reads the voters. A cluster whose brokers respond while its quorum does not is a finding instead of an error.
+pub(super) async fn read_or_finding(admin: &Admin) -> Result<Result<Voters, Finding>, AdminError> {
+    admin.nodes().await?;
+    match Voters::read(admin).await {
+        Ok(voters) => Ok(Ok(voters)),
+        Err(error @ AdminError::Refused { .. }) => Err(error),
+        Err(error) => Ok(Err(Finding::error("no-quorum", "the controller quorum has no reachable leader")
+            .cause(explain(&error))
+            .remedy("start a majority of the voters; until then no leader is elected and no ISR changes"))),
+    }
+}
+
+/// The leader reports its clock as the time at which it was itself caught up.
+fn leader_time(quorum: &QuorumDescription) -> TimestampMs {
+    quorum.voters.iter().filter_map(|it| it.last_caught_up_ms).max().unwrap_or(0)
+}
+
+fn is_recent(quorum: &QuorumDescription, voter: &QuorumReplica) -> bool {
+    voter.id == quorum.leader || voter.last_caught_up_ms.is_some_and(|time| leader_time(quorum) - time <= MAX_LAG_MS)
+}
+
+fn has_fetched(quorum: &QuorumDescription, voter: &QuorumReplica, since: TimestampMs) -> bool {
+    voter.id == quorum.leader || voter.last_fetch_ms.is_some_and(|time| time >= since)
+}
+
+#[cfg(test)]
+impl Voters {
+    /// Voters 1, 2, … in these states. Voter 1 leads.
+    pub(super) fn example(caught_up: &[bool]) -> Voters {
+        let voter =
+            |(&is_caught_up, id): (&bool, NodeId)| Voter { id, directory_id: types::Uuid::default(), is_caught_up };
+        Voters { leader: 1, members: caught_up.iter().zip(1..).map(voter).collect(), observers: BTreeSet::new() }
+    }
+}

@@ -1,0 +1,194 @@
+//! `vltava cluster health`, `safe-to-stop`, `rebalance`, `drain` and `check-migration` against real clusters.
+#![allow(clippy::unwrap_used, reason = "the helpers are test code")]
+
+use std::collections::BTreeMap;
+use std::process::{Child, Command, Stdio};
+
+use serde_json::{Value, json};
+use testkit::{TestCluster, eventually};
+use vltava_client::{
+    Admin, AdminConfig, ConfigChange, ConfigResource, ConfigSource, DescribeConfigs, Execution, IsolationLevel,
+    NewTopic, OffsetSpec, Producer, ProducerConfig, ProducerRecord, TopicPartition,
+};
+
+use crate::VLTAVA;
+
+const TOPIC: &str = "orders";
+const RATE: &str = "leader.replication.throttled.rate";
+const LEADERS: &str = "leader.replication.throttled.replicas";
+const FOLLOWERS: &str = "follower.replication.throttled.replicas";
+
+/// The command line and an admin client for one cluster.
+struct Operator {
+    servers: String,
+    admin: Admin,
+}
+
+impl Operator {
+    /// Creates the topic with these replicas, and writes one record to each partition.
+    async fn with_topic(cluster: &TestCluster, replicas: &[&[i32]]) -> Operator {
+        let servers = cluster.bootstrap_servers();
+        let admin = Admin::new(AdminConfig::new(servers.as_str())).unwrap();
+        let assignments = (0..).zip(replicas.iter().map(|it| it.to_vec())).collect();
+        let created = admin.create_topics([NewTopic::assigned(TOPIC, assignments)], Execution::Apply).await;
+        assert!(created[TOPIC].is_ok(), "{created:?}");
+        let producer = Producer::new(ProducerConfig::new(servers.as_str())).unwrap();
+        for partition in 0..replicas.len() as i32 {
+            let record = ProducerRecord::to(TOPIC).partition(partition).value("record");
+            producer.send(record).await.unwrap().await.unwrap();
+        }
+        producer.close().await;
+        Operator { servers, admin }
+    }
+
+    fn spawn(&self, words: &str) -> Child {
+        let mut command = Command::new(VLTAVA);
+        command.arg("cluster").args(words.split(' ')).args(["--bootstrap-server", &self.servers]);
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+    }
+
+    async fn text(&self, words: &str, code: i32) -> String {
+        finish(self.spawn(words), code).await
+    }
+
+    async fn json(&self, words: &str, code: i32) -> Value {
+        serde_json::from_str(&self.text(&format!("{words} --json"), code).await).unwrap()
+    }
+
+    /// The number of replicas and of leaderships of each broker that has any.
+    async fn loads(&self) -> BTreeMap<i32, (usize, usize)> {
+        let mut loads: BTreeMap<i32, (usize, usize)> = BTreeMap::new();
+        for partition in self.admin.describe_topics([TOPIC]).await.remove(TOPIC).unwrap().unwrap().partitions {
+            partition.replicas.iter().for_each(|id| loads.entry(*id).or_default().0 += 1);
+            partition.leader.into_iter().for_each(|id| loads.entry(id).or_default().1 += 1);
+        }
+        loads
+    }
+
+    async fn moving(&self) -> usize {
+        self.admin.list_partition_reassignments(None).await.unwrap().len()
+    }
+
+    /// The throttle settings of the topic and of broker 1.
+    async fn throttles(&self) -> BTreeMap<String, String> {
+        let resources = [ConfigResource::topic(TOPIC), ConfigResource::broker(1)];
+        let entries = self.admin.describe_configs(resources, DescribeConfigs::default()).await;
+        let entries = entries.into_values().flat_map(Result::unwrap).filter(|it| it.name.contains(".throttled."));
+        let set = entries.filter(|it| matches!(it.source, ConfigSource::DynamicTopic | ConfigSource::DynamicBroker));
+        set.map(|it| (it.name, it.value.unwrap())).collect()
+    }
+
+    async fn alter(&self, resource: ConfigResource, change: ConfigChange) {
+        let altered = self.admin.alter_configs([(resource, vec![change])], Execution::Apply).await;
+        assert!(altered.values().all(Result::is_ok), "{altered:?}");
+    }
+
+    /// Starts a command whose first move cannot finish, and ends it with SIGINT.
+    async fn interrupt(&self, words: &str) {
+        let child = self.spawn(words);
+        eventually("a move has started", async || self.moving().await > 0).await;
+        assert!(Command::new("kill").args(["-INT", &child.id().to_string()]).status().unwrap().success());
+        assert!(finish(child, 130).await.contains("repeat the command to resume"));
+    }
+}
+
+/// Checks the exit code, and returns the standard output.
+async fn finish(child: Child, code: i32) -> String {
+    let output = tokio::task::spawn_blocking(|| child.wait_with_output()).await.unwrap().unwrap();
+    let (out, err) = (String::from_utf8(output.stdout).unwrap(), String::from_utf8_lossy(&output.stderr));
+    assert_eq!(output.status.code(), Some(code), "{out}{err}");
+    out
+}
+
+fn errors(document: &Value) -> Vec<&str> {
+    let findings = document["findings"].as_array().unwrap().iter();
+    findings.filter(|it| it["severity"] == "error").map(|it| it["check"].as_str().unwrap()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn health_and_safe_to_stop_follow_a_restart() {
+    let mut cluster = TestCluster::combined(3).set("min.insync.replicas", "2").start().await;
+    let operator = Operator::with_topic(&cluster, &[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]]).await;
+    assert_eq!(operator.text("health --strict --wait 60", 0).await, "the cluster is healthy\n");
+    assert_eq!(operator.json("safe-to-stop 3 --dry-run --wait 60", 0).await["safe"], true);
+    assert_eq!(errors(&operator.json("safe-to-stop 9", 3).await), ["unknown-node"]);
+    assert_eq!(errors(&operator.json("drain 3", 3).await), ["too-few-brokers", "needed-voter"]);
+    assert_eq!(operator.json("check-migration --strict", 0).await["ready"], true);
+
+    cluster.stop(3).await;
+    let health = operator.json("health", 3).await;
+    assert_eq!(errors(&health), ["voter-behind", "broker-down", "under-replicated"]);
+    assert_eq!((&health["healthy"], &health["findings"][2]["nodes"]), (&json!(false), &json!([3])));
+    assert_eq!(errors(&operator.json("safe-to-stop 1", 3).await), ["quorum-majority", "under-min-isr"]);
+    assert_eq!(errors(&operator.json("rebalance", 3).await), ["broker-down"]);
+
+    let waiting = operator.spawn("safe-to-stop 1 --wait 60");
+    cluster.start(&[3]).await;
+    assert_eq!(finish(waiting, 0).await, "node 1 is safe to stop\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rebalance_spreads_over_racks_and_drain_removes_the_voter() {
+    let racks = [(1, "a"), (2, "a"), (3, "b"), (4, "c")].into_iter();
+    let builder = racks.fold(TestCluster::combined(4).dynamic(), |it, (id, rack)| it.set_for(id, "broker.rack", rack));
+    let cluster = builder.start().await;
+    let operator = Operator::with_topic(&cluster, &[&[1, 2][..]; 8]).await;
+
+    let planned = operator.json("rebalance --dry-run --throttle 1M", 0).await;
+    assert_eq!((&planned["status"], planned["moves"].as_array().unwrap().len()), (&json!("planned"), 8));
+    assert_eq!((operator.loads().await.len(), operator.throttles().await.len()), (2, 0));
+    let done = operator.json("rebalance --max-moves 5", 0).await;
+    assert_eq!((&done["status"], &done["moves"]), (&json!("done"), &planned["moves"]));
+    let even: BTreeMap<i32, (usize, usize)> = (1..=4).map(|id| (id, (4, 2))).collect();
+    eventually("the load is even", async || operator.loads().await == even).await;
+    assert!(operator.text("rebalance", 0).await.ends_with("no replica needs to move\n"));
+
+    assert_eq!(errors(&operator.json("drain 4 --exclude 3", 3).await), ["too-few-racks"]);
+    operator.text("drain 4 --exclude 9", 2).await;
+    let drained = operator.text("drain 4", 0).await;
+    assert!(
+        drained.contains("removed node 4 from the voters") && drained.contains("cluster unregister 4"),
+        "{drained}"
+    );
+    eventually("node 4 is empty", async || !operator.loads().await.contains_key(&4)).await;
+    let voters = operator.admin.describe_quorum().await.unwrap().voters;
+    assert!(voters.len() == 3 && voters.iter().all(|voter| voter.id != 4), "{voters:?}");
+    let latest = (0..8).map(|partition| (TopicPartition::new(TOPIC, partition), OffsetSpec::Latest));
+    let ends = operator.admin.list_offsets(latest, IsolationLevel::ReadCommitted).await;
+    assert!(ends.values().all(|end| end.as_ref().unwrap().offset == Some(1)), "{ends:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_interrupted_drain_is_cancelled_or_resumed_and_its_throttle_removed() {
+    let cluster = TestCluster::separate(1, 2).proxied().start().await;
+    let operator = Operator::with_topic(&cluster, &[&[1][..]; 3]).await;
+    operator.alter(ConfigResource::broker(1), ConfigChange::set(RATE, "5000")).await;
+    eventually("broker 1 has its rate", async || operator.throttles().await.len() == 1).await;
+    assert_eq!(errors(&operator.json("drain 1 --throttle 1M", 3).await), ["own-throttle"]);
+    operator.alter(ConfigResource::broker(1), ConfigChange::delete(RATE)).await;
+    eventually("broker 1 has no rate", async || operator.throttles().await.is_empty()).await;
+
+    cluster.replication_proxy(1).pause();
+    operator.interrupt("drain 1 --throttle 1M --max-moves 1").await;
+    eventually("the throttle is set", async || operator.throttles().await.len() == 4).await;
+    let throttles = operator.throttles().await;
+    assert_eq!([RATE, LEADERS, FOLLOWERS].map(|key| throttles[key].as_str()), ["1048576", "0:1", "0:2"]);
+    assert_eq!(operator.text("drain 1 --cancel --dry-run", 0).await.lines().last(), Some("would cancel 1 move"));
+    assert_eq!(operator.text("drain 1 --cancel", 0).await, "cancelled 1 move\n");
+    let is_restored = async || operator.throttles().await.is_empty() && operator.loads().await.keys().eq([&1]);
+    eventually("the replicas are back and the throttle is removed", is_restored).await;
+
+    // A list of all replicas is the operator's own.
+    operator.alter(ConfigResource::topic(TOPIC), ConfigChange::set(LEADERS, "*")).await;
+    eventually("the topic has its list", async || operator.throttles().await.len() == 1).await;
+    operator.interrupt("drain 1 --throttle 2M --max-moves 1").await;
+    let planned = operator.json("drain 1 --dry-run", 0).await;
+    let lengths = ["resumed", "moves"].map(|field| planned[field].as_array().unwrap().len());
+    assert_eq!((lengths, &planned["throttle"]), ([1, 2], &json!(2 << 20)));
+    let resumed = operator.spawn("drain 1");
+    cluster.replication_proxy(1).resume();
+    assert!(finish(resumed, 0).await.contains("node 1 is drained"));
+    let own: BTreeMap<String, String> = [(LEADERS.to_owned(), "*".to_owned())].into();
+    let is_drained = async || operator.throttles().await == own && operator.loads().await.keys().eq([&2]);
+    eventually("broker 2 has all replicas and the throttle is removed", is_drained).await;
+}
