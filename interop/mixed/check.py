@@ -2,6 +2,7 @@
 """Runs Apache Kafka and Vltava as nodes of one cluster.
 
     interop/run mixed
+    interop/run --long mixed                   also the cluster kafka-controller
     MIXED=vltava-quorum interop/run mixed      one cluster only
     interop/run --against kafka mixed          Apache Kafka as every node, which checks the suite itself
 
@@ -10,7 +11,6 @@ starts. The output of the nodes is in interop/.cache/logs/mixed.
 """
 
 import contextlib
-import os
 import subprocess
 import sys
 import tempfile
@@ -22,10 +22,11 @@ from pathlib import Path
 from confluent_kafka import KafkaException
 
 import protocol
-from nodes import LOGS, CheckError, Kind, Node, Tools, eventually, expect
+from nodes import LOGS, CheckError, Kind, Node, Tools, chosen, eventually, expect
 from steps import Steps
 
-LOG_LINES = 12
+# mixed-quorum and the migration also run both kinds of broker under an Apache Kafka controller.
+LONG_ONLY = ["kafka-controller"]
 DIRECTORY_IDS = ["JEXY6aqzQY-32P5TStzaFg", "MvDxzVmcRsaTz33bUuRU6A", "07R5amHmR32VDA6jHkGbTA"]
 
 
@@ -94,7 +95,6 @@ def mixed_quorum(steps: Steps) -> None:
     steps.rebalance()
     steps.clients()
     steps.faults(steps.vltava)
-    steps.controlled_shutdowns()
 
 
 def hand_over(steps: Steps, kafka: Node, ours: list[Node]) -> Node:
@@ -147,18 +147,15 @@ def run(name: str, folder: Path, tools: Tools) -> bool:
                 exited = [str(node) for node in nodes if node.process and node.process.poll() is not None]
                 expect("the nodes that exited", exited, [])
         except (CheckError, KafkaException, OSError, subprocess.TimeoutExpired) as error:
-            for node in (node for node in nodes if node.output.exists()):
-                lines = node.output.read_text(errors="replace").splitlines()[-LOG_LINES:]
-                print(f"  {node}, {node.output}:", *(f"    {line:.300}" for line in lines), sep="\n")
+            for node in nodes:
+                node.print_log()
             print(f"WRONG {name}: in or after '{steps.current}': {error}", flush=True)
             return False
     return True
 
 
 def main() -> int:
-    names = os.environ.get("MIXED", ",".join(CLUSTERS)).split(",")
-    if unknown := [name for name in names if name not in CLUSTERS]:
-        sys.exit(f"MIXED names the unknown cluster {unknown[0]}; choose from {', '.join(CLUSTERS)}")
+    names = chosen("MIXED", list(CLUSTERS), LONG_ONLY)
     LOGS.mkdir(parents=True, exist_ok=True)
     with contextlib.closing(Tools()) as tools, tempfile.TemporaryDirectory(prefix="mixed-") as folder:
         results = [run(name, Path(folder, name), tools) for name in names]

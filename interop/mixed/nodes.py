@@ -22,8 +22,11 @@ VLTAVA = Path(os.environ["VLTAVA"]).resolve()
 LOGS = HERE.parent / ".cache/logs/mixed"
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
 TIMEOUT_SECONDS = 90
+LOG_LINES = 12
 METADATA_PARTITION = "__cluster_metadata-0"
-JVM = ["java", "-Xmx384m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", f"{LIBS}/*",
+# The nodes live for seconds, so these flags favour a cheap start over speed.
+JVM = ["java", "-Xms128m", "-Xmx384m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData",
+       "-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote", "-cp", f"{LIBS}/*",
        f"-Dlog4j2.configurationFile={HERE / 'log4j2.xml'}"]
 SETTINGS = """\
 controller.listener.names=CONTROLLER
@@ -56,6 +59,15 @@ vltava.metrics.listener=
 
 class CheckError(Exception):
     """The cluster did not behave as expected."""
+
+
+def chosen(variable: str, names: list[str], long_only: list[str]) -> list[str]:
+    """The names that this environment variable lists. Without it, all names with --long, or else the others."""
+    default = [name for name in names if os.environ.get("LONG") == "true" or name not in long_only]
+    selected = os.environ.get(variable, ",".join(default)).split(",")
+    if unknown := [name for name in selected if name not in names]:
+        sys.exit(f"{variable} names the unknown cluster {unknown[0]}; choose from {', '.join(names)}")
+    return selected
 
 
 def expect(what: str, found: object, wanted: object) -> None:
@@ -109,18 +121,25 @@ class Node:
         self.output = LOGS / f"{folder.name}-{node_id}.log"
         self.output.unlink(missing_ok=True)
         self.process: subprocess.Popen[bytes] | None = None
-        # While this socket is bound, the kernel gives the port to nobody else, also when the node is stopped. On Linux
-        # the node can still listen on it, because both set SO_REUSEADDR.
-        self.reservation = socket.socket()
-        self.reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        self.reservation.bind(("127.0.0.1", 0))
-        self.port: int = self.reservation.getsockname()[1]
-        if sys.platform != "linux":
-            self.reservation.close()
+        self.reservations: list[socket.socket] = []
+        self.port = self.reserve_port()
+        self.jvm = JVM
         self.address = f"127.0.0.1:{self.port}"
 
     def __str__(self) -> str:
         return f"{self.kind.value} {self.role} {self.id}"
+
+    def reserve_port(self) -> int:
+        # While this socket is bound, the kernel gives the port to nobody else, also when the node is stopped. On Linux
+        # the node can still listen on it, because both set SO_REUSEADDR.
+        reservation = socket.socket()
+        self.reservations.append(reservation)
+        reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        reservation.bind(("127.0.0.1", 0))
+        port: int = reservation.getsockname()[1]
+        if sys.platform != "linux":
+            reservation.close()
+        return port
 
     def format(self, tools: Tools, quorum: str, flags: list[str]) -> None:
         """Formats an empty directory with the node's own program. `quorum` is the line that names the controllers."""
@@ -137,7 +156,7 @@ class Node:
             raise CheckError(f"cannot format {self}: {done.stdout}{done.stderr}")
 
     def start(self) -> None:
-        program = [*JVM, "kafka.Kafka"] if self.kind is Kind.KAFKA else [str(VLTAVA), "serve"]
+        program = [*self.jvm, "kafka.Kafka"] if self.kind is Kind.KAFKA else [str(VLTAVA), "serve"]
         with self.output.open("ab") as output:
             self.process = subprocess.Popen([*program, str(self.properties)], stdin=subprocess.DEVNULL, stdout=output,
                                             stderr=output)
@@ -171,7 +190,13 @@ class Node:
 
     def close(self) -> None:
         self.kill()
-        self.reservation.close()
+        for reservation in self.reservations:
+            reservation.close()
+
+    def print_log(self) -> None:
+        if self.output.exists():
+            lines = self.output.read_text(errors="replace").splitlines()[-LOG_LINES:]
+            print(f"  {self}, {self.output}:", *(f"    {line:.300}" for line in lines), sep="\n")
 
     def segments(self, partition: str) -> list[Path]:
         return sorted((self.data / partition).glob("*.log"))

@@ -10,6 +10,7 @@ NONE, REQUEST_TIMED_OUT, TOPIC_ALREADY_EXISTS = 0, 7, 36
 GROUP, TRANSACTION = 0, 1
 TOPIC_RESOURCE = 2
 METADATA_TOPIC = b"__cluster_metadata"
+MEMBER_ID = "AAAAAAAAAAAAAAAAAAAAAg"
 
 
 @dataclass
@@ -165,3 +166,24 @@ def config(port: int, topic: str, key: str) -> str | None:
 def elect_preferred_leaders(port: int) -> int:
     """Returns the top-level error code of a preferred election in all partitions."""
     return int(call(port, 43, 1, b"\0" + NULL_ARRAY + TIMEOUT).fields("ih")[1])
+
+
+def compact(text: str) -> bytes:
+    return bytes([len(text) + 1]) + text.encode()
+
+
+def join_share_group(port: int, group: str, topic: str) -> int:
+    """Sends the first ShareGroupHeartbeat of a member, and returns its error code."""
+    find_coordinator(port, GROUP, group)
+    member = compact(group) + compact(MEMBER_ID) + int32(0)
+    return int(call(port, 76, 1, b"\0" + member + b"\0\2" + compact(topic) + b"\0").fields("xih")[1])
+
+
+def join_streams_group(port: int, group: str, topic: str) -> int:
+    """Sends the first StreamsGroupHeartbeat of a member whose topology reads one topic, and returns its error code."""
+    member = compact(group) + compact(MEMBER_ID) + int32(0) + int32(0) + b"\0\0" + TIMEOUT
+    # Five empty arrays follow the source topics.
+    topology = b"\1" + int32(0) + b"\2" + compact("0") + b"\2" + compact(topic) + b"\1" * 5 + b"\0\0"
+    # No tasks, a process id, no endpoint, no tags, no offsets, and no shutdown.
+    rest = b"\1\1\1" + compact("process") + b"\xff\1\0\0\0"
+    return int(call(port, 88, 0, b"\0" + member + topology + rest + b"\0").fields("xih")[1])

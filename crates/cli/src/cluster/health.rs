@@ -9,7 +9,7 @@ use vltava_client::{Admin, AdminError, LogDir};
 use super::findings::{CheckFlags, Finding, Outcome, Severity, Verdict, some_of};
 use super::placement::{Placement, planner_input};
 use super::plan::{Goal, plan};
-use super::progress::{counted, size};
+use super::progress::size;
 use super::snapshot::{Liveness, Partition, Parts, Snapshot, require_brokers};
 use super::throttle::throttled_topics;
 use super::voters::{self, Voters, majority};
@@ -64,13 +64,9 @@ fn findings(snapshot: &Snapshot) -> Vec<Finding> {
 
 fn lagging_voters(voters: &Voters) -> Option<Finding> {
     let (behind, all) = (voters.behind(), voters.members.len());
-    let spare = (all - behind.len()).saturating_sub(majority(all));
+    let (leader, needed) = (voters.leader, majority(all));
     let finding = Finding::error("voter-behind", format!("voters are not caught up: {}", some_of(&behind)))
-        .cause(format!(
-            "they do not keep up with controller {}; the quorum tolerates {}",
-            voters.leader,
-            counted(spare, "more failure")
-        ))
+        .cause(format!("they do not keep up with controller {leader}; the quorum needs {needed} of its {all} voters"))
         .remedy("start these controllers, or read in their logs why they cannot fetch");
     (!behind.is_empty()).then(|| finding.nodes(behind))
 }
@@ -203,7 +199,7 @@ fn displaced_leaders(snapshot: &Snapshot) -> Option<Finding> {
         it.reassignment.is_none() && it.leader.is_some() && preferred.is_some() && preferred != it.leader
     };
     Finding::warning("not-preferred-leader", "partitions are not led by their preferred leader")
-        .cause("a broker has restarted, and its leaderships have not returned yet")
+        .cause("a restart or a reassignment has left them with another leader")
         .remedy("run `vltava partitions elect --all`, or wait for auto.leader.rebalance.enable")
         .affecting(snapshot.select(is_displaced))
 }

@@ -13,7 +13,8 @@ use crate::load::Load;
 use crate::{COPY, PATIENCE, TOPIC, librdkafka, state};
 
 const SEED: u64 = 201;
-const PAUSE: Duration = Duration::from_millis(150);
+const PAUSE: Duration = Duration::from_millis(600);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the cluster of `interop/run migration`"]
@@ -47,7 +48,7 @@ async fn clients_see_no_anomaly_while_nodes_are_replaced() {
 async fn advance(admin: &Admin) {
     let before = ends(admin, IsolationLevel::ReadUncommitted).await;
     while ends(admin, IsolationLevel::ReadCommitted).await.iter().any(|(partition, end)| *end <= before[partition]) {
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -57,7 +58,7 @@ async fn ends(admin: &Admin, isolation: IsolationLevel) -> BTreeMap<TopicPartiti
         let listed = admin.list_offsets(latest, isolation).await.into_iter();
         match listed.map(|(partition, end)| Some((partition, end.ok()?.offset?))).collect::<Option<BTreeMap<_, _>>>() {
             Some(ends) => return ends,
-            None => tokio::time::sleep(PAUSE).await,
+            None => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
 }

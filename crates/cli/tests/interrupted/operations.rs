@@ -192,3 +192,16 @@ async fn an_interrupted_drain_is_cancelled_or_resumed_and_its_throttle_removed()
     let is_drained = async || operator.throttles().await == own && operator.loads().await.keys().eq([&2]);
     eventually("broker 2 has all replicas and the throttle is removed", is_drained).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lost_broker_is_drained_from_the_remaining_replicas() {
+    let mut cluster = TestCluster::separate(1, 3).start().await;
+    let operator = Operator::with_topic(&cluster, &[&[1, 2], &[2, 1]]).await;
+    cluster.stop(1).await;
+    assert_eq!(errors(&operator.json("drain 101", 3).await), ["needed-voter"]);
+    let drained = operator.json("drain 1 --throttle 1M", 0).await;
+    assert_eq!(drained["next_steps"][1], "run `vltava cluster unregister 1`");
+    operator.text("unregister 1", 0).await;
+    assert_eq!(operator.text("health --strict --wait 60", 0).await, "the cluster is healthy\n");
+    assert_eq!(operator.loads().await, BTreeMap::from([(2, (2, 1)), (3, (2, 1))]));
+}

@@ -1,0 +1,124 @@
+"""The nodes of a cluster that migrates. Apache Kafka formats them, and both programs then use the same files."""
+
+import json
+import os
+import subprocess
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from nodes import CLUSTER_ID, TIMEOUT_SECONDS, VLTAVA, CheckError, Kind, Node, Tools
+
+DIRECTORY_IDS = ["JEXY6aqzQY-32P5TStzaFg", "MvDxzVmcRsaTz33bUuRU6A", "07R5amHmR32VDA6jHkGbTA"]
+SETTINGS = """\
+controller.listener.names=CONTROLLER
+inter.broker.listener.name=INTERNAL
+auto.create.topics.enable=false
+default.replication.factor=3
+min.insync.replicas=2
+offsets.topic.num.partitions=3
+transaction.state.log.num.partitions=3
+group.initial.rebalance.delay.ms=0
+group.consumer.min.heartbeat.interval.ms=500
+group.consumer.heartbeat.interval.ms=500
+broker.heartbeat.interval.ms=500
+# An Apache Kafka controller lets a restarted broker register only after its old session has expired.
+broker.session.timeout.ms=5000
+# A JVM that starts on a busy machine must not cause an election.
+controller.quorum.fetch.timeout.ms=5000
+# Each program starts from snapshots that the other has written.
+metadata.log.max.record.bytes.between.snapshots=4096
+log.cleaner.dedupe.buffer.size=4194304
+vltava.metrics.listener=
+"""
+PLAINTEXT = "listener.security.protocol.map=CLIENT:PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT\n"
+PASSWORD = "node-secret"
+SCRAM = f'org.apache.kafka.common.security.scram.ScramLoginModule required username="node" password="{PASSWORD}";'
+PLAIN = (f'org.apache.kafka.common.security.plain.PlainLoginModule required username="node" password="{PASSWORD}" '
+         f'user_node="{PASSWORD}";')
+# Nodes use mutual TLS and SASL, and authenticate again every few seconds. Clients are anonymous and need ACLs.
+SECURE = f"""\
+listener.security.protocol.map=CLIENT:PLAINTEXT,INTERNAL:SASL_SSL,CONTROLLER:SASL_SSL
+sasl.mechanism.inter.broker.protocol=SCRAM-SHA-512
+listener.name.internal.sasl.enabled.mechanisms=SCRAM-SHA-512
+listener.name.internal.scram-sha-512.sasl.jaas.config={SCRAM}
+listener.name.internal.ssl.client.auth=required
+sasl.mechanism.controller.protocol=PLAIN
+listener.name.controller.sasl.enabled.mechanisms=PLAIN
+listener.name.controller.plain.sasl.jaas.config={PLAIN}
+listener.name.controller.ssl.client.auth=required
+connections.max.reauth.ms=10000
+authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+super.users=User:node
+"""
+
+
+def vltava(*words: object, code: int = 0) -> dict[str, Any]:
+    """Runs a subcommand that must exit with this code, and returns its JSON output."""
+    command = [str(VLTAVA), *map(str, words), "--json"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=3 * TIMEOUT_SECONDS, check=False)
+    if done.returncode != code:
+        raise CheckError(f"`{' '.join(command[1:])}` exited with {done.returncode}: {done.stdout:.3000}{done.stderr}")
+    return dict(json.loads(done.stdout))
+
+
+def make_stores(folder: Path) -> str:
+    """Creates a CA and one certificate for all nodes. Returns the settings that name them."""
+    new_key = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2"
+    extensions = "-addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
+    for command in [f"{new_key} -subj /CN=ca -keyout ca.key -out ca.pem",
+                    f"{new_key} -subj /CN=node -keyout node.key -out node.pem -CA ca.pem -CAkey ca.key {extensions}",
+                    f"pkcs12 -export -inkey node.key -in node.pem -out node.p12 -passout pass:{PASSWORD}"]:
+        subprocess.run(["openssl", *command.split()], cwd=folder, check=True, capture_output=True)
+    return (f"ssl.keystore.type=PKCS12\nssl.keystore.location={folder}/node.p12\nssl.keystore.password={PASSWORD}\n"
+            f"ssl.truststore.type=PEM\nssl.truststore.location={folder}/ca.pem\n")
+
+
+class Member(Node):
+    """A broker, a controller or both. `port` is the clients' listener."""
+
+    def __init__(self, folder: Path, node_id: int, role: str) -> None:
+        super().__init__(folder, node_id, Kind.KAFKA, role)
+        self.is_broker, self.is_controller = "broker" in role, "controller" in role
+        self.internal = f"127.0.0.1:{self.reserve_port()}"
+        self.controller = f"127.0.0.1:{self.reserve_port()}"
+
+    def become(self, kind: Kind) -> None:
+        """Chooses the program for the next start."""
+        self.kind = Kind.KAFKA if os.environ.get("AGAINST") == "kafka" else kind
+
+    def prepare(self, tools: Tools, settings: str, flags: list[str]) -> None:
+        """Writes the node's file, and formats its directory with Apache Kafka's tool."""
+        listeners = [f"CLIENT://{self.address}", f"INTERNAL://{self.internal}"] if self.is_broker else []
+        listeners += [f"CONTROLLER://{self.controller}"] if self.is_controller else []
+        self.properties.write_text(f"process.roles={self.role}\nnode.id={self.id}\nlog.dirs={self.data}\n"
+                                   f"listeners={','.join(listeners)}\n{settings}")
+        tools.run("kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", str(self.properties), *flags)
+
+
+@dataclass
+class Shape:
+    """Three brokers and three voters."""
+
+    is_combined: bool
+    is_dynamic: bool
+    is_secure: bool = False
+
+    def members(self, folder: Path) -> list[Member]:
+        if self.is_combined:
+            return [Member(folder, node_id, "broker,controller") for node_id in [1, 2, 3]]
+        return [Member(folder, node_id, "controller" if node_id > 10 else "broker") for node_id in [11, 12, 13, 1, 2, 3]]
+
+    def settings(self, voters: list[Member], stores: str) -> str:
+        if self.is_dynamic:
+            quorum = "controller.quorum.bootstrap.servers=" + ",".join(voter.controller for voter in voters)
+        else:
+            quorum = "controller.quorum.voters=" + ",".join(f"{voter.id}@{voter.controller}" for voter in voters)
+        return f"{quorum}\n{SETTINGS}{SECURE + stores if self.is_secure else PLAINTEXT}"
+
+    def format_flags(self, member: Member, voters: list[Member]) -> list[str]:
+        flags = ["--add-scram", f"SCRAM-SHA-512=[name=node,password={PASSWORD}]"] if self.is_secure else []
+        if self.is_dynamic and member.is_controller:
+            initial = [f"{it.id}@{it.controller}:{uuid}" for it, uuid in zip(voters, DIRECTORY_IDS, strict=True)]
+            flags += ["--initial-controllers", ",".join(initial)]
+        return flags
