@@ -56,7 +56,8 @@ def start(member: Member, tools: Tools, folder: Path) -> None:
     eventually("the brokers", lambda: protocol.brokers(member.port), {1})
     server = ["--bootstrap-server", member.address]
     vltava("topics", "create", "archive", "--config", "remote.storage.enable=true", *server)
-    eventually("joining a share group", lambda: protocol.join_share_group(member.port, "queue", "archive"), protocol.NONE)
+    eventually("joining a share group", lambda: protocol.join_share_group(member.port, "queue", "archive"),
+               protocol.NONE)
     eventually("joining a streams group", lambda: protocol.join_streams_group(member.port, "counter", "archive"),
                protocol.NONE)
 
@@ -71,4 +72,5 @@ def check(member: Member) -> None:
     expect("the differing problems", {finding["problem"] for finding in found["findings"]} ^ (plug_ins | others), set())
     expect("every finding has a remedy", all(finding["remedy"] for finding in found["findings"]), True)
     on_controller = vltava(*words, "--bootstrap-controller", member.controller, code=3)
-    expect("the plug-ins that the controller hides", plug_ins - {it["problem"] for it in on_controller["findings"]}, set())
+    missed = plug_ins - {finding["problem"] for finding in on_controller["findings"]}
+    expect("the plug-ins that the controller does not report", missed, set())

@@ -107,7 +107,8 @@ class Shape:
     def members(self, folder: Path) -> list[Member]:
         if self.is_combined:
             return [Member(folder, node_id, "broker,controller") for node_id in [1, 2, 3]]
-        return [Member(folder, node_id, "controller" if node_id > 10 else "broker") for node_id in [11, 12, 13, 1, 2, 3]]
+        controllers = [Member(folder, node_id, "controller") for node_id in [11, 12, 13]]
+        return controllers + [Member(folder, node_id, "broker") for node_id in [1, 2, 3]]
 
     def settings(self, voters: list[Member], stores: str) -> str:
         if self.is_dynamic:

@@ -110,7 +110,8 @@ class Migration:
             eventually(f"the brokers that {broker} lists", partial(protocol.brokers, broker.port), {1, 2, 3})
         if shape.is_secure:
             client = self.folder / "node-client.properties"
-            client.write_text(f"security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-512\nsasl.jaas.config={SCRAM}\n{stores}")
+            client.write_text("security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-512\n"
+                              f"sasl.jaas.config={SCRAM}\n{stores}")
             resources = ["--cluster", "--topic", "*", "--group", "*", "--transactional-id", "*"]
             vltava("acls", "add", "--principal", "User:ANONYMOUS", "--operation", "all", *resources,
                    "--bootstrap-server", self.brokers()[0].internal, "--command-config", client)
@@ -143,7 +144,8 @@ class Migration:
 
     def resize(self, load: Load) -> None:
         with self.step("Apache Kafka's cluster rejects a drain that leaves too few brokers"):
-            expect("the findings", blockers.errors(self.admin("cluster", "drain", 1, code=REJECTED)), ["too-few-brokers"])
+            rejected = self.admin("cluster", "drain", 1, code=REJECTED)
+            expect("the findings", blockers.errors(rejected), ["too-few-brokers"])
         with self.step("rebalance fills a new broker, and drain empties it"):
             added = self.add(Member(self.folder, 4, "broker"))
             added.become(Kind.VLTAVA)
@@ -151,7 +153,8 @@ class Migration:
             added.start()
             for broker in self.brokers():
                 eventually(f"the brokers that {broker} lists", partial(protocol.brokers, broker.port), {1, 2, 3, 4})
-            counts = [it["after"]["replicas"] for it in self.admin("cluster", "rebalance", "--throttle", "1M")["brokers"]]
+            self.admin("cluster", "rebalance", "--throttle", "1M")
+            counts = [it["before"]["replicas"] for it in self.admin("cluster", "rebalance", "--dry-run")["brokers"]]
             expect("the replica counts are even", max(counts) - min(counts) <= 1, True)
             load.expect_progress()
             self.admin("cluster", "drain", 4, "--throttle", "1M")
