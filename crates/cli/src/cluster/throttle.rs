@@ -109,7 +109,7 @@ impl<'a> Throttle<'a> {
         if !self.is_set() {
             return Ok(());
         }
-        alter_rates(admin, |key| ConfigChange::delete(key)).await?;
+        alter_rates(admin, ConfigChange::delete).await?;
         let changes = self.topics.iter().map(|topic| {
             (ConfigResource::topic(topic), self.changeable_lists(topic).into_iter().map(ConfigChange::delete).collect())
         });
