@@ -9,12 +9,11 @@ use vltava_client::{Admin, AdminError, LogDir};
 use super::findings::{CheckFlags, Finding, Outcome, Severity, Verdict, some_of};
 use super::placement::{Placement, planner_input};
 use super::plan::{Goal, plan};
-use super::progress::size;
 use super::snapshot::{Liveness, Partition, Parts, Snapshot, require_brokers};
 use super::throttle::throttled_topics;
 use super::voters::{self, Voters, majority};
 use crate::exit::Failure;
-use crate::output::explain;
+use crate::output::{explain, size};
 
 /// A disk with less free space than this, in percent, is a warning or an error.
 const LOW_DISK_PERCENT: u64 = 10;
@@ -106,7 +105,7 @@ fn disk(id: NodeId, path: &str, directory: Result<&LogDir, &AdminError>) -> Opti
         _ => return None,
     };
     let finding = Finding::new(severity, check, format!("log directory {path} of broker {id} is {state}"))
-        .cause(format!("{} of {} are free", size(free), size(total)))
+        .cause(format!("{} of {} are free", size::format(free), size::format(total)))
         .remedy("enlarge the disk, lower retention.bytes or retention.ms, or run `vltava cluster rebalance`");
     Some(finding.nodes([id]))
 }

@@ -9,11 +9,11 @@ use vltava_client::{Admin, ElectionType};
 
 use super::findings::some_of;
 use super::plan::Move;
-use super::progress::{self, counted, size};
+use super::progress::{self, counted};
 use super::snapshot::{is_deleted, size_in};
 use super::throttle::Throttle;
 use crate::exit::Failure;
-use crate::output::{explain, terminal};
+use crate::output::{explain, size, terminal};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// DescribeLogDirs lists all replicas of a broker, so the copied bytes are measured less often.
@@ -114,8 +114,12 @@ impl<'a> Mover<'a> {
         let partial: u64 = self.running.keys().filter_map(|key| self.copied.get(key)).sum();
         let copied = bytes - unfinished().map(|it| it.copied_bytes()).sum::<u64>() + partial;
         let done = copied + finished as u64 * MOVE_WEIGHT;
-        let text =
-            format!("{finished} of {}, {} of {}", counted(moves, "partition"), size(copied.min(bytes)), size(bytes));
+        let text = format!(
+            "{finished} of {}, {} of {}",
+            counted(moves, "partition"),
+            size::format(copied.min(bytes)),
+            size::format(bytes)
+        );
         progress::show(done, bytes + moves as u64 * MOVE_WEIGHT, &text);
         done
     }

@@ -13,11 +13,11 @@ use super::findings::{self, Finding, Outcome, has_error};
 use super::mover::{self, Mover};
 use super::placement::{Placement, explain, planner_input, stuck};
 use super::plan::{self, Goal, Move};
-use super::progress::{counted, size};
+use super::progress::counted;
 use super::snapshot::{Parts, Snapshot, is_deleted, require_brokers};
 use super::throttle::{Throttle, parse_rate};
 use crate::exit::Failure;
-use crate::output::{Report, Table, dash, list, terminal};
+use crate::output::{Report, Table, dash, list, size, terminal};
 use crate::stdio::stop::Stop;
 
 const RESUME: &str = "repeat the command to resume, or add --cancel to cancel the moves and remove the throttle";
@@ -108,7 +108,7 @@ impl<'a> Run<'a> {
         tokio::select! {
             moved = self.move_all(admin) => match moved {
                 Ok(()) => Ok(Status::Done),
-                Err(failure) => Err(Failure::new(format!("{failure}\n{RESUME}"))),
+                Err(failure) => Err(Failure::new(format!("{failure}; {RESUME}"))),
             },
             () = stop.asked() => Ok(Status::Interrupted),
         }
@@ -176,7 +176,7 @@ impl<'a> Run<'a> {
         if matches!(status, Status::Planned | Status::Done) && !self.flags.cancel {
             report.table(&self.load_table(&loads), "no brokers");
         }
-        report.line(self.summary(status));
+        report.lines(self.summary(status));
         let brokers = loads.iter().map(|(id, [before, after])| {
             json!({ "id": id, "rack": self.rack(*id), "before": before.document(), "after": after.document() })
         });
@@ -196,7 +196,7 @@ impl<'a> Run<'a> {
 
     fn summary(&self, status: Status) -> String {
         let moved = self.targets().len();
-        let (partitions, bytes) = (counted(moved, "partition"), size(self.copied_bytes()));
+        let (partitions, bytes) = (counted(moved, "partition"), size::format(self.copied_bytes()));
         match status {
             Status::Rejected => "the plan is impossible; nothing was changed".to_owned(),
             Status::Interrupted => format!("interrupted; the moves that have started continue\n{RESUME}"),
@@ -239,7 +239,7 @@ impl<'a> Run<'a> {
                 dash(self.rack(*id)),
                 format!("{} -> {}", before.replicas, after.replicas),
                 format!("{} -> {}", before.leaders, after.leaders),
-                format!("{} -> {}", size(before.bytes), size(after.bytes)),
+                format!("{} -> {}", size::format(before.bytes), size::format(after.bytes)),
             ]);
         }
         table
@@ -278,7 +278,7 @@ fn move_table(moves: &[Move]) -> Table {
             it.key.partition.to_string(),
             list(&it.from),
             list(&it.to),
-            size(it.bytes),
+            size::format(it.bytes),
         ]);
     }
     table

@@ -7,8 +7,8 @@ use types::{NodeId, TopicPartition};
 
 use super::findings::Finding;
 use super::plan::{self, Obstacle, Obstacles, State};
-use super::progress::size;
 use super::snapshot::{Broker, Partition, Snapshot};
+use crate::output::size;
 
 /// A plan leaves this percentage of each disk free.
 const RESERVE_PERCENT: u64 = 5;
@@ -114,7 +114,10 @@ fn describe(obstacle: Obstacle, brokers: &[plan::Broker]) -> Finding {
         Obstacle::NoSpace(id) => {
             let free = brokers.iter().find(|it| it.id == id).map_or(0, |it| it.free_bytes);
             Finding::error("no-space", format!("broker {id} has too little disk space"))
-                .cause(format!("its share needs more than the {} above its reserve of {RESERVE_PERCENT}%", size(free)))
+                .cause(format!(
+                    "its share needs more than the {} above its reserve of {RESERVE_PERCENT}%",
+                    size::format(free)
+                ))
                 .remedy(format!("enlarge its disk, lower the retention, add a broker, or pass --exclude {id}"))
                 .nodes([id])
         }
@@ -151,7 +154,7 @@ mod tests {
         assert!(drain_findings(&cluster([26, 0])).is_empty());
         let found = drain_findings(&cluster([24, 24]));
         assert_eq!((found[0].check, found[0].partitions.len()), ("no-space", 1));
-        assert!(found[0].cause.contains("19.0 GiB"), "{found:?}");
+        assert!(found[0].cause.contains("19 GiB"), "{found:?}");
     }
 
     #[test]

@@ -1,11 +1,10 @@
-//! The progress bar, and quantities as text. The bar appears only when standard error is a terminal.
+//! The progress bar, and counts as text. The bar appears only when standard error is a terminal.
 
 use crate::output::terminal;
 
 const BAR_WIDTH: usize = 20;
 /// A line that wraps cannot be overwritten, so the text after the bar is truncated to fit 80 columns.
 const MAX_TEXT_CHARS: usize = 50;
-const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
 
 pub(super) fn show(done: u64, total: u64, text: &str) {
     terminal::progress(&bar(done, total, text));
@@ -16,14 +15,6 @@ fn bar(done: u64, total: u64, text: &str) -> String {
     let filled = "#".repeat(percent * BAR_WIDTH / 100);
     let text: String = terminal::visible(text).chars().take(MAX_TEXT_CHARS).collect();
     format!("[{filled:.<BAR_WIDTH$}] {percent:3}% {text}")
-}
-
-/// `1.5 GiB`.
-pub(super) fn size(bytes: u64) -> String {
-    match (1..=UNITS.len()).rev().find(|power| bytes >> (10 * power) > 0) {
-        Some(power) => format!("{:.1} {}", bytes as f64 / (1u64 << (10 * power)) as f64, UNITS[power - 1]),
-        None => format!("{bytes} B"),
-    }
 }
 
 /// `1 partition`, `2 partitions`.
@@ -40,10 +31,5 @@ mod tests {
         assert_eq!(bar(1, 4, "moving"), "[#####...............]  25% moving");
         assert_eq!(bar(0, 0, ""), "[####################] 100% ");
         assert!(bar(u64::MAX, 7, &"x".repeat(200)).len() < 80);
-    }
-
-    #[test]
-    fn sizes_use_binary_units() {
-        assert_eq!([0, 1023, 1024, 3 << 29].map(size), ["0 B", "1023 B", "1.0 KiB", "1.5 GiB"]);
     }
 }

@@ -12,24 +12,17 @@ use super::findings::{Finding, some_of};
 use super::plan::Move;
 use super::snapshot::{Snapshot, THROTTLED_FOLLOWERS, THROTTLED_LEADERS, is_deleted};
 use crate::exit::Failure;
+use crate::output::size;
 
 const RATES: [&str; 2] = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
 const LISTS: [&str; 2] = [THROTTLED_LEADERS, THROTTLED_FOLLOWERS];
 const ALL_REPLICAS: &str = "*";
 const MIN_RATE: u64 = 1024;
 
-/// Parses bytes per second, such as `50M` or `50MiB`. The suffixes are powers of 1024.
+/// Parses bytes per second, such as `50M`.
 pub(super) fn parse_rate(text: &str) -> Result<u64, String> {
-    let (digits, unit) = text.split_at(text.find(|it: char| !it.is_ascii_digit()).unwrap_or(text.len()));
-    let factor: Option<u64> = match unit.to_ascii_lowercase().as_str() {
-        "" => Some(1),
-        "k" | "kib" => Some(1 << 10),
-        "m" | "mib" => Some(1 << 20),
-        "g" | "gib" => Some(1 << 30),
-        _ => None,
-    };
-    let rate = factor.and_then(|factor| digits.parse::<u64>().ok()?.checked_mul(factor));
-    rate.filter(|rate| (MIN_RATE..=i64::MAX as u64).contains(rate))
+    size::parse(text)
+        .filter(|rate| (MIN_RATE..=i64::MAX as u64).contains(rate))
         .ok_or_else(|| format!("expected bytes per second, at least {MIN_RATE}, such as 1000000, 500K, 50M or 1G"))
 }
 
@@ -152,9 +145,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_have_binary_suffixes_and_bounds() {
+    fn rates_have_units_and_bounds() {
         assert_eq!(["1024", "2k", "50M", "1GiB"].map(parse_rate), [Ok(1024), Ok(2048), Ok(50 << 20), Ok(1 << 30)]);
-        for wrong in ["", "0", "1023", "-5", "M", "1.5M", "5MB/s", "9999999999G", "18446744073709551616", "5é"] {
+        for wrong in ["", "0", "1023", "-5", "M", "5MB/s", "9999999999G", "18446744073709551616", "5é"] {
             assert!(parse_rate(wrong).is_err(), "{wrong}");
         }
     }
