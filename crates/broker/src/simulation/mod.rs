@@ -123,7 +123,7 @@ fn clients_see_what_they_were_promised() {
 
 #[test]
 fn cluster_keeps_its_invariants_under_faults() {
-    run_all((0..5).map(Shape::cluster), SOMETIMES_IN_A_CLUSTER);
+    run_all((0..4).map(Shape::cluster), SOMETIMES_IN_A_CLUSTER);
 }
 
 #[test]

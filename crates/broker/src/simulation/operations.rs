@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use metadata::MetadataVersion;
-use runtime::Random;
+use runtime::{Fault, Random};
 use types::{ErrorCode, NodeId};
 use wire::{FetchRequest, fetch_request, fetch_response};
 
@@ -89,6 +89,22 @@ fn follower_with_a_full_disk_leaves_the_isr_at_once_and_returns() {
 }
 
 #[test]
+fn leader_with_a_failed_disk_is_replaced_and_returns_after_a_restart() {
+    let broker_settings = vec![("log.dirs", "/first,/second"), ("metadata.log.dir", "/metadata")];
+    let mut world = cluster(&Shape { broker_settings, ..shape(2) }, &[A, B, C], &[]);
+    world.write(A, "before");
+    world.machine(A).simulated.fail_next_on("t-0", Fault::Io);
+    assert_eq!(world.complete(world.send(A, "failed")), Some(ErrorCode::KafkaStorageError));
+    world.wait_for("P11: no election", WAIT_MS, |world| world.replica(B).is_some_and(|it| it.is_leader()));
+    world.write(B, "after");
+    assert!(world.machine(A).is_serving() && !world.registration().isr.contains(&A));
+    world.kill(A);
+    world.restart(A);
+    world.settle();
+    assert_eq!(world.values(), ["before", "after"]);
+}
+
+#[test]
 fn follower_serves_committed_records_only_and_only_in_the_isr() {
     let settings = vec![("replica.selector.class", "org.apache.kafka.common.replica.RackAwareReplicaSelector")];
     let broker_settings = vec![("broker.rack", "{host}")];
@@ -117,6 +133,7 @@ fn follower_serves_committed_records_only_and_only_in_the_isr() {
 }
 
 #[test]
+#[ignore = "takes seconds, and the random scripts replace disks too"]
 fn all_nodes_get_new_disks_one_after_the_other() {
     let combined = Shape { controllers: vec![1, 2, 3], brokers: vec![1, 2, 3], has_auto_join: true, ..shape(2) };
     let mut world = cluster(&combined, &[1, 2, 3], &[]);

@@ -9,6 +9,7 @@ use wire::{
 
 use super::{Client, code};
 use crate::simulation::network::CONTROLLER_PORT;
+use crate::tasks;
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
@@ -56,11 +57,19 @@ pub(in crate::simulation) async fn upgrade(client: &mut Client, feature: &str, l
     result.is_ok_and(|code| code.is_none())
 }
 
-/// Upgrades a static quorum, and then adds a controller that is no voter, or removes one that is.
+/// Upgrades a static quorum, and then changes its voters up to three times.
 pub(super) async fn change_voters(client: &mut Client) {
     if !upgrade(client, "kraft.version", 1).await {
         return;
     }
+    for _ in 0..=client.below(3) {
+        change_one_voter(client).await;
+        tasks::sleep(tasks::millis(client.below(2_000) as i64)).await;
+    }
+}
+
+/// Adds a controller that is no voter, or removes one that is.
+async fn change_one_voter(client: &mut Client) {
     let partitions = vec![describe_quorum_request::Partition::default()];
     let topic =
         describe_quorum_request::Topic { topic_name: CLUSTER_METADATA.into(), partitions, ..Default::default() };
