@@ -71,7 +71,6 @@ const SOMETIMES_IN_A_CLUSTER: &[&str] = &[
     "a metadata snapshot was downloaded",
     "replication was throttled",
     "a voter was removed",
-    "a broker lost its partitions",
 ];
 
 fn script_of(shape: &Shape) -> Vec<Step> {

@@ -313,3 +313,17 @@ fn damaged_log_is_damaged_after_a_clean_stop_and_forgotten_when_it_is_removed() 
     let loaded = open(&disk, "c", 1).unwrap().load(&|_| Arc::default(), 1).unwrap();
     assert!(loaded.failed.is_empty(), "it is held to the recovery point of another log: {:?}", loaded.failed);
 }
+
+#[test]
+fn truncation_lowers_the_recovery_point_of_a_log_that_restarted_at_a_higher_offset() {
+    let disk = formatted();
+    let directory = open(&disk, "c", 1).unwrap();
+    let logs = [directory.create_log(TopicPartition::new("t", 0), Uuid::ZERO, Arc::default())];
+    let stored = || String::from_utf8(disk.read(Path::new("/d/recovery-point-offset-checkpoint")).unwrap()).unwrap();
+    logs[0].truncate_fully_and_start_at(100).unwrap();
+    directory.write_recovery_points(&logs).unwrap();
+    assert!(stored().contains("t 0 100\n"), "{}", stored());
+    logs[0].truncate_to(40).unwrap();
+    directory.lower_recovery_points(&logs).unwrap();
+    assert!(stored().contains("t 0 40\n"), "{}", stored());
+}

@@ -131,7 +131,8 @@ impl Log {
     fn lower(&self, log_end: Offset) {
         self.truncations.fetch_add(1, Ordering::AcqRel);
         self.synced.fetch_min(log_end - 1, Ordering::AcqRel);
-        self.recovery_point.fetch_min((log_end - 1).max(0), Ordering::AcqRel);
+        let before = self.recovery_point.fetch_min((log_end - 1).max(0), Ordering::AcqRel);
+        self.promised.fetch_max(before, Ordering::AcqRel);
     }
 
     fn rebuild_producers(&self, open: &mut OpenLog, log_end: Offset) -> Result<(), StorageError> {
