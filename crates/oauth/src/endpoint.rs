@@ -207,7 +207,9 @@ fn tls_config(
     let applies = |name: &str| has_identity || !name.starts_with("ssl.key");
     let keys = ClientKeys {
         value: |name: &str| options.get(name).map(String::as_str).filter(|value| !value.is_empty() && applies(name)),
-        read: |path: &str| disk.read(Path::new(path)).map_err(|error| error.to_string()),
+        read: |path: &str| {
+            disk.read_bounded(Path::new(path), tls::store::MAX_STORE_BYTES).map_err(|error| error.to_string())
+        },
     };
     let of_system = || Some(rustls_native_certs::load_native_certs().certs).filter(|roots| !roots.is_empty());
     keys.client_config(Choice::all(), of_system)

@@ -163,3 +163,14 @@ async fn a_wrong_secret_is_told_without_showing_it() {
     assert!(!refused.to_string().contains("guess"));
     assert_eq!(provider.asked_for_tokens(), 1, "it is not asked again");
 }
+
+#[test]
+fn a_trust_store_has_a_size_limit() {
+    let (disk, path) = (Disk::memory(), "/ca.pem");
+    disk.create_dir_all(std::path::Path::new("/")).expect("made");
+    disk.write_replacing(std::path::Path::new(path), &vec![b'\n'; tls::store::MAX_STORE_BYTES + 1]).expect("written");
+    let Location::Web(uri) = Location::parse("https://id.test/token").expect("an address") else { panic!("a file") };
+    let options = BTreeMap::from([("ssl.truststore.location".to_owned(), path.to_owned())]);
+    let error = Endpoint::new(&uri, &options, &disk, EndpointTimes::default()).expect_err("it is too large");
+    assert!(error.contains("larger than the limit of 16777216 bytes"), "{error}");
+}

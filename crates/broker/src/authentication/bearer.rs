@@ -5,6 +5,7 @@
 //! unsigned tokens are accepted only where Kafka's class for them is named.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,6 +34,13 @@ pub(crate) enum Bearer {
     Signed(SignedRules, Arc<Keys>),
     /// Unsigned ones.
     Unsecured(UnsecuredRules),
+}
+
+/// Reads a JWKS file in the same way as each later refresh does.
+fn keys_in_file(disk: &Disk, path: &Path) -> Result<KeySet, String> {
+    let bytes = disk.read_bounded(path, config::MAX_FILE_BYTES).map_err(|error| error.to_string())?;
+    let text = config::text::decode(&bytes).map_err(|error| error.to_string())?;
+    KeySet::parse(text.as_bytes()).map_err(|error| error.to_string())
 }
 
 impl Bearer {
@@ -84,9 +92,8 @@ impl Bearer {
         let location = Location::parse(&url)
             .map_err(|error| format!("{JWKS} is {} for listener {listener}: {error}", shown(&url)))?;
         if let Location::File(path) = &location {
-            let found = disk.read(path).map_err(|error| error.to_string());
-            let keys = found.and_then(|bytes| KeySet::parse(&bytes).map_err(|error| error.to_string()));
-            keys.map_err(|error| format!("{JWKS} is {} for listener {listener}: {error}", shown(&url)))?;
+            keys_in_file(disk, path)
+                .map_err(|error| format!("{JWKS} is {} for listener {listener}: {error}", shown(&url)))?;
         }
         if location.is_open() {
             tracing::warn!(listener, from = %location, "the JWKS keys are fetched without TLS, so an attacker on the network path can replace them; use https");

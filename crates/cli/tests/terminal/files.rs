@@ -96,3 +96,31 @@ async fn endless_input_is_rejected_at_its_limit() {
     user.write("line", "x".repeat(500_000));
     assert!(user.run("produce orders line --key-separator :").failed_with("(500000 bytes)").err.len() < 300);
 }
+
+#[test]
+fn a_jwks_file_may_be_utf_16_and_has_a_size_limit() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("keys.json");
+    let check = |content: Vec<u8>| {
+        std::fs::write(&file, content).expect("a file can be written");
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_vltava"));
+        command.args(["serve", "--check"]).current_dir(directory.path());
+        for setting in [
+            "listeners=SASL_PLAINTEXT://localhost:0,CONTROLLER://localhost:0",
+            "inter.broker.listener.name=SASL_PLAINTEXT",
+            "listener.security.protocol.map=SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+            "vltava.metrics.listener=",
+            "sasl.enabled.mechanisms=OAUTHBEARER",
+            "sasl.oauthbearer.expected.issuer=https://id.test",
+            "sasl.oauthbearer.expected.audience=kafka",
+            &format!("sasl.oauthbearer.jwks.endpoint.url=file://{}", file.display()),
+        ] {
+            command.args(["--set", setting]);
+        }
+        Outcome::of(command)
+    };
+    let keys = testkit::jwk_set(&[&testkit::SigningKey::ec("a")]);
+    check(format!("\u{feff}{keys}").into_bytes()).succeeded();
+    check(utf16(&keys)).succeeded();
+    check((keys + &" ".repeat(1 << 20)).into_bytes()).failed_with("limit of 1048576 bytes");
+}

@@ -5,10 +5,15 @@ use rustls::pki_types::pem::{PemObject, SectionKind, from_buf};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
 use super::{Identity, MAX_CERTIFICATES, Roots, StoreError, effort, pem_blocks, pkcs12};
+use crate::der::{EXPLICIT, OBJECT_IDENTIFIER, SEQUENCE, content};
 
 const MALFORMED: StoreError = StoreError::Malformed("PEM");
 /// The label of a private key that a password protects.
 const ENCRYPTED: &str = "ENCRYPTED PRIVATE KEY";
+/// The object identifiers of extended key usages.
+const SERVER_AUTH: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 1];
+const CLIENT_AUTH: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 2];
+const ANY_USAGE: &[u8] = &[0x55, 0x1d, 0x25, 0];
 
 /// A private key and its chain, each from a text of its own (they may be the same).
 pub fn identity_of_pem(key: &[u8], chain: &[u8], password: Option<&str>) -> Result<Identity, StoreError> {
@@ -23,12 +28,34 @@ pub fn identity_of_pem(key: &[u8], chain: &[u8], password: Option<&str>) -> Resu
 pub fn roots_of_pem(text: &[u8]) -> Result<Roots, StoreError> {
     let mut roots = Vec::new();
     for certificate in CertificateDer::pem_slice_iter(pem_blocks::normalized(text, "CERTIFICATE")?.as_bytes()) {
-        roots.push(certificate.map_err(|_| MALFORMED)?);
+        roots.extend(without_trust_settings(certificate.map_err(|_| MALFORMED)?));
         if roots.len() > MAX_CERTIFICATES {
             return Err(StoreError::TooLarge);
         }
     }
     Ok(roots)
+}
+
+/// OpenSSL's `TRUSTED CERTIFICATE` has trust settings after the certificate, and Kafka ignores them. This returns `None`
+/// if they reject every use in TLS, because system bundles list distrusted CAs in that way.
+fn without_trust_settings(der: CertificateDer<'static>) -> Option<CertificateDer<'static>> {
+    let Some((_, settings @ [_, ..])) = content(&der, SEQUENCE) else { return Some(der) };
+    let rejected = rejected_usages(settings).unwrap_or_default();
+    let is_distrusted =
+        rejected.contains(&ANY_USAGE) || (rejected.contains(&SERVER_AUTH) && rejected.contains(&CLIENT_AUTH));
+    (!is_distrusted).then(|| der[..der.len() - settings.len()].to_vec().into())
+}
+
+/// The settings start with an optional list of trusted usages. The rejected ones follow, with the tag `[0]`.
+fn rejected_usages(settings: &[u8]) -> Option<Vec<&[u8]>> {
+    let (fields, _) = content(settings, SEQUENCE)?;
+    let (mut list, _) = content(content(fields, SEQUENCE).map_or(fields, |(_, rest)| rest), EXPLICIT)?;
+    let mut usages = Vec::new();
+    while let Some((usage, rest)) = content(list, OBJECT_IDENTIFIER) {
+        usages.push(usage);
+        list = rest;
+    }
+    Some(usages)
 }
 
 fn private_key(text: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<'static>, StoreError> {
@@ -128,5 +155,16 @@ mod tests {
         {
             assert_eq!(open(&form).unwrap(), open(&both).unwrap());
         }
+    }
+
+    /// One CA three times, written by `openssl x509 -trustout`: with `-addtrust serverAuth -addreject emailProtection`,
+    /// with `-addreject serverAuth -addreject clientAuth`, and with `-addreject anyExtendedKeyUsage`.
+    const WITH_TRUST_SETTINGS: &str = include_str!("../../tests/data/trust-settings.pem");
+
+    #[test]
+    fn a_trusted_certificate_counts_unless_it_is_rejected_for_tls() {
+        assert_eq!(WITH_TRUST_SETTINGS.matches("BEGIN TRUSTED CERTIFICATE").count(), 3);
+        let roots = roots_of_pem(WITH_TRUST_SETTINGS.as_bytes()).unwrap();
+        assert_eq!(rustls::RootCertStore::empty().add_parsable_certificates(roots), (1, 0));
     }
 }

@@ -62,7 +62,7 @@ fn base64_of(body: &str) -> Result<String, StoreError> {
 }
 
 fn strict(label: &str, base64: &str) -> String {
-    let label = if label == "X509 CERTIFICATE" { "CERTIFICATE" } else { label };
+    let label = if matches!(label, "X509 CERTIFICATE" | "TRUSTED CERTIFICATE") { "CERTIFICATE" } else { label };
     format!("-----BEGIN {label}-----\n{base64}\n-----END {label}-----\n")
 }
 

@@ -165,8 +165,8 @@ fn unescape(value: &str) -> String {
 fn password(name: &str, path: &Path) -> Result<String, Failure> {
     let failed = |reason: String| Failure::new(format!("{name}: {reason}"));
     let bytes = config_file::ask(Elsewhere::File(path)).map_err(failed)?;
-    let text = String::from_utf8(bytes).map_err(|_| failed(format!("{} is not UTF-8 text", path.display())))?;
-    Ok(text.trim_start_matches('\u{feff}').trim().to_owned())
+    let text = config::text::decode_exactly(&bytes).map_err(|error| failed(format!("{}: {error}", path.display())))?;
+    Ok(text.trim().to_owned())
 }
 
 #[cfg(test)]
@@ -214,5 +214,15 @@ mod tests {
         let keys: Vec<_> = keys.iter().map(|(key, value)| format!("{key}={value}")).collect();
         assert_eq!(keys, ["node.id=2", "ssl.keystore.location=/etc/kafka/secrets/node.jks"]);
         assert_eq!(warnings[0].to_string(), "node.id: two variables set it, and KAFKA_CFG_NODE_ID is used");
+    }
+
+    #[test]
+    fn a_credentials_file_may_have_any_encoding() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("credentials");
+        for content in [&b"\xef\xbb\xbfs\xc3\xa9\r\n"[..], b"\xff\xfes\0\xe9\0\r\0\n\0", b"s\xe9\n"] {
+            runtime::Disk::os().write_replacing(&path, content).unwrap();
+            assert_eq!(password("KAFKA_SSL_KEY_CREDENTIALS", &path).unwrap(), "sé", "{content:x?}");
+        }
     }
 }
