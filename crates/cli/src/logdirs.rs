@@ -8,7 +8,7 @@ use vltava_client::{Admin, LogDir};
 
 use crate::connect::Connect;
 use crate::exit::Failure;
-use crate::output::{Report, Table, dash, size};
+use crate::output::{Report, Table, dash, size, terminal};
 
 /// Inspect the brokers' log directories.
 #[derive(Debug, Args)]
@@ -36,7 +36,7 @@ struct Describe {
     /// Show the replicas of this topic; may be repeated.
     #[arg(long, value_name = "TOPIC")]
     topic: Vec<String>,
-    /// Print sizes as numbers of bytes.
+    /// Print sizes as numbers of bytes on a terminal too.
     #[arg(long)]
     bytes: bool,
 }
@@ -104,7 +104,7 @@ impl Describe {
     }
 
     fn size(&self, bytes: u64) -> String {
-        if self.bytes { bytes.to_string() } else { size::format(bytes) }
+        if self.bytes || !terminal::is_displayed() { bytes.to_string() } else { size::format(bytes) }
     }
 
     fn replicas(&self, broker: i32, path: &str, directory: &LogDir, table: &mut Table) {

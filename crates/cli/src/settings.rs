@@ -101,6 +101,11 @@ pub(crate) fn overlay(pairs: &mut Pairs, source: Pairs) {
         ("sasl.username", "sasl.jaas.config"),
         ("sasl.password", "sasl.jaas.config"),
         ("ssl.truststore.location", "ssl.truststore.certificates"),
+        ("ssl.keystore.location", "ssl.keystore.key"),
+        ("ssl.keystore.location", "ssl.keystore.certificate.chain"),
+        ("ssl.key.location", "ssl.keystore.location"),
+        ("ssl.key.location", "ssl.keystore.key"),
+        ("ssl.key.location", "ssl.keystore.certificate.chain"),
     ];
     for (_, replaced) in alternatives.into_iter().filter(|(key, _)| value(&source, key).is_some()) {
         pairs.retain(|(key, _)| key != replaced);
@@ -222,5 +227,17 @@ mod tests {
     #[test]
     fn an_address_without_a_port_gets_9092() {
         assert_eq!(with_ports("a, b:1,[::1],SSL://c,"), "a:9092,b:1,[::1]:9092,SSL://c:9092");
+    }
+
+    #[test]
+    fn a_later_client_certificate_replaces_one_in_another_form() {
+        let inline = [("ssl.keystore.key", "key"), ("ssl.keystore.certificate.chain", "chain")];
+        let store = [("ssl.keystore.location", "admin.p12")];
+        let files = [("ssl.key.location", "alice.key"), ("ssl.certificate.location", "alice.crt")];
+        for (earlier, later) in [(&inline[..], &store[..]), (&inline, &files), (&store, &files)] {
+            let mut merged = pairs(earlier);
+            overlay(&mut merged, pairs(later));
+            assert_eq!(merged, pairs(later));
+        }
     }
 }

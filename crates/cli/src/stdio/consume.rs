@@ -145,14 +145,15 @@ impl Consume {
             ("group.id", self.group.clone()),
             ("auto.offset.reset", Some(reset.to_owned())),
         ];
-        // `--set` overrides every flag. `-X` overrides only what no flag was given for.
-        let is_default = |key: &str| match key {
-            "isolation.level" => !self.committed,
-            "auto.offset.reset" => self.from.is_none(),
+        let has = |pairs: &[(String, String)], key: &str| settings::value(pairs, key).is_some();
+        // `--set` overrides every flag. Other sources count only where no flag was given.
+        let is_overridden = |key: &str| match key {
+            _ if has(&self.set, key) => true,
+            "isolation.level" => !self.committed && has(&settings.pairs, key),
+            // An application's file often has `latest`, with which this command would print nothing.
+            "auto.offset.reset" => self.from.is_none() && has(&self.connect.setting, key),
             _ => false,
         };
-        let has = |pairs: &[(String, String)], key: &str| settings::value(pairs, key).is_some();
-        let is_overridden = |key: &str| has(&self.set, key) || (is_default(key) && has(&self.connect.setting, key));
         for (key, value) in flags.into_iter().filter(|(key, _)| !is_overridden(key)) {
             value.iter().for_each(|value| set(&mut pairs, key, value));
         }

@@ -24,6 +24,21 @@ async fn the_last_records_are_counted_without_transaction_markers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_isolation_level_of_a_file_hides_aborted_records() {
+    let user = User::with_orders(&[]).await;
+    let config = ProducerConfig::new(user.broker.address().to_string()).transactional_id(Some("t".to_owned()));
+    let producer = Producer::new(config).expect("a valid configuration");
+    producer.init_transactions().await.expect("initialized");
+    producer.begin_transaction().expect("begun");
+    let delivery = producer.send(ProducerRecord::to("orders").value("aborted")).await.expect("accepted");
+    delivery.await.expect("written");
+    producer.abort_transaction().await.expect("aborted");
+    user.write("client", "isolation.level=read_committed");
+    assert_eq!(user.run("consume orders").succeeded().out, "aborted\n");
+    assert_eq!(user.run("consume orders --command-config client").succeeded().out, "");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_group_of_a_file_gets_commits_with_the_leader_epoch() {
     let user = User::with_orders(&[]).await;
     user.write("lines", "a\nb\n");
@@ -65,12 +80,13 @@ async fn control_characters_reach_a_pipe_but_not_a_terminal() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sizes_have_units_except_in_json() {
+async fn sizes_have_units_only_on_a_terminal() {
     let user = User::with_orders(&[]).await;
     user.run("configs alter --topic orders --set retention.bytes=1.5GiB").succeeded();
     assert!(on_terminal(user.command("configs describe --topic orders"), 200).contains("1610612736 (1.5 GiB)"));
-    assert!(user.run("logdirs describe").succeeded().out.contains("1 TiB"));
+    assert!(on_terminal(user.command("logdirs describe"), 200).contains("1 TiB"));
+    assert!(user.run("logdirs describe").succeeded().out.contains("1099511627776"));
     for flag in ["--bytes", "--json"] {
-        assert!(user.run(&format!("logdirs describe {flag}")).succeeded().out.contains("1099511627776"));
+        assert!(on_terminal(user.command(&format!("logdirs describe {flag}")), 200).contains("1099511627776"));
     }
 }
