@@ -50,6 +50,38 @@ fn entry_point_starts_a_node_a_subcommand_or_any_other_command() {
     assert!(file.contains("\nUSER 1000:1000\n"), "not as root");
 }
 
+/// The default log directory in a container that has these volumes and files, and a variable in Bitnami's style or none.
+fn data_directory(volumes: &[&str], files: &[&str], is_bitnami: bool) -> String {
+    let directory = tempfile::tempdir().expect("a directory");
+    let root = directory.path().display().to_string();
+    for folder in ["/proc/self", "/data", "/var/lib/kafka/data"] {
+        std::fs::create_dir_all(format!("{root}{folder}")).expect("a directory");
+    }
+    files.iter().for_each(|file| std::fs::write(format!("{root}{file}"), "").expect("a file"));
+    // The fourth field is the directory on the host, which must not be taken for the mount point.
+    let mounts = volumes.iter().chain(&["/var/lib/kafka/data"]);
+    let mounts: Vec<_> = mounts.map(|volume| format!("2 1 8:1 {root}/data {root}{volume} rw - ext4 disk rw")).collect();
+    std::fs::write(format!("{root}/proc/self/mountinfo"), mounts.join("\n")).expect("a file");
+    let script = deploy("image/run").replace(" /", &format!(" {root}/")).replace("exec vltava", "echo");
+    let variables = is_bitnami.then_some(("KAFKA_CFG_NODE_ID", "0"));
+    let output = Command::new("bash").args(["-c", &script]).envs(variables).output().expect("bash runs");
+    let arguments = String::from_utf8_lossy(&output.stdout).replace(&root, "");
+    arguments.split(' ').find_map(|word| word.strip_prefix("log.dir=")).expect("a default").to_owned()
+}
+
+#[test]
+fn image_keeps_its_data_on_the_volume_that_is_mounted() {
+    for is_bitnami in [false, true] {
+        let chosen = |volumes: &[&str], files: &[&str]| data_directory(volumes, files, is_bitnami);
+        assert_eq!(chosen(&["/data"], &["/data/lost+found"]), "/data");
+        assert_eq!(chosen(&["/data"], &["/data/meta.properties"]), "/data");
+        assert_eq!(chosen(&["/data"], &["/data/samples.json"]), "/var/lib/kafka/data");
+        assert_eq!(chosen(&["/data"], &["/var/lib/kafka/data/meta.properties"]), "/var/lib/kafka/data");
+        assert_eq!(chosen(&["/bitnami/kafka"], &[]), "/bitnami/kafka/data");
+        assert_eq!(chosen(&[], &[]), "/var/lib/kafka/data");
+    }
+}
+
 #[test]
 fn variables_of_the_compose_files_describe_their_nodes() {
     let mut nodes = Vec::new();

@@ -31,8 +31,11 @@
   {{- if and (or (hasSuffix "replication.factor" $key) (eq $key "min.insync.replicas")) (gt (int $value) $brokers) -}}
     {{- fail (printf "config.%s is more than brokers.count" $key) -}}
   {{- end -}}
-  {{- if or (and (hasPrefix "ssl." $key) (not $v.tls.enabled)) (and (hasPrefix "sasl." $key) (not $v.auth.enabled)) -}}
-    {{- fail (printf "config.%s has no effect without %s.enabled" $key (ternary "tls" "auth" (hasPrefix "ssl." $key))) -}}
+  {{- if and (regexMatch `(^|\.)ssl\.` $key) (not $v.tls.enabled) -}}
+    {{- fail (printf "config.%s has no effect without tls.enabled" $key) -}}
+  {{- end -}}
+  {{- if and (regexMatch `(^|\.)sasl\.` $key) (not $v.auth.enabled) -}}
+    {{- fail (printf "config.%s has no effect without auth.enabled" $key) -}}
   {{- end -}}
   {{- if and (eq $key "super.users") (not (regexMatch "(^|;) *User:admin *(;|$)" (toString $value))) -}}
     {{- fail "config.super.users must include User:admin, which the nodes authenticate as" -}}
