@@ -50,6 +50,8 @@ pub(crate) struct Election {
 #[derive(Debug)]
 pub struct Quorum {
     pub(crate) options: QuorumOptions,
+    /// This replica lost its log, and has not fetched up to a leader's high watermark since.
+    pub(crate) lacks_lost_records: bool,
     pub(crate) election: Election,
     /// Where the leader of the epoch listens; empty while that is not known.
     pub(crate) leader_endpoints: Endpoints,
@@ -115,6 +117,7 @@ impl Quorum {
             announced: (types::NO_EPOCH, None),
             polled_at: now.monotonic,
             unsettled: false,
+            lacks_lost_records: options.has_lost_log,
             options,
         };
         quorum.resume(now, out);

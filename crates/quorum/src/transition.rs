@@ -167,7 +167,7 @@ impl Quorum {
     fn new_votes(&self) -> Votes {
         let votes = Votes::new(self.membership.voters(), self.options.local.id);
         match self.log_end_offset() {
-            0 if self.options.has_lost_log => votes.unwinnable(),
+            _ if self.lacks_lost_records => votes.unwinnable(),
             0 if self.options.unanimous_bootstrap => votes.unanimous(),
             _ => votes,
         }

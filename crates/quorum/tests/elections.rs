@@ -4,8 +4,8 @@ mod script;
 
 use machine::Machine;
 use quorum::message::{EndQuorumEpochRequest, Request};
-use quorum::{Alarm, EpochStart, Input, LogFacts, QuorumState, RoleName, SnapshotFacts, SnapshotId};
-use script::{CLUSTER, Script, endpoints, fetched, hint, key, options};
+use quorum::{Alarm, EpochStart, Input, LogFacts, QuorumOptions, QuorumState, RoleName, SnapshotFacts, SnapshotId};
+use script::{CLUSTER, Script, batch, endpoints, fetched, hint, key, options};
 use types::{ErrorCode, Str};
 
 fn log(end_offset: i64, epoch: i32) -> LogFacts {
@@ -504,4 +504,46 @@ fn false_hint_during_a_snapshot_download_restarts_the_download() {
         script.answer(2, Ok(quorum::message::Response::Fetch(offer))),
         ["abandon snapshot 50/1", "begin snapshot 50/1", "send fetch-snapshot e1 at 0 to 2"]
     );
+}
+
+fn voter_that_lost_its_log() -> Script {
+    Script::start(QuorumOptions { has_lost_log: true, ..options(&[1, 2, 3]) }, None, &LogFacts::default())
+}
+
+#[test]
+fn voter_that_lost_its_log_rejects_a_candidate_without_records() {
+    for pre_vote in [true, false] {
+        let is_granted = |log| {
+            let mut script = voter_that_lost_its_log();
+            let mut fresh = Script::fresh(&[1, 2, 3]);
+            script.lines();
+            fresh.lines();
+            // A voter of a new cluster grants every such vote.
+            script.vote(2, 2, log, pre_vote) == fresh.vote(2, 2, log, pre_vote)
+        };
+        assert!(!is_granted((0, 0)), "a voter with a new disk would start a second log");
+        assert!(is_granted((1, 10)));
+    }
+}
+
+#[test]
+fn voter_that_lost_its_log_is_no_candidate_until_it_has_all_committed_records() {
+    for (high_watermark, role) in
+        [(None, RoleName::Prospective), (Some(10), RoleName::Prospective), (Some(3), RoleName::Candidate)]
+    {
+        let mut script = voter_that_lost_its_log();
+        script.begin(3, 1);
+        let mut response = fetched(3, 1, high_watermark);
+        response.records = batch(0, 3, 1, Vec::new());
+        script.answer(3, Ok(quorum::message::Response::Fetch(response)));
+        script.synced(3);
+        let mut lines = Vec::new();
+        while script.quorum.role() == RoleName::Follower {
+            lines = script.next_timer();
+        }
+        if lines.iter().any(|line| line == "send pre-vote e1 to 2") {
+            script.answer_vote(2, true, hint(1, None));
+        }
+        assert_eq!(script.quorum.role(), role, "high watermark {high_watermark:?}");
+    }
 }

@@ -66,7 +66,9 @@ impl Quorum {
             return answer(self, ErrorCode::InvalidVoterKey, false);
         }
         let own = (self.log.last_epoch(), self.log.end_offset());
-        let up_to_date = (request.last_epoch, request.end_offset) >= own;
+        // A replica that lost its log knows that the quorum had records, so an empty log is behind.
+        let is_known_behind = self.lacks_lost_records && request.end_offset == 0;
+        let up_to_date = (request.last_epoch, request.end_offset) >= own && !is_known_behind;
         let granted = self.role.grants(&self.election, &request.candidate, up_to_date, request.pre_vote);
         if granted && !request.pre_vote && self.election.voted.is_none() {
             self.vote_for(now, request.candidate, out);

@@ -233,6 +233,7 @@ impl Quorum {
             self.append_fetched(batches, end_offset, out);
         }
         if let Some(high_watermark) = high_watermark {
+            self.lacks_lost_records &= self.log.end_offset() < high_watermark;
             self.commit(high_watermark.min(self.log.end_offset()), out);
         }
         true
