@@ -164,7 +164,7 @@ impl Tokens {
                 Err(error) => error,
             };
             if error.is_final() || Instant::now() + pause >= until {
-                return Err(self.none(explained(&error, &credentials.secret), error.is_final()));
+                return Err(self.none(explained(&error, credentials), error.is_final()));
             }
             sleep(pause).await;
             pause = pause.saturating_mul(2);
@@ -202,17 +202,18 @@ impl RenewalTimes {
 }
 
 /// The error with its remedy. A provider may quote the request in its description, so the secret is removed.
-fn explained(error: &EndpointError, secret: &str) -> String {
+fn explained(error: &EndpointError, credentials: &ClientCredentials) -> String {
     let EndpointError::Refused { status, reason } = error else { return error.to_string() };
-    let (code, description) = reason.split_at(reason.find(' ').unwrap_or(reason.len()));
+    let code = reason.split(' ').next().unwrap_or_default();
     let remedy = match (status, code) {
         (_, "invalid_scope") => "; check sasl.oauthbearer.scope",
         (401, _) | (_, "invalid_client") => "; check the client id and secret",
         _ => "",
     };
-    let hide =
-        |text: &str, secret: &str| if secret.is_empty() { text.to_owned() } else { text.replace(secret, "[hidden]") };
-    let reason = format!("{code}{}", hide(&hide(description, secret), &in_form(secret)));
+    let (header, encoded) = (credentials.authorization(), in_form(&credentials.secret));
+    let secrets = [header.trim_start_matches("Basic "), encoded.as_str(), credentials.secret.as_str()];
+    let secrets = secrets.into_iter().filter(|secret| !secret.is_empty());
+    let reason = secrets.fold(reason.clone(), |text, secret| text.replace(secret, "[hidden]"));
     format!("{}{remedy}", EndpointError::Refused { status: *status, reason })
 }
 
@@ -281,6 +282,20 @@ mod tests {
         assert_eq!(client(true).authorization(), format!("Basic {}", STANDARD.encode("a+b:c%2Fd")));
         assert_eq!(client(false).form(), "grant_type=client_credentials&scope=x+y");
         assert!(!format!("{:?}", client(false)).contains("c/d"));
+    }
+
+    #[test]
+    fn error_shows_no_form_of_the_secret() {
+        let client =
+            ClientCredentials { id: "a".to_owned(), secret: "c/d".to_owned(), scope: None, encodes_header: false };
+        for (reason, shown) in [
+            ("c/d is wrong".to_owned(), "[hidden] is wrong"),
+            ("denied (c%2Fd)".to_owned(), "denied ([hidden])"),
+            (format!("denied ({})", client.authorization()), "denied (Basic [hidden])"),
+        ] {
+            let message = explained(&EndpointError::Refused { status: 400, reason }, &client);
+            assert_eq!(message, format!("it returned HTTP status 400: {shown}"));
+        }
     }
 
     #[test]
