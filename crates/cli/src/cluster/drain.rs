@@ -97,7 +97,7 @@ impl Drain {
 fn needed_voter(voters: &Voters, id: NodeId, is_dynamic: bool) -> Option<Finding> {
     let (others, caught_up) = voters.others(id);
     let needed = Finding::error("needed-voter", format!("node {id} is a voter that cannot be removed")).nodes([id]);
-    let add = "add a controller with `vltava kafka-metadata-quorum add-controller`";
+    let add = "add a controller with `vltava quorum add`";
     if !is_dynamic {
         let remedy = "pass --keep-voter to move only its replicas, or upgrade kraft.version to 1 first";
         Some(needed.cause("the quorum is static: controller.quorum.voters fixes its members").remedy(remedy))

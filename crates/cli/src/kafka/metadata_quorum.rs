@@ -1,19 +1,18 @@
 //! `kafka-metadata-quorum`.
 
-use std::path::Path;
-
 use clap::{Args, Parser, Subcommand};
-use config::Settings;
 use runtime::Clock;
-use types::{NodeId, Uuid};
-use vltava_client::{Admin, QuorumDescription, QuorumReplica, VoterEndpoint};
+use types::Uuid;
+use vltava_client::config::is_known_key;
+use vltava_client::{Admin, QuorumDescription, QuorumReplica};
 
 use super::arguments::EitherBootstrap;
-use super::meta_properties::MetaProperties;
 use super::printed::Printed;
 use crate::connect::client_properties;
 use crate::exit::Failure;
 use crate::quorum::leader_end;
+use crate::quorum::voters::controller;
+use crate::settings::{Pairs, value};
 
 /// Describe the controller quorum and change its voters.
 #[derive(Debug, Parser)]
@@ -193,9 +192,9 @@ impl AddController {
         })?;
         let (id, directory, endpoints) = controller(file)?;
         if !self.dry_run {
-            // The file is the controller's: what it says about listeners is no setting of a client.
             let mut connect = bootstrap.connect()?;
             connect.command_config = None;
+            connect.setting = security_settings(client_properties(file)?);
             connect.admin()?.add_raft_voter(id, directory, &endpoints).await?;
         }
         let said = if self.dry_run { "DRY RUN of adding" } else { "Added" };
@@ -208,27 +207,12 @@ impl AddController {
     }
 }
 
-/// Who the controller of a configuration file is, and where it listens.
-fn controller(file: &Path) -> Result<(NodeId, Uuid, Vec<VoterEndpoint>), Failure> {
-    let (settings, _) = Settings::from_properties(&client_properties(file)?).map_err(Failure::all)?;
-    if !settings.is_controller() {
-        return Err(Failure::new(format!("{}: process.roles does not contain controller", file.display())));
-    }
-    let path = settings.metadata_log_dir();
-    let unformatted = || Failure::new(format!("{path} is not formatted: run `vltava format` first"));
-    let meta = MetaProperties::read(Path::new(path))?.ok_or_else(unformatted)?;
-    let directory = meta.get("directory.id").and_then(|id| id.parse().ok());
-    let directory = directory.ok_or_else(|| Failure::new(format!("No directory id found in {path}")))?;
-    let listeners = settings.listeners();
-    let told = match listeners.advertised_controllers.as_slice() {
-        [] => listeners.all.as_slice(),
-        advertised => advertised,
-    };
-    let own = told.iter().filter(|listener| listeners.is_controller(&listener.name));
-    let endpoints = own.map(|listener| VoterEndpoint {
-        name: listener.name.clone(),
-        host: if listener.host.is_empty() { "localhost".to_owned() } else { listener.host.clone() },
-        port: listener.port,
-    });
-    Ok((settings.node_id(), directory, endpoints.collect()))
+/// The controller's file also holds the command's credentials, if it sets `security.protocol`. Its other keys are not a
+/// client's.
+fn security_settings(mut pairs: Pairs) -> Pairs {
+    let is_secured = value(&pairs, "security.protocol").is_some_and(|it| !it.eq_ignore_ascii_case("PLAINTEXT"));
+    let is_about_security =
+        |key: &str| key == "security.protocol" || key.starts_with("sasl.") || key.starts_with("ssl.");
+    pairs.retain(|(key, _)| is_secured && is_about_security(key) && is_known_key(key));
+    pairs
 }

@@ -25,7 +25,7 @@ mod groups;
 pub(crate) mod java;
 mod leader_election;
 mod log_dirs;
-mod meta_properties;
+pub(crate) mod meta_properties;
 mod metadata_quorum;
 mod patterns;
 mod printed;

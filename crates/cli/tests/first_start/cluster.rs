@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
 use serde_json::Value;
-use testkit::{eventually, free_port};
+use testkit::{TestCluster, eventually, free_port};
 
 use super::{LAST_LINE, Node, VLTAVA, ask, log_of};
 
@@ -223,4 +223,37 @@ fn the_start_page_and_the_check_show_what_each_role_has() {
     assert!(Command::new(VLTAVA).args(hint.split(' ')).output().expect("it runs").status.success(), "{hint}");
     broker_node.0.stop("-TERM");
     controller_node.0.stop("-TERM");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_voter_is_removed_and_added_again() {
+    let cluster = TestCluster::combined(3).dynamic().on_disk().start().await;
+    let (directory, port) = (tempfile::tempdir().expect("a directory"), cluster.address(1).port());
+    let describe = || serde_json::from_str::<Value>(&ask(port, &["quorum", "describe", "--json"], "")).expect("JSON");
+    let voters = || describe()["voters"].as_array().expect("voters").len();
+    let id = if describe()["leader"] == 3 { 2 } else { 3 };
+    let server = cluster.address(1).to_string();
+
+    assert!(ask(port, &["quorum", "remove", &id.to_string()], "").starts_with(&format!("removed voter {id}")));
+    assert_eq!(voters(), 2);
+    let again = rejected(directory.path(), &["quorum", "remove", &id.to_string(), "-b", &server]);
+    assert!(again.contains("is not a voter"), "{again}");
+
+    let (file, address) = (directory.path().join("controller.properties"), cluster.controller_address(id));
+    let settings = format!(
+        "process.roles=controller\nnode.id={id}\nlisteners=CONTROLLER://{address}\ncontroller.listener.names=CONTROLLER\n\
+         controller.quorum.bootstrap.servers={address}\nlog.dirs={}\n",
+        cluster.data(id).display()
+    );
+    // Kafka's tool takes its credentials from the same file.
+    std::fs::write(&file, format!("{settings}security.protocol=SASL_PLAINTEXT\nsasl.mechanism=NONE\n"))
+        .expect("a file");
+    let path = file.to_str().expect("UTF-8");
+    let tool = ["kafka-metadata-quorum", "--bootstrap-server", &server, "--command-config", path, "add-controller"];
+    let error = rejected(directory.path(), &tool);
+    assert!(error.contains("sasl.mechanism"), "{error}");
+
+    std::fs::write(&file, settings).expect("a file");
+    assert!(ask(port, &["quorum", "add", path], "").starts_with(&format!("added voter {id}")));
+    assert_eq!(voters(), 3);
 }

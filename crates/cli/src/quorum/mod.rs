@@ -1,4 +1,6 @@
-//! `vltava quorum describe`.
+//! `vltava quorum` and its subcommand `describe`.
+
+pub(crate) mod voters;
 
 use std::process::ExitCode;
 
@@ -10,7 +12,7 @@ use crate::connect::Connect;
 use crate::exit::Failure;
 use crate::output::{Report, Table, dash, time};
 
-/// Inspect the KRaft controller quorum.
+/// Inspect the KRaft controller quorum and change its voters.
 #[derive(Debug, Args)]
 pub(crate) struct Quorum {
     #[command(flatten)]
@@ -22,6 +24,8 @@ pub(crate) struct Quorum {
 #[derive(Debug, Subcommand)]
 enum Verb {
     Describe(Describe),
+    Add(voters::Add),
+    Remove(voters::Remove),
 }
 
 /// Show the leader, voters and observers, and their replication progress.
@@ -33,7 +37,16 @@ struct Describe {}
 
 impl Quorum {
     pub(crate) fn run(self) -> Result<ExitCode, Failure> {
-        let Quorum { connect, verb: Verb::Describe(Describe {}) } = self;
+        match &self.verb {
+            Verb::Describe(describe) => describe.run(&self.connect),
+            Verb::Add(add) => self.connect.run(async |admin| add.run(&admin).await),
+            Verb::Remove(remove) => self.connect.run(async |admin| remove.run(&admin).await),
+        }
+    }
+}
+
+impl Describe {
+    fn run(&self, connect: &Connect) -> Result<ExitCode, Failure> {
         connect.run(async |admin: Admin| {
             let quorum = admin.describe_quorum().await?;
             let mut report = Report::new();

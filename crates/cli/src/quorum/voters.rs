@@ -1,0 +1,96 @@
+//! `vltava quorum add` and `remove`: changes to the voters of a dynamic quorum (KIP-853).
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use config::Settings;
+use types::{NodeId, Uuid};
+use vltava_client::{Admin, VoterEndpoint};
+
+use crate::connect::client_properties;
+use crate::exit::Failure;
+use crate::kafka::meta_properties::MetaProperties;
+use crate::output::Report;
+
+/// Make a running controller a voter. Run this on the controller's machine.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava quorum add controller.properties -b one.example:9092")]
+pub(super) struct Add {
+    /// The new controller's configuration file.
+    file: PathBuf,
+}
+
+/// Remove a voter. The quorum rejects this if it needs the voter for its majority.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava quorum remove 3")]
+pub(super) struct Remove {
+    /// The voter's node id.
+    id: NodeId,
+    /// The voter's directory id, which is needed only if several voters have the node id.
+    #[arg(long, value_name = "ID", allow_hyphen_values = true)]
+    directory_id: Option<Uuid>,
+}
+
+impl Add {
+    pub(super) async fn run(&self, admin: &Admin) -> Result<Report, Failure> {
+        let (id, directory, endpoints) = controller(&self.file)?;
+        admin.add_raft_voter(id, directory, &endpoints).await?;
+        Ok(report("added", id, directory))
+    }
+}
+
+impl Remove {
+    pub(super) async fn run(&self, admin: &Admin) -> Result<Report, Failure> {
+        let directory = match self.directory_id {
+            Some(directory) => directory,
+            None => directory_of(admin, self.id).await?,
+        };
+        admin.remove_raft_voter(self.id, directory).await?;
+        Ok(report("removed", self.id, directory))
+    }
+}
+
+async fn directory_of(admin: &Admin, id: NodeId) -> Result<Uuid, Failure> {
+    let voters = admin.describe_quorum().await?.voters;
+    let mut directories = voters.iter().filter(|voter| voter.id == id).map(|voter| voter.directory_id);
+    match (directories.next(), directories.next()) {
+        (Some(directory), None) => Ok(directory),
+        (None, _) => Err(Failure::new(format!("node {id} is not a voter; `vltava quorum describe` lists the voters"))),
+        (Some(_), Some(_)) => Err(Failure::usage(format!("several voters have node id {id}; pass --directory-id"))),
+    }
+}
+
+fn report(action: &str, id: NodeId, directory: Uuid) -> Report {
+    let mut report = Report::new();
+    report.line(format!("{action} voter {id} with directory id {directory}"));
+    report.set("id", id);
+    report.set("directory_id", directory.to_string());
+    report
+}
+
+/// The node id, directory id and endpoints of the controller that a configuration file describes.
+pub(crate) fn controller(file: &Path) -> Result<(NodeId, Uuid, Vec<VoterEndpoint>), Failure> {
+    let (settings, _) = Settings::from_properties(&client_properties(file)?).map_err(Failure::all)?;
+    if !settings.is_controller() {
+        return Err(Failure::new(format!("{}: process.roles does not contain controller", file.display())));
+    }
+    let path = settings.metadata_log_dir();
+    let unformatted = || Failure::new(format!("{path} is not formatted: run `vltava format` first"));
+    let meta = MetaProperties::read(Path::new(path))?.ok_or_else(unformatted)?;
+    let directory = meta.get("directory.id").and_then(|id| id.parse().ok());
+    let directory = directory.ok_or_else(|| Failure::new(format!("No directory id found in {path}")))?;
+    let listeners = settings.listeners();
+    let told = match listeners.advertised_controllers.as_slice() {
+        [] => listeners.all.as_slice(),
+        advertised => advertised,
+    };
+    let own = told.iter().filter(|listener| listeners.is_controller(&listener.name));
+    let endpoints = own.map(|listener| VoterEndpoint {
+        name: listener.name.clone(),
+        host: if listener.host.is_empty() { "localhost".to_owned() } else { listener.host.clone() },
+        port: listener.port,
+    });
+    Ok((settings.node_id(), directory, endpoints.collect()))
+}
