@@ -15,6 +15,7 @@
 mod broker;
 mod certificates;
 mod client;
+mod closed_port;
 mod cluster;
 mod eventually;
 pub mod history;
@@ -32,6 +33,7 @@ mod transactions;
 pub use broker::TestBroker;
 pub use certificates::Authority;
 pub use client::{Client, ClientError};
+pub use closed_port::ClosedPort;
 pub use cluster::{ClusterBuilder, FIRST_CONTROLLER, Role, TestCluster};
 pub use eventually::eventually;
 pub use identity_provider::{AUDIENCE, ISSUER, IdentityProvider};

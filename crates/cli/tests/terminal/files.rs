@@ -17,9 +17,10 @@ async fn client_files_of_java_and_librdkafka_are_read() {
     );
     let login = format!("{start}sasl.mechanisms=PLAIN\r\nsasl.username=admin\r\nsasl.password=admin-secret\r\n");
     // The variable makes a lost first key fail, instead of leading to the default address.
+    let closed = testkit::ClosedPort::bind();
     let list = |options: &str| {
         let mut command = user.bare("topics list --command-config client");
-        command.env("VLTAVA_BROKERS", "127.0.0.1:1").env("KAFKA_OPTS", options);
+        command.env("VLTAVA_BROKERS", closed.to_string()).env("KAFKA_OPTS", options);
         Outcome::of(command)
     };
     for content in [format!("\u{feff}{login}").into_bytes(), utf16(&login)] {

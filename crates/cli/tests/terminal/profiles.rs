@@ -6,10 +6,10 @@ use testkit::TestBroker;
 
 use crate::user::{Outcome, User};
 
-const CLOSED: &str = "127.0.0.1:1";
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_profile_keeps_its_secret_and_applies_to_its_own_cluster_only() {
+    let port = testkit::ClosedPort::bind();
+    let closed = port.to_string();
     let user = User::of(TestBroker::secured_with(&[]).await);
     user.write("password", "\u{feff}admin-secret\r\n");
     let login = "-X security.protocol=SASL_PLAINTEXT -X sasl.mechanisms=PLAIN -X sasl.username=admin -X acks=all";
@@ -26,8 +26,8 @@ async fn a_profile_keeps_its_secret_and_applies_to_its_own_cluster_only() {
     // The plaintext listener would reject the profile's SASL handshake.
     user.run("topics list").succeeded();
 
-    user.run_bare(&format!("profile create other -b {CLOSED}")).succeeded();
-    user.run_bare("topics list").failed_with(CLOSED);
+    user.run_bare(&format!("profile create other -b {closed}")).succeeded();
+    user.run_bare("topics list").failed_with(&closed);
     assert_eq!(user.run_bare("topics list --profile prod").succeeded().out, "orders\n");
     user.run_bare("profile use prod").succeeded();
     user.run_bare("profile set prod -X sasl.password=wrong --unset acks").succeeded();
@@ -39,6 +39,8 @@ async fn a_profile_keeps_its_secret_and_applies_to_its_own_cluster_only() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn flags_override_variables() {
+    let port = testkit::ClosedPort::bind();
+    let closed = port.to_string();
     let user = User::with_orders(&[]).await;
     let address = user.broker.address().to_string();
     let list = |brokers: &str, flags: &str| {
@@ -47,15 +49,17 @@ async fn flags_override_variables() {
         Outcome::of(command).succeeded().out
     };
     assert_eq!(list(&address, ""), "orders\n");
-    assert_eq!(list(CLOSED, &format!(" -X metadata.broker.list={address}")), "orders\n");
-    assert_eq!(list(CLOSED, &format!(" -b {address} -X bootstrap.servers={CLOSED}")), "orders\n");
+    assert_eq!(list(&closed, &format!(" -X metadata.broker.list={address}")), "orders\n");
+    assert_eq!(list(&closed, &format!(" -b {address} -X bootstrap.servers={closed}")), "orders\n");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_known_cause_is_reported_without_waiting_for_the_timeout() {
+    let port = testkit::ClosedPort::bind();
+    let closed = port.to_string();
     let user = User::with_orders(&[("auto.create.topics.enable", "false")]).await;
-    assert_eq!(user.run_bare(&format!("topics list -b {CLOSED}")).failed_with(CLOSED).err.lines().count(), 1);
-    let waiting = user.run_bare(&format!("topics list -b {CLOSED} --timeout-ms 1500")).failed_with(CLOSED);
+    assert_eq!(user.run_bare(&format!("topics list -b {closed}")).failed_with(&closed).err.lines().count(), 1);
+    let waiting = user.run_bare(&format!("topics list -b {closed} --timeout-ms 1500")).failed_with(&closed);
     assert!(waiting.err.starts_with("warning: ") && waiting.err.contains("(still trying)"), "{waiting:?}");
     user.write("line", "a");
     user.run("produce absent line").failed_with("create it with `vltava topics create absent`");

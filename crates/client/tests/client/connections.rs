@@ -109,8 +109,9 @@ async fn a_broker_that_comes_back_elsewhere_is_found_over_the_bootstrap_addresse
 
 #[tokio::test]
 async fn closed_ports_are_reported_before_the_timeout_of_the_call() {
-    let closed = "127.0.0.1:1,PLAINTEXT://127.0.0.1:2";
-    let mut config = AdminConfig::new(closed).api_timeout(Duration::from_hours(1));
+    let ports = [testkit::ClosedPort::bind(), testkit::ClosedPort::bind()];
+    let closed = format!("{},PLAINTEXT://{}", ports[0], ports[1]);
+    let mut config = AdminConfig::new(closed.as_str()).api_timeout(Duration::from_hours(1));
     let patient = Admin::new(config.clone()).expect("a valid configuration");
     tokio::select! {
         listed = patient.list_topics() => panic!("the call ended: {listed:?}"),
