@@ -262,7 +262,13 @@ fn reason(body: &[u8]) -> String {
     }
 }
 
-/// The start of a provider's text, as one line of ASCII.
-fn printable(text: &str) -> String {
-    text.chars().take(MAX_ERROR_CHARS).map(|it| if it.is_ascii_graphic() { it } else { ' ' }).collect()
+/// The start of a provider's text, as one line of ASCII. It ends with a whole word, because a part of a quoted secret
+/// could not be recognized and hidden.
+pub(crate) fn printable(text: &str) -> String {
+    let ascii = text.chars().map(|it| if it.is_ascii_graphic() { it } else { ' ' });
+    let mut line: String = ascii.take(MAX_ERROR_CHARS + 1).collect();
+    if line.len() > MAX_ERROR_CHARS {
+        line.truncate(line.rfind(' ').unwrap_or(0));
+    }
+    line
 }

@@ -66,6 +66,7 @@ impl fmt::Display for Location {
 
 /// What can be read again and again.
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "a listener or a client has only one")]
 pub enum Source {
     /// A file.
     File(Disk, PathBuf),

@@ -14,6 +14,7 @@ use security::jwt::{expires_at_ms, unsecured_token};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
+use crate::endpoint::printable;
 use crate::{Endpoint, EndpointError, Source};
 
 /// After a renewal that failed, the old token is used for so long before the next attempt.
@@ -211,8 +212,9 @@ fn explained(error: &EndpointError, credentials: &ClientCredentials) -> String {
         _ => "",
     };
     let (header, encoded) = (credentials.authorization(), in_form(&credentials.secret));
-    let secrets = [header.trim_start_matches("Basic "), encoded.as_str(), credentials.secret.as_str()];
-    let secrets = secrets.into_iter().filter(|secret| !secret.is_empty());
+    let quoted = printable(&credentials.secret);
+    let secrets = [header.trim_start_matches("Basic "), encoded.as_str(), quoted.as_str()];
+    let secrets = secrets.into_iter().filter(|secret| !secret.trim().is_empty());
     let reason = secrets.fold(reason.clone(), |text, secret| text.replace(secret, "[hidden]"));
     format!("{}{remedy}", EndpointError::Refused { status: *status, reason })
 }
@@ -295,6 +297,21 @@ mod tests {
         ] {
             let message = explained(&EndpointError::Refused { status: 400, reason }, &client);
             assert_eq!(message, format!("it returned HTTP status 400: {shown}"));
+        }
+    }
+
+    #[test]
+    fn secret_that_is_truncated_or_not_ascii_is_hidden() {
+        let client = ClientCredentials {
+            id: "a".to_owned(),
+            secret: "tajné-heslo".to_owned(),
+            scope: None,
+            encodes_header: false,
+        };
+        for padding in 180..200 {
+            let reason = printable(&format!("{} tajné-heslo", "x".repeat(padding)));
+            let message = explained(&EndpointError::Refused { status: 400, reason }, &client);
+            assert!(message.ends_with(['x', ']']), "{message}");
         }
     }
 
