@@ -217,6 +217,8 @@ async fn a_reader_whose_pipe_is_full_can_be_stopped() {
 async fn a_record_that_is_waited_for_and_lost_is_a_failure() {
     let (broker, _client) = broker().await;
     let mut command = command(&broker, &["kafka-console-producer", "--topic", "orders", "--sync"]);
+    // The producer accepts the record, and the broker rejects it.
+    command.args(["--command-property", "max.request.size=3000000"]);
     command.stdin(Stdio::piped());
     let mut writer = Printing::start(command, usize::MAX);
     writer.child.stdin.take().expect("a pipe").write_all(&vec![b'x'; 2_000_000]).expect("it reads");
