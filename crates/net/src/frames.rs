@@ -27,6 +27,8 @@ const UNCOUNTED: usize = 1024;
 pub(crate) enum FrameError {
     #[error("the frame declares a size of {announced} bytes; between 1 and {limit} are allowed")]
     Length { announced: i64, limit: usize },
+    #[error("the client probably uses TLS, but this listener does not: check its security.protocol and the port")]
+    Tls,
 }
 
 /// What the cutter can say now.
@@ -165,6 +167,8 @@ impl Frames {
         let announced = i32::from_be_bytes(*prefix);
         let length = match usize::try_from(announced) {
             Ok(length) if length >= 1 && length <= self.limit => length,
+            // The header of a TLS record: a handshake, in protocol version 3.x.
+            _ if matches!(prefix, [0x16, 0x03, 0..=4, _]) => return Err(FrameError::Tls),
             _ => return Err(FrameError::Length { announced: announced.into(), limit: self.limit }),
         };
         Ok(if self.buffer.len() >= PREFIX + length { self.take(length) } else { self.make_room_for(PREFIX + length) })
@@ -307,6 +311,13 @@ mod tests {
             feed(&mut frames, &announced.to_be_bytes());
             assert!(frames.cut().is_err(), "{announced}");
         }
+    }
+
+    #[test]
+    fn a_tls_handshake_is_reported_as_tls() {
+        let mut frames = Frames::new(100, Budget::new(1_000));
+        feed(&mut frames, &[0x16, 0x03, 0x01, 0x00, 0xf8]);
+        assert_eq!(frames.cut().err(), Some(FrameError::Tls));
     }
 
     #[test]

@@ -96,7 +96,7 @@ impl Keys {
             return Err("the key set has no signing key, so all tokens are rejected".to_owned());
         }
         if keys != **self.current.load() {
-            tracing::info!(from = %self.source, ?keys, "loaded the token signing keys (JWKS)");
+            tracing::info!(from = %self.source, keys = keys.len(), "loaded the token signing keys (JWKS)");
             self.current.store(Arc::new(keys));
         }
         Ok(())

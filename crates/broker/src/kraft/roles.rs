@@ -55,7 +55,11 @@ impl Step {
         }
         let has_lost_quorum = out.iter().any(|output| matches!(output, Output::Alarm(Alarm::QuorumLost(_))));
         let (reason, leader) = (self.reason(role, epoch, has_lost_quorum), machine.leader_id());
-        info_up_to!(lines, MAX_LINES, now, target: "quorum", from = %self.role, to = %role, epoch, leader, reason, "changed its role in the metadata quorum");
+        if role == self.role {
+            info_up_to!(lines, MAX_LINES, now, target: "quorum", %role, epoch, leader, reason, "entered a new epoch of the metadata quorum");
+        } else {
+            info_up_to!(lines, MAX_LINES, now, target: "quorum", from = %self.role, to = %role, epoch, leader, reason, "changed its role in the metadata quorum");
+        }
     }
 
     fn reason(&self, role: RoleName, epoch: LeaderEpoch, has_lost_quorum: bool) -> String {
@@ -68,15 +72,18 @@ impl Step {
             (_, Candidate, _) => "a majority of the voters granted the pre-vote",
             (_, _, Trigger::Vote) => "a candidate requested a vote in a higher epoch",
             (_, _, Trigger::BeginEpoch) => "the leader announced its epoch",
+            (_, Follower, Trigger::EndEpoch) => {
+                "learned of the epoch's leader from its resignation; an election follows"
+            }
             (_, _, Trigger::EndEpoch) => "the leader resigned",
             (_, _, Trigger::LeaderLost) => "the leader refused a connection",
             (Follower, Prospective, _) => {
                 "the leader resigned, is unreachable, or did not respond within controller.quorum.fetch.timeout.ms"
             }
             (_, _, Trigger::Response(node)) if epoch > self.epoch => {
-                return format!("node {node} reported a higher epoch");
+                return format!("{} reported a higher epoch", peer(node));
             }
-            (_, Follower, Trigger::Response(node)) => return format!("node {node} reported the leader"),
+            (_, Follower, Trigger::Response(node)) => return format!("{} reported the leader", peer(node)),
             (Prospective | Candidate, _, Trigger::Response(_)) => {
                 "a majority of the voters rejected the vote or is unreachable"
             }
@@ -87,4 +94,9 @@ impl Step {
         };
         reason.to_owned()
     }
+}
+
+/// Names a peer in a log line. Bootstrap servers have negative ids, which mean nothing to an operator.
+fn peer(id: NodeId) -> String {
+    if id < 0 { "a bootstrap server".to_owned() } else { format!("node {id}") }
 }

@@ -243,7 +243,8 @@ fn take_over(
             removal.into_iter().for_each(|removal| moves.logs.directories.later(removal));
             tracing::info!(%partition, to = %to.path().display(), bytes = progress.bytes(), "moved a replica to another log directory");
         }
-        Err(ended) => tracing::info!(%partition, ?ended, "a replica move was aborted"),
+        Err(storage::Pace::Stop) => tracing::info!(%partition, "a replica move was interrupted by the shutdown"),
+        Err(_) => tracing::info!(%partition, "a replica move was aborted"),
     }
     Ok(())
 }

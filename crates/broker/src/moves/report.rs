@@ -76,13 +76,14 @@ async fn report(moves: &Moves) -> bool {
             broker_epoch: moves.logs.cluster.broker_epoch(),
             directories: grouped(std::mem::replace(&mut all, rest)),
         };
-        match moves.controller.ask(Command::AssignReplicasToDirs(command)).await {
-            Ok(Answer::AssignReplicasToDirs(Ok(_))) => {}
-            answer => {
-                tracing::warn!(?answer, "the controller did not accept the assignment of replicas to log directories");
-                return false;
-            }
-        }
+        let error = match moves.controller.ask(Command::AssignReplicasToDirs(command)).await {
+            Ok(Answer::AssignReplicasToDirs(Ok(_))) => continue,
+            Ok(Answer::AssignReplicasToDirs(Err(refusal))) => refusal.to_string(),
+            Ok(_) => "the response belongs to another request".to_owned(),
+            Err(code) => code.to_string(),
+        };
+        tracing::warn!(%error, "the controller did not accept the assignment of replicas to log directories");
+        return false;
     }
     true
 }

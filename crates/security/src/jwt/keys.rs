@@ -84,6 +84,11 @@ impl KeySet {
         self.0.is_empty()
     }
 
+    /// The number of usable keys.
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
     /// Could a newer set hold the key of this token? Only for one that names a key which is not here.
     pub fn may_lack_key_of(&self, token: &str) -> bool {
         Jwt::parse(token).is_ok_and(|jwt| self.find(&jwt).is_err_and(|error| error == TokenError::UnknownKey))

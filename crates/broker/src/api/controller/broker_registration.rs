@@ -61,7 +61,12 @@ pub(crate) async fn handle(context: Context, request: BrokerRegistrationRequest)
             // The response has no field for the reason.
             static LINE: Seldom = Seldom::new();
             LINE.say(context.node.clock.monotonic(), |left_out| {
-                tracing::warn!(broker = request.broker_id, reason = ?refusal.message, left_out, "rejected a broker's registration");
+                tracing::warn!(
+                    broker = request.broker_id,
+                    reason = refusal.message.as_str(),
+                    left_out,
+                    "rejected a broker's registration"
+                );
             });
             rejected(refusal.code)
         }
