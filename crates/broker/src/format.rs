@@ -233,6 +233,21 @@ fn metadata_version(name: &str) -> Option<MetadataVersion> {
         .or_else(|| MetadataVersion::all().filter(|version| version.name().starts_with(&format!("{name}-"))).last())
 }
 
+/// Does `controller.quorum.bootstrap.servers` name a controller other than this node?
+pub fn names_other_controllers(settings: &Settings) -> bool {
+    let listeners = settings.listeners();
+    let own = || listeners.all.iter().chain(&listeners.advertised).chain(&listeners.advertised_controllers);
+    let is_own = |server: &String| {
+        let Some((host, port)) = server.rsplit_once(':') else { return false };
+        let host = host.trim_matches(['[', ']']);
+        let is_own_host = ["localhost", "127.0.0.1", "::1"].contains(&host)
+            || runtime::host_name().as_deref() == Some(host)
+            || own().any(|listener| listener.host == host);
+        is_own_host && own().any(|it| listeners.is_controller(&it.name) && it.port.to_string() == port)
+    };
+    !settings.get_list("controller.quorum.bootstrap.servers").iter().all(is_own)
+}
+
 /// Where this node's controller listens, as others reach it.
 pub(crate) fn controller_endpoints(settings: &Settings) -> Endpoints {
     let listeners = settings.listeners();

@@ -105,6 +105,16 @@ impl How {
             features: self.features,
             scram: self.add_scram.iter().map(user).collect::<Result<_, _>>()?,
         };
-        Ok(format.run(&Disk::os(), &settings, &Clock::system())?)
+        let formatted = format.run(&Disk::os(), &settings, &Clock::system())?;
+        let is_new_voter = formatted.directories.iter().any(|(_, purpose)| *purpose == DirectoryUse::Voter);
+        if format.standalone && is_new_voter && broker::names_other_controllers(&settings) {
+            terminal::warn(
+                "--standalone starts a new quorum with this node as its only voter, but \
+                 controller.quorum.bootstrap.servers names other nodes. This is correct only for the first controller \
+                 of a new cluster. To join an existing cluster, empty the log directories and format them with \
+                 --no-initial-controllers",
+            );
+        }
+        Ok(formatted)
     }
 }

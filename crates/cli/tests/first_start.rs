@@ -171,3 +171,18 @@ fn kafkas_own_file_starts_a_node_which_names_what_it_does_not_serve_yet() {
     assert_eq!(ask(port, &["consume", "first"], ""), "hello\n");
     node.stop("-TERM");
 }
+
+#[test]
+fn format_standalone_warns_if_the_bootstrap_servers_name_other_nodes() {
+    for (servers, warns) in [("localhost:9093", false), ("localhost:9093,localhost:9193", true)] {
+        let directory = tempfile::tempdir().expect("a directory");
+        let file = KAFKAS_FILE.replace("servers=localhost:9093", &format!("servers={servers}"));
+        let file = file.replace("/tmp/kraft-combined-logs", "data");
+        std::fs::write(directory.path().join("server.properties"), file).expect("a file can be written");
+        let format = ["format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", "server.properties", "--standalone"];
+        let output = Command::new(VLTAVA).args(format).current_dir(directory.path()).output().expect("it runs");
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{errors}");
+        assert_eq!(errors.contains("--no-initial-controllers"), warns, "{errors}");
+    }
+}

@@ -197,7 +197,7 @@ pub enum Output {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Alarm {
     /// A peer names a leader that contradicts what is known of the same epoch.
-    #[error("node {from} reports {named} as the leader of epoch {epoch}, but the known leader is {known:?}")]
+    #[error("{} reports {named} as the leader of epoch {epoch}, but {}", peer(*from), known_leader(*known))]
     InconsistentLeader {
         /// Who says so.
         from: NodeId,
@@ -229,7 +229,7 @@ pub enum Alarm {
     #[error("snapshot {0} is invalid")]
     InvalidSnapshot(SnapshotId),
     /// An answer that does not belong to its question, or with an error that it never has.
-    #[error("node {from} responded with {error}")]
+    #[error("{} responded with {error}", peer(*from))]
     UnexpectedAnswer {
         /// Who answered.
         from: NodeId,
@@ -242,4 +242,24 @@ pub enum Alarm {
     /// The majority of the voters did not fetch.
     #[error("resigning as leader of epoch {0}: a majority of the voters did not fetch in time")]
     QuorumLost(LeaderEpoch),
+    /// This replica is the only voter of its quorum, and a leader of another quorum has the same cluster id.
+    #[error(
+        "this node is the only voter of its own metadata quorum, but node {leader_id} leads another quorum with the \
+         same cluster id in epoch {epoch}"
+    )]
+    ForeignLeader {
+        /// The leader of the other quorum.
+        leader_id: NodeId,
+        /// Its epoch.
+        epoch: LeaderEpoch,
+    },
+}
+
+/// Names a peer in a message. Bootstrap servers have negative ids, which mean nothing to an operator.
+fn peer(id: NodeId) -> String {
+    if id < 0 { "a bootstrap server".to_owned() } else { format!("node {id}") }
+}
+
+fn known_leader(id: Option<NodeId>) -> String {
+    id.map_or_else(|| "no leader is known".to_owned(), |id| format!("the known leader is {id}"))
 }

@@ -107,6 +107,10 @@ impl Quorum {
             // It leads, or has led and resigned.
             return News::Known;
         }
+        if !itself && self.has_committed_alone() {
+            out.push(Output::Alarm(Alarm::ForeignLeader { leader_id: named, epoch }));
+            return News::Contradiction;
+        }
         if itself || (same_epoch && known.is_some_and(|known| known != named)) {
             out.push(Output::Alarm(Alarm::InconsistentLeader { from, named, epoch, known }));
             return News::Contradiction;
@@ -122,6 +126,15 @@ impl Quorum {
             self.become_unattached(now, epoch, Some(named), out);
         }
         News::Learned
+    }
+
+    /// Is this replica the only voter, with a log that ends in an epoch that it committed alone?
+    ///
+    /// Then no other node of its quorum can lead this or a later epoch: a voter from an earlier voter set needs this
+    /// replica's vote, and has an older log. Such a leader belongs to another quorum with the same cluster id. Equal
+    /// offsets and epochs do not mean equal records there, so fetching from it would join two unrelated logs.
+    fn has_committed_alone(&self) -> bool {
+        self.sole_voter_epoch == Some(self.log.last_epoch()) && self.membership.voters().is_only(&self.options.local)
     }
 
     /// Follows a leader; where it is followed already, only the better knowledge of its listeners is taken over.

@@ -52,6 +52,8 @@ pub struct Quorum {
     pub(crate) options: QuorumOptions,
     /// This replica lost its log, and has not fetched up to a leader's high watermark since.
     pub(crate) lacks_lost_records: bool,
+    /// The last epoch in which this replica committed records as the only voter, since it started.
+    pub(crate) sole_voter_epoch: Option<LeaderEpoch>,
     pub(crate) election: Election,
     /// Where the leader of the epoch listens; empty while that is not known.
     pub(crate) leader_endpoints: Endpoints,
@@ -109,6 +111,7 @@ impl Quorum {
             committed: view.latest_snapshot().map(|id| id.end_offset),
             log: view,
             installing: None,
+            sole_voter_epoch: None,
             persisted: stored,
             sync_requested: None,
             shutting_down: false,

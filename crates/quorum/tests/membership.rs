@@ -331,3 +331,51 @@ fn static_options_are_of_no_account_once_the_log_has_voters() {
     let script = Script::start(options(&[7, 8, 9]), None, &formatted(&[1]));
     assert_eq!(script.quorum.role(), RoleName::Leader);
 }
+
+#[test]
+fn sole_voter_does_not_follow_the_leader_of_another_quorum() {
+    for epoch in [1, 4] {
+        let mut script = leader();
+        let alarm = quorum::Alarm::ForeignLeader { leader_id: 2, epoch };
+        assert_eq!(
+            script.begin(2, epoch),
+            [format!("alarm: {alarm}"), format!("refuse {}", ErrorCode::InvalidRequest)]
+        );
+        assert_eq!((script.quorum.append_epoch(), script.quorum.log_end_offset()), (Some(1), 3));
+    }
+}
+
+#[test]
+fn sole_voter_does_not_follow_another_quorum_after_its_vote_request() {
+    let mut script = leader();
+    script.vote(2, 4, (3, 100), false);
+    let alarm = quorum::Alarm::ForeignLeader { leader_id: 2, epoch: 4 };
+    assert_eq!(script.begin(2, 4)[0], format!("alarm: {alarm}"));
+    assert_ne!(script.quorum.role(), RoleName::Follower);
+}
+
+#[test]
+fn sole_voter_follows_a_voter_that_it_added() {
+    let mut script = leader();
+    script.ask(add(2, true));
+    script.answer(2, speaks(0, 1));
+    script.begin(2, 2);
+    assert_eq!((script.quorum.role(), script.quorum.leader_id()), (RoleName::Follower, Some(2)));
+}
+
+#[test]
+fn sole_voter_that_lost_the_added_voter_in_a_crash_follows_it_until_it_commits_alone() {
+    let mut before = leader();
+    before.ask(add(2, true));
+    before.answer(2, speaks(0, 1));
+    // The record of the new voter, at offset 3, was not fsynced.
+    let log = LogFacts {
+        end_offset: 3,
+        synced_end_offset: 3,
+        epochs: vec![EpochStart { epoch: 1, start_offset: 0 }],
+        ..formatted(&[1])
+    };
+    let mut script = Script::start(dynamic_options(), before.stored, &log);
+    script.begin(2, script.quorum.epoch() + 1);
+    assert_eq!((script.quorum.role(), script.quorum.leader_id()), (RoleName::Follower, Some(2)));
+}

@@ -13,7 +13,7 @@ use metadata::controller::{Activate, Bootstrap, BrokerHeartbeat, ControllerOptio
 use metadata::{ClusterImage, Command};
 use observe::Seldom;
 use quorum::message::{FetchedRecords, Response, SnapshotBytes};
-use quorum::{Batches, ControlRecord, Input, Output, Quorum, QuorumOptions, SnapshotId};
+use quorum::{Alarm, Batches, ControlRecord, Input, Output, Quorum, QuorumOptions, SnapshotId};
 use records::MetadataRecord;
 use runtime::{Clock, Disk};
 use storage::{Log, LogDirectory};
@@ -26,7 +26,7 @@ use super::log::{AppendFailure, MetadataLog};
 use super::network::Network;
 use super::roles::Step;
 use super::status::Notes;
-use super::{ActiveController, Committed, Inbox, Kraft, QueuedCommand, QuorumMessage, fetched};
+use super::{ActiveController, Committed, Inbox, Kraft, QueuedCommand, QuorumMessage, fetched, foreign};
 use crate::cluster::Cluster;
 use crate::peers::{Address, LostBrokers, Peers};
 use crate::tasks;
@@ -57,6 +57,8 @@ pub(crate) struct DriverParts {
     pub(crate) snapshot_bytes: u64,
     /// `metadata.max.retention.bytes`.
     pub(crate) keep_bytes: u64,
+    /// `controller.quorum.bootstrap.servers` names another node.
+    pub(crate) names_other_controllers: bool,
     /// Called when the log fails and the node must stop.
     pub(crate) failed: Box<dyn Fn(String) + Send>,
 }
@@ -95,6 +97,7 @@ impl Driver {
     /// Replays the log, and starts the quorum's state machine.
     pub(crate) fn open(parts: DriverParts) -> Result<Driver, String> {
         let log = MetadataLog::new(parts.disk.clone(), parts.directory.clone(), parts.log.clone());
+        log.check_no_foreign_quorum()?;
         let replayed = log.replay()?;
         let mut committed = ClusterImage::new();
         replayed.snapshot.iter().try_for_each(|record| committed.apply(record)).map_err(|error| error.to_string())?;
@@ -285,14 +288,30 @@ impl Driver {
             }
             Output::InstallSnapshot(id) => return self.install_snapshot(id).map(Some),
             Output::AbandonSnapshot(id) => self.log.abandon_snapshot(id),
-            Output::Alarm(alarm) => {
-                static LINE: Seldom = Seldom::new();
-                LINE.say(self.parts.clock.monotonic(), |left_out| {
-                    tracing::warn!(target: "quorum", %alarm, left_out, "unexpected event in the metadata quorum");
-                });
-            }
+            Output::Alarm(alarm) => self.report(&alarm)?,
         }
         Ok(None)
+    }
+
+    /// Logs an alarm. An error means that the node must stop.
+    fn report(&self, alarm: &Alarm) -> Result<(), String> {
+        static FOREIGN: Seldom = Seldom::new();
+        static UNEXPECTED: Seldom = Seldom::new();
+        let now = self.parts.clock.monotonic();
+        match alarm {
+            Alarm::ForeignLeader { .. } if self.parts.names_other_controllers => {
+                return Err(self.log.mark_foreign_quorum(alarm));
+            }
+            // This node is configured to run alone, so a stray request must not stop it.
+            Alarm::ForeignLeader { .. } => FOREIGN.say(now, |left_out| {
+                tracing::error!(target: "quorum", left_out, "{alarm}; this node does not follow it. {}", foreign::REMEDY);
+            }),
+            Alarm::QuorumLost(_) => tracing::warn!(target: "quorum", "{alarm}"),
+            _ => UNEXPECTED.say(now, |left_out| {
+                tracing::warn!(target: "quorum", event = %alarm, left_out, "unexpected event in the metadata quorum");
+            }),
+        }
+        Ok(())
     }
 
     fn append_fetched(&mut self, batches: &Batches) -> Result<(), String> {

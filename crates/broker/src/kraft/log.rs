@@ -91,10 +91,15 @@ impl MetadataLog {
 
     /// Writes `quorum-state` durably.
     pub(super) fn persist(&self, state: &QuorumState) -> Result<(), String> {
-        let path = self.path.join(QUORUM_STATE_FILE);
+        self.write_file(QUORUM_STATE_FILE, state.to_json().as_bytes())
+    }
+
+    /// Writes a file in the log's directory durably.
+    pub(super) fn write_file(&self, name: &str, content: &[u8]) -> Result<(), String> {
+        let path = self.path.join(name);
         let made = self.disk.create_dir_all_durably(&self.path);
         made.map_err(|error| format!("cannot create {}: {error}", self.path.display()))?;
-        self.directory.write_durably(&path, state.to_json().as_bytes()).map_err(|error| error.to_string())
+        self.directory.write_durably(&path, content).map_err(|error| error.to_string())
     }
 
     /// Appends control records in one batch.

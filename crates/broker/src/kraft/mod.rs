@@ -15,6 +15,7 @@ mod crash_tests;
 mod driver;
 mod events;
 mod fetched;
+mod foreign;
 mod liveness;
 mod log;
 mod network;

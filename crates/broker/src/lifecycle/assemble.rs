@@ -119,6 +119,7 @@ pub(crate) fn assemble(
         bootstrap: read_bootstrap(&options.disk, &node.settings)?,
         snapshot_bytes: node.settings.get_long("metadata.log.max.record.bytes.between.snapshots") as u64,
         keep_bytes: u64::try_from(node.settings.get_long("metadata.max.retention.bytes")).unwrap_or(u64::MAX),
+        names_other_controllers: crate::format::names_other_controllers(&node.settings),
         failed: Box::new(move |reason| failed.set(Some(reason))),
         disk: options.disk,
         directory: opened.metadata_directory,

@@ -102,6 +102,12 @@ impl TestCluster {
         self.node_mut(id).format(&format);
     }
 
+    /// Gives a stopped node an empty disk, formatted with `--standalone` and this cluster's id.
+    pub fn replace_disk_as_standalone(&mut self, id: NodeId) {
+        let format = Format { cluster_id: self.cluster_id.clone(), standalone: true, ..Format::default() };
+        self.node_mut(id).format(&format);
+    }
+
     /// Sets a key of one node for its next start.
     pub fn set(&mut self, id: NodeId, key: &str, value: &str) {
         self.node_mut(id).set(key, value);

@@ -176,3 +176,27 @@ async fn a_standalone_voter_is_replaced_by_added_voters() {
     create(&cluster, "after", &[1], &[]).await;
     wait_for_topics(&cluster, added[1], 2).await;
 }
+
+#[tokio::test]
+async fn a_voter_that_is_formatted_as_standalone_stops_instead_of_joining() {
+    let mut cluster = TestCluster::combined(3).dynamic().start().await;
+    cluster.stop(3).await;
+    create(&cluster, "before", &[1], &[]).await;
+    cluster.replace_disk_as_standalone(3);
+    cluster.begin_start(3);
+    // The start may complete before the cluster's leader contacts the node.
+    if cluster.finish_start(3).await.is_ok() {
+        let is_marked = async || metadata_files(&cluster, 3).iter().any(|name| name == "vltava-foreign-quorum");
+        eventually("node 3 detects the other quorum", is_marked).await;
+        cluster.kill(3).await;
+    }
+    cluster.begin_start(3);
+    let error = cluster.finish_start(3).await.expect_err("the node does not start again").to_string();
+    assert!(error.contains("leads another quorum") && error.contains("--no-initial-controllers"), "{error}");
+
+    // The remedy works.
+    let cluster_id = cluster.cluster_id().to_owned();
+    cluster.replace_disk(3, &cluster_id);
+    cluster.start(&[3]).await;
+    create(&cluster, "after", &[3], &[]).await;
+}

@@ -48,17 +48,7 @@ pub(super) fn plan(variables: &Variables, settings: &Settings) -> Result<Format,
 
 /// A controller that names another one joins that one's quorum, and must never start a quorum of its own.
 fn is_only_controller(settings: &Settings) -> bool {
-    let listeners = settings.listeners();
-    let own = || listeners.all.iter().chain(&listeners.advertised).chain(&listeners.advertised_controllers);
-    let is_own = |server: &String| {
-        let Some((host, port)) = server.rsplit_once(':') else { return false };
-        let host = host.trim_matches(['[', ']']);
-        let is_own_host = ["localhost", "127.0.0.1", "::1"].contains(&host)
-            || runtime::host_name().as_deref() == Some(host)
-            || own().any(|listener| listener.host == host);
-        is_own_host && own().any(|it| listeners.is_controller(&it.name) && it.port.to_string() == port)
-    };
-    settings.is_controller() && settings.get_list("controller.quorum.bootstrap.servers").iter().all(is_own)
+    settings.is_controller() && !broker::names_other_controllers(settings)
 }
 
 #[cfg(test)]

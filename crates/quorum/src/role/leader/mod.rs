@@ -303,6 +303,9 @@ impl Quorum {
             return;
         }
         leader.high_watermark = Some(offset);
+        if self.membership.voters().is_only(&self.options.local) {
+            self.sole_voter_epoch = Some(self.election.epoch);
+        }
         self.commit(offset, out);
         self.change_may_be_committed(offset, out);
         self.answer_waiting(|_| true, out);

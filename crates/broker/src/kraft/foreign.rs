@@ -1,0 +1,45 @@
+//! What a sole voter does when the leader of another quorum with the same cluster id contacts it. The usual cause is
+//! `format --standalone` on a node that was meant to join that quorum.
+//!
+//! The node stops and leaves a marker file that prevents further starts. A sole voter raises its epoch at every start,
+//! so a supervisor that restarts it would soon give it a higher epoch than the other quorum has, and depose its leader.
+
+use quorum::Alarm;
+
+use super::log::MetadataLog;
+
+/// The marker file in the directory of the metadata log. It contains the cause.
+const MARKER_FILE: &str = "vltava-foreign-quorum";
+
+/// How to make the node a member of the other quorum.
+pub(super) const REMEDY: &str = "The two metadata logs cannot be merged. If this node was formatted with --standalone by \
+    mistake, empty its log directories and format them with --no-initial-controllers";
+
+impl MetadataLog {
+    /// Writes the marker file, and returns the message with which the node stops.
+    pub(super) fn mark_foreign_quorum(&self, alarm: &Alarm) -> String {
+        let cause = alarm.to_string();
+        match self.write_file(MARKER_FILE, cause.as_bytes()) {
+            Ok(()) => self.foreign_quorum_message(&cause),
+            Err(error) => format!("{cause}. {REMEDY}. Do not restart it before that: {error}"),
+        }
+    }
+
+    /// Fails if an earlier run left the marker file.
+    pub(super) fn check_no_foreign_quorum(&self) -> Result<(), String> {
+        let path = self.path.join(MARKER_FILE);
+        if !self.disk.exists(&path) {
+            return Ok(());
+        }
+        let cause = self.disk.read(&path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+        Err(self.foreign_quorum_message(String::from_utf8_lossy(&cause).trim()))
+    }
+
+    fn foreign_quorum_message(&self, cause: &str) -> String {
+        let path = self.path.join(MARKER_FILE);
+        format!(
+            "{cause}. {REMEDY}. To keep this node's quorum instead, stop the other one and delete {}",
+            path.display()
+        )
+    }
+}
