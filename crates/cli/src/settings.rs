@@ -81,7 +81,8 @@ impl Environment {
 fn warn_of_misspelling(variable: &str, key: &str) {
     let names = known_keys().chain(["profile", "command.config", "timeout.ms", "brokers"]);
     // Short names of other variables are within a few edits of short keys by chance.
-    if let Some(nearest) = config::nearest_of(names, key).filter(|_| key.len() > "profile".len()) {
+    let is_likely = |nearest: &&str| key.len() > "profile".len() || nearest.strip_suffix('s') == Some(key);
+    if let Some(nearest) = config::nearest_of(names, key).filter(is_likely) {
         let nearest = nearest.to_ascii_uppercase().replace('.', "_");
         terminal::warn(&format!("{variable} is ignored; did you mean VLTAVA_{nearest}?"));
     }

@@ -80,7 +80,7 @@ fn explain(error: &ConnectError, settings: &Settings, role: Role) -> PeerError {
     let same_protocol = format!("give {listener} the same entry in listener.security.protocol.map on all nodes");
     PeerError::Misconfigured(match &error.reason {
         ConnectFailure::Refused => return PeerError::Refused,
-        ConnectFailure::ClosedAtOnce => return PeerError::Closed,
+        ConnectFailure::ClosedAtOnce | ConnectFailure::ClosedInTlsHandshake => return PeerError::Closed,
         reason if !reason.is_final() => return PeerError::Unreachable(error.to_string()),
         ConnectFailure::BrokerPort => "this is a broker listener: controller.quorum.voters and \
                                        controller.quorum.bootstrap.servers must name controller listeners"

@@ -139,7 +139,10 @@ async fn create(admin: &Admin, topic: NewTopic) -> Result<(), Failure> {
 fn rates(report: &mut Report, count: u64, bytes: u64, seconds: f64) {
     let seconds = seconds.max(f64::MIN_POSITIVE);
     let (records, megabytes) = (count as f64 / seconds, bytes as f64 / seconds / 1e6);
-    report.line(format!("{count} records in {seconds:.2} s: {records:.0} records/s, {megabytes:.1} MB/s"));
+    report.line(format!(
+        "{} in {seconds:.2} s: {records:.0} records/s, {megabytes:.1} MB/s",
+        crate::output::counted(count, "record")
+    ));
     report.set("records", count);
     report.set("seconds", seconds);
     report.set("records_per_second", records);

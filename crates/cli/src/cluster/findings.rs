@@ -122,6 +122,16 @@ pub(super) fn some_of<T: ToString>(items: &[T]) -> String {
     }
 }
 
+/// `broker 4`, `brokers 4, 5`.
+pub(super) fn named(noun: &str, ids: &[NodeId]) -> String {
+    format!("{noun}{} {}", if ids.len() == 1 { "" } else { "s" }, some_of(ids))
+}
+
+/// `broker 4 is`, `brokers 4, 5 are`.
+pub(super) fn named_are(noun: &str, ids: &[NodeId]) -> String {
+    format!("{} {}", named(noun, ids), if ids.len() == 1 { "is" } else { "are" })
+}
+
 pub(super) fn has_error(findings: &[Finding]) -> bool {
     findings.iter().any(|it| it.severity == Severity::Error)
 }

@@ -6,7 +6,7 @@ use clap::Args;
 use types::NodeId;
 use vltava_client::{Admin, AdminError, LogDir};
 
-use super::findings::{CheckFlags, Finding, Outcome, Severity, Verdict, some_of};
+use super::findings::{CheckFlags, Finding, Outcome, Severity, Verdict, named, named_are, some_of};
 use super::placement::{Placement, planner_input};
 use super::plan::{Goal, plan};
 use super::snapshot::{Liveness, Partition, Parts, Snapshot, require_brokers};
@@ -14,6 +14,7 @@ use super::throttle::throttled_topics;
 use super::voters::{self, Voters, majority};
 use crate::exit::Failure;
 use crate::output::{explain, size};
+use crate::quorum::voters::replacement_steps;
 
 /// A disk with less free space than this, in percent, is a warning or an error.
 const LOW_DISK_PERCENT: u64 = 10;
@@ -46,7 +47,7 @@ async fn examine(admin: &Admin) -> Result<Vec<Finding>, Failure> {
     let voters = voters::read_or_finding(admin).await?;
     let parts = Parts { disks: true, reassignments: voters.is_ok(), ..Parts::default() };
     let snapshot = Snapshot::read(admin, parts).await?;
-    let quorum = voters.map_or_else(Some, |voters| lagging_voters(&voters));
+    let quorum = voters.map_or_else(|finding| vec![finding], |voters| voter_findings(&voters));
     Ok(quorum.into_iter().chain(findings(&snapshot)).collect())
 }
 
@@ -61,12 +62,24 @@ fn findings(snapshot: &Snapshot) -> Vec<Finding> {
     found
 }
 
-fn lagging_voters(voters: &Voters) -> Option<Finding> {
-    let (behind, all) = (voters.behind(), voters.members.len());
+fn voter_findings(voters: &Voters) -> Vec<Finding> {
+    let replaced = voters.replaced();
+    let behind = voters.behind().into_iter().filter(|id| !replaced.contains(id)).collect();
+    let findings = replaced.into_iter().map(|id| {
+        Finding::error("voter-behind", format!("voter {id} is not caught up"))
+            .cause("its directory id has changed, as after a disk replacement, so it runs as an observer")
+            .remedy(replacement_steps(id))
+            .nodes([id])
+    });
+    findings.chain(lagging_voters(voters, behind)).collect()
+}
+
+fn lagging_voters(voters: &Voters, behind: Vec<NodeId>) -> Option<Finding> {
+    let all = voters.members.len();
     let (leader, needed) = (voters.leader, majority(all));
-    let finding = Finding::error("voter-behind", format!("voters are not caught up: {}", some_of(&behind)))
-        .cause(format!("they do not keep up with controller {leader}; the quorum needs {needed} of its {all} voters"))
-        .remedy("start these controllers, or read in their logs why they cannot fetch");
+    let finding = Finding::error("voter-behind", format!("{} not caught up", named_are("voter", &behind)))
+        .cause(format!("the leader, controller {leader}, is ahead; the quorum needs {needed} of its {all} voters"))
+        .remedy(format!("start {}, or read in the log why fetching fails", named("controller", &behind)));
     (!behind.is_empty()).then(|| finding.nodes(behind))
 }
 
@@ -156,11 +169,11 @@ fn explain_absence(snapshot: &Snapshot, damage: Damage, absent: &BTreeSet<NodeId
     let (running, down): (Vec<NodeId>, Vec<NodeId>) = absent.iter().partition(|id| snapshot.is_alive(**id));
     let (mut causes, mut remedies) = (Vec::new(), Vec::new());
     if !down.is_empty() {
-        causes.push(format!("brokers are down: {}", some_of(&down)));
+        causes.push(format!("{} down", named_are("broker", &down)));
         remedies.push("start the brokers that are down");
     }
     if !running.is_empty() {
-        causes.push(format!("replicas on running brokers are not in sync: {}", some_of(&running)));
+        causes.push(format!("{} running but not in sync", named_are("broker", &running)));
         remedies.push(match damage {
             Damage::Offline => "as a last resort, `vltava partitions elect --unclean` elects one, and may lose records",
             _ => {
@@ -211,8 +224,8 @@ fn reassignments(snapshot: &Snapshot) -> Option<Finding> {
     let topics: Vec<String> = throttled_topics(snapshot).into_iter().collect();
     let throttled =
         Finding::warning("throttle-left", format!("topics have replication throttles: {}", some_of(&topics)))
-            .cause("nothing is moving, so an interrupted reassignment has probably left them; they slow down recovery")
-            .remedy("repeat the interrupted command, or remove them with `vltava cluster rebalance --cancel`");
+            .cause("a reassignment was interrupted, or a broker was down at its end; throttles slow down recovery")
+            .remedy("repeat the interrupted command, or run `vltava cluster rebalance --cancel` when all brokers run");
     moving.or((!topics.is_empty()).then_some(throttled))
 }
 
@@ -245,7 +258,7 @@ mod tests {
         assert_eq!(checks(&snapshot), ["broker-down", "offline", "under-min-isr", "under-replicated"]);
         let found = findings(&snapshot);
         assert!(found[1..].iter().all(|it| it.partitions.len() == 1));
-        assert_eq!(found[2].cause, "brokers are down: 3; replicas on running brokers are not in sync: 2");
+        assert_eq!(found[2].cause, "broker 3 is down; broker 2 is running but not in sync");
     }
 
     #[test]

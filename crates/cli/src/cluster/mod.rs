@@ -34,7 +34,7 @@ use vltava_client::{Admin, AdminError};
 use self::findings::Outcome;
 use crate::connect::{Connect, block_on};
 use crate::exit::Failure;
-use crate::output::{Report, Table, dash, terminal};
+use crate::output::{Report, Table, counted, dash, terminal};
 
 /// Describe, check and rebalance the cluster, and remove nodes.
 #[derive(Debug, Args)]
@@ -133,10 +133,30 @@ impl Unregister {
         let mut report = Report::new();
         let outcome: Result<(), AdminError> = admin.unregister_broker(self.id).await;
         match outcome {
-            Ok(()) => report.line(format!("broker {}: unregistered", self.id)),
+            Ok(()) => {
+                report.line(format!("broker {}: unregistered", self.id));
+                self.warn_if_in_use(admin).await;
+            }
             Err(error) => report.fail("broker", self.id, &error),
         }
         report.set("broker", self.id);
         Ok(report)
+    }
+
+    /// The broker is unregistered already, so a request that fails only suppresses its warning.
+    async fn warn_if_in_use(&self, admin: &Admin) {
+        let id = self.id;
+        let topics =
+            if admin.is_for_controllers() { Vec::new() } else { admin.list_topics().await.unwrap_or_default() };
+        let described = admin.describe_topics(topics.into_iter().map(|topic| topic.name)).await;
+        let partitions = described.values().flatten().flat_map(|topic| &topic.partitions);
+        let count = partitions.filter(|it| it.replicas.contains(&id)).count();
+        if count > 0 {
+            let replicas = counted(count, "replica");
+            terminal::warn(&format!("broker {id} still has {replicas}: run `vltava cluster drain {id}`"));
+        }
+        if admin.describe_quorum().await.is_ok_and(|quorum| quorum.voters.iter().any(|it| it.id == id)) {
+            terminal::warn(&format!("node {id} is still a voter: if it is gone, run `vltava quorum remove {id}`"));
+        }
     }
 }

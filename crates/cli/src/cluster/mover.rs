@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use types::{ErrorCode, NodeId, TopicPartition};
-use vltava_client::{Admin, ElectionType};
+use vltava_client::{Admin, AdminError, ElectionType};
 
 use super::findings::some_of;
 use super::plan::Move;
@@ -36,6 +36,8 @@ pub(super) struct Mover<'a> {
     total: (usize, u64),
     /// The bytes that each running move had copied at the last measurement.
     copied: BTreeMap<&'a TopicPartition, u64>,
+    /// The target brokers that did not respond at the last measurement.
+    down: BTreeSet<NodeId>,
 }
 
 impl<'a> Mover<'a> {
@@ -43,7 +45,7 @@ impl<'a> Mover<'a> {
     pub(super) fn new(admin: &'a Admin, resumed: &'a [Move], moves: &'a [Move]) -> Mover<'a> {
         let total = (resumed.len() + moves.len(), resumed.iter().chain(moves).map(Move::copied_bytes).sum());
         let running = resumed.iter().map(|it| (&it.key, it)).collect();
-        Mover { admin, pending: moves.iter().collect(), running, total, copied: BTreeMap::new() }
+        Mover { admin, pending: moves.iter().collect(), running, total, copied: BTreeMap::new(), down: BTreeSet::new() }
     }
 
     /// Returns when no reassignment of the run is in progress any more.
@@ -96,10 +98,25 @@ impl<'a> Mover<'a> {
         Ok(())
     }
 
-    /// Only the progress bar needs the result, so a broker that does not respond counts as having copied nothing.
+    /// Measures the copied bytes for the progress bar, and warns of each target broker that stops responding.
     async fn measure(&mut self) {
         let receivers: BTreeSet<NodeId> = self.running.values().flat_map(|it| it.added()).collect();
         let directories = self.admin.within(MEASURE_INTERVAL).describe_log_dirs(receivers).await;
+        let mut down = BTreeSet::new();
+        for (&id, outcome) in &directories {
+            if matches!(outcome, Ok(_) | Err(AdminError::Refused { .. })) {
+                continue;
+            }
+            down.insert(id);
+            if !self.down.contains(&id) {
+                terminal::end_progress();
+                terminal::warn(&format!(
+                    "broker {id} does not respond, and the moves to it wait: start it, or press Ctrl-C and repeat the \
+                     command with --cancel"
+                ));
+            }
+        }
+        self.down = down;
         let copied = |it: &Move| -> u64 {
             it.added().filter_map(|id| Some(size_in(directories.get(&id)?.as_ref().ok()?, &it.key))).sum()
         };

@@ -1,5 +1,6 @@
-//! The progress bar, and counts as text. The bar appears only when standard error is a terminal.
+//! The progress bar. It appears only when standard error is a terminal.
 
+pub(super) use crate::output::counted;
 use crate::output::terminal;
 
 const BAR_WIDTH: usize = 20;
@@ -15,11 +16,6 @@ fn bar(done: u64, total: u64, text: &str) -> String {
     let filled = "#".repeat(percent * BAR_WIDTH / 100);
     let text: String = terminal::visible(text).chars().take(MAX_TEXT_CHARS).collect();
     format!("[{filled:.<BAR_WIDTH$}] {percent:3}% {text}")
-}
-
-/// `1 partition`, `2 partitions`.
-pub(super) fn counted(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 #[cfg(test)]

@@ -2,17 +2,18 @@
 //!
 //! A throttle is a rate on each broker and a list of replicas on each topic. The lists are set first and removed last, so
 //! they mark an unfinished run, and a later run can take its throttle over. A list of `*` belongs to the operator and stays.
+//! A broker changes only its own rate, so the lists also stay while a broker that may have the rate is down.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use types::NodeId;
-use vltava_client::{Admin, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, Execution};
+use vltava_client::{Admin, AdminError, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, Execution};
 
-use super::findings::{Finding, some_of};
+use super::findings::{Finding, named, named_are};
 use super::plan::Move;
-use super::snapshot::{Snapshot, THROTTLED_FOLLOWERS, THROTTLED_LEADERS, is_deleted};
+use super::snapshot::{Liveness, Snapshot, THROTTLED_FOLLOWERS, THROTTLED_LEADERS, is_deleted};
 use crate::exit::Failure;
-use crate::output::size;
+use crate::output::{size, terminal};
 
 const RATES: [&str; 2] = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
 const LISTS: [&str; 2] = [THROTTLED_LEADERS, THROTTLED_FOLLOWERS];
@@ -45,6 +46,8 @@ pub(super) struct Throttle<'a> {
     /// The topics whose lists must be removed at the end.
     topics: BTreeSet<String>,
     has_set_rates: bool,
+    /// The brokers that may have a rate from this run or from an unfinished one.
+    brokers: BTreeSet<NodeId>,
 }
 
 impl<'a> Throttle<'a> {
@@ -52,7 +55,15 @@ impl<'a> Throttle<'a> {
     pub(super) fn new(snapshot: &'a Snapshot, rate: Option<u64>) -> Throttle<'a> {
         let topics = throttled_topics(snapshot);
         let found = snapshot.brokers.values().find_map(|it| own_rate(&it.configs)?.value.as_ref()?.parse::<u64>().ok());
-        Throttle { snapshot, rate: rate.or(found.filter(|_| !topics.is_empty())), topics, has_set_rates: false }
+        let registered = snapshot.brokers.iter().filter(|(_, broker)| broker.liveness != Liveness::Unlisted);
+        let brokers = registered.map(|(id, _)| *id).filter(|_| !topics.is_empty()).collect();
+        Throttle {
+            snapshot,
+            rate: rate.or(found.filter(|_| !topics.is_empty())),
+            topics,
+            has_set_rates: false,
+            brokers,
+        }
     }
 
     pub(super) fn rate(&self) -> Option<u64> {
@@ -71,9 +82,11 @@ impl<'a> Throttle<'a> {
         if self.rate.is_none() || !self.topics.is_empty() || ids.is_empty() {
             return None;
         }
-        let finding = Finding::error("own-throttle", format!("brokers have their own throttle: {}", some_of(&ids)))
-            .cause(format!("--throttle would overwrite and then remove their {} and {}", RATES[0], RATES[1]))
-            .remedy("delete these keys with `vltava configs alter`, or set them with --broker-defaults instead");
+        let id = if let [id] = ids[..] { id.to_string() } else { "ID".to_owned() };
+        let command = format!("vltava configs alter --broker {id} --delete {} --delete {}", RATES[0], RATES[1]);
+        let finding = Finding::error("own-throttle", format!("a throttle is already set on {}", named("broker", &ids)))
+            .cause(format!("--throttle would overwrite and then remove {} and {}", RATES[0], RATES[1]))
+            .remedy(format!("delete these keys with `{command}`, or set them with --broker-defaults instead"));
         Some(finding.nodes(ids))
     }
 
@@ -93,7 +106,10 @@ impl<'a> Throttle<'a> {
         }
         alter(admin, changes).await?;
         if !std::mem::replace(&mut self.has_set_rates, true) {
-            alter_rates(admin, |key| ConfigChange::set(key, rate.to_string())).await?;
+            let ids: Vec<NodeId> = admin.nodes().await?.iter().map(|node| node.id).collect();
+            self.brokers.extend(&ids);
+            let rates = RATES.map(|key| ConfigChange::set(key, rate.to_string()));
+            alter(admin, ids.into_iter().map(|id| (ConfigResource::broker(id), rates.to_vec())).collect()).await?;
         }
         Ok(())
     }
@@ -102,7 +118,15 @@ impl<'a> Throttle<'a> {
         if !self.is_set() {
             return Ok(());
         }
-        alter_rates(admin, ConfigChange::delete).await?;
+        let missed: Vec<NodeId> = self.brokers.difference(&delete_rates(admin).await?).copied().collect();
+        if !missed.is_empty() {
+            terminal::end_progress();
+            terminal::warn(&format!(
+                "{} down and may keep the throttle: after the restart, run `vltava cluster rebalance --cancel`",
+                named_are("broker", &missed)
+            ));
+            return Ok(());
+        }
         let changes = self.topics.iter().map(|topic| {
             (ConfigResource::topic(topic), self.changeable_lists(topic).into_iter().map(ConfigChange::delete).collect())
         });
@@ -124,9 +148,21 @@ fn list(key: &str, moves: &[&Move]) -> String {
     entries.collect::<Vec<_>>().join(",")
 }
 
-async fn alter_rates(admin: &Admin, change: impl Fn(&'static str) -> ConfigChange) -> Result<(), Failure> {
+/// Deletes the rates of all brokers that respond, and returns these brokers.
+async fn delete_rates(admin: &Admin) -> Result<BTreeSet<NodeId>, Failure> {
     let brokers = admin.nodes().await?.into_iter();
-    alter(admin, brokers.map(|node| (ConfigResource::broker(node.id), RATES.map(&change).to_vec())).collect()).await
+    let changes = brokers.map(|node| (ConfigResource::broker(node.id), RATES.map(ConfigChange::delete).to_vec()));
+    let mut cleared = BTreeSet::new();
+    for (broker, outcome) in admin.alter_configs(changes, Execution::Apply).await {
+        match outcome {
+            Ok(()) => cleared.extend(broker.name.parse::<NodeId>().ok()),
+            Err(error @ AdminError::Refused { .. }) => {
+                return Err(Failure::from(error).about(format!("cannot change the throttle of broker {}", broker.name)));
+            }
+            Err(_) => {}
+        }
+    }
+    Ok(cleared)
 }
 
 async fn alter(admin: &Admin, mut changes: Vec<(ConfigResource, Vec<ConfigChange>)>) -> Result<(), Failure> {

@@ -29,6 +29,8 @@ pub(super) struct Voter {
     pub(super) id: NodeId,
     pub(super) directory_id: types::Uuid,
     pub(super) is_caught_up: bool,
+    /// The node runs as an observer with another directory id, as it does after a disk replacement.
+    pub(super) is_replaced: bool,
 }
 
 impl Voters {
@@ -52,6 +54,7 @@ impl Voters {
             id: it.id,
             directory_id: it.directory_id,
             is_caught_up: is_recent(&quorum, it) && has_fetched(&quorum, it, began),
+            is_replaced: is_replaced(&quorum, it),
         });
         let observers = quorum.observers.iter().map(|it| it.id).collect();
         Ok(Voters { leader: quorum.leader, members: members.collect(), observers })
@@ -63,6 +66,11 @@ impl Voters {
 
     pub(super) fn behind(&self) -> Vec<NodeId> {
         self.members.iter().filter(|it| !it.is_caught_up).map(|it| it.id).collect()
+    }
+
+    /// The voters that are behind because their directory id has changed.
+    pub(super) fn replaced(&self) -> Vec<NodeId> {
+        self.members.iter().filter(|it| !it.is_caught_up && it.is_replaced).map(|it| it.id).collect()
     }
 
     /// The number of voters on other nodes, and how many of them are caught up.
@@ -97,6 +105,11 @@ fn is_recent(quorum: &QuorumDescription, voter: &QuorumReplica) -> bool {
     voter.id == quorum.leader || voter.last_caught_up_ms.is_some_and(|time| leader_time(quorum) - time <= MAX_LAG_MS)
 }
 
+fn is_replaced(quorum: &QuorumDescription, voter: &QuorumReplica) -> bool {
+    let mut same_node = quorum.observers.iter().filter(|it| it.id == voter.id);
+    same_node.any(|it| it.directory_id != voter.directory_id && it.last_fetch_ms > voter.last_fetch_ms)
+}
+
 fn has_fetched(quorum: &QuorumDescription, voter: &QuorumReplica, since: TimestampMs) -> bool {
     voter.id == quorum.leader || voter.last_fetch_ms.is_some_and(|time| time >= since)
 }
@@ -105,8 +118,12 @@ fn has_fetched(quorum: &QuorumDescription, voter: &QuorumReplica, since: Timesta
 impl Voters {
     /// Voters 1, 2, … in these states. Voter 1 leads.
     pub(super) fn example(caught_up: &[bool]) -> Voters {
-        let voter =
-            |(&is_caught_up, id): (&bool, NodeId)| Voter { id, directory_id: types::Uuid::default(), is_caught_up };
+        let voter = |(&is_caught_up, id): (&bool, NodeId)| Voter {
+            id,
+            directory_id: types::Uuid::default(),
+            is_caught_up,
+            is_replaced: false,
+        };
         Voters { leader: 1, members: caught_up.iter().zip(1..).map(voter).collect(), observers: BTreeSet::new() }
     }
 }

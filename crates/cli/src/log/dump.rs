@@ -289,10 +289,10 @@ impl<W: Write> Printer<W> {
     fn batch(&mut self, position: u64, batch: &BatchView<'_>, valid: bool) -> io::Result<()> {
         let codec = batch.codec().map_or("unknown", |codec| codec.name());
         let mut text = format!(
-            "{}..{} at {position}: {} records, {} bytes, epoch {}, {codec}",
+            "{}..{} at {position}: {}, {} bytes, epoch {}, {codec}",
             batch.base_offset(),
             batch.last_offset(),
-            batch.count(),
+            crate::output::counted(batch.count(), "record"),
             batch.size(),
             batch.leader_epoch()
         );

@@ -22,3 +22,18 @@ pub(crate) fn list<T: ToString>(items: &[T]) -> String {
 pub(crate) fn dash<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
+
+/// `1 partition`, `2 partitions`.
+pub(crate) fn counted(count: impl ToString, noun: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+}
+
+/// The partitions of a topic that has `count` of them, for the message about a missing one.
+pub(crate) fn partition_range(count: usize) -> String {
+    match count {
+        0 => "it has no partitions".to_owned(),
+        1 => "its only partition is 0".to_owned(),
+        _ => format!("its partitions are 0 to {}", count - 1),
+    }
+}

@@ -27,6 +27,17 @@ struct Trouble {
     message: String,
 }
 
+impl Trouble {
+    /// The message after its subject, which appears once if the message starts with it too.
+    fn text(&self) -> String {
+        let subject = format!("{} {}", self.kind, self.name);
+        match self.message.split_at_checked(subject.len()) {
+            Some((start, rest)) if start.eq_ignore_ascii_case(&subject) && rest.starts_with(' ') => subject + rest,
+            _ => format!("{subject}: {}", self.message),
+        }
+    }
+}
+
 impl Report {
     pub(crate) fn new() -> Report {
         Report::default()
@@ -85,7 +96,7 @@ impl Report {
         } else {
             terminal::print(&self.text)?;
             for it in &self.failures {
-                terminal::error(&terminal::visible(&format!("{} {}: {}", it.kind, it.name, it.message)));
+                terminal::error(&terminal::visible(&it.text()));
             }
         }
         Ok(if self.failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })

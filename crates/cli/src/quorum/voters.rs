@@ -1,16 +1,24 @@
 //! `vltava quorum add` and `remove`: changes to the voters of a dynamic quorum (KIP-853).
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Args;
 use config::Settings;
-use types::{NodeId, Uuid};
-use vltava_client::{Admin, VoterEndpoint};
+use metadata::features::KRAFT_VERSION;
+use tokio::time::{Instant, sleep};
+use types::{ErrorCode, NodeId, Uuid};
+use vltava_client::{Admin, AdminError, VoterEndpoint};
 
 use crate::connect::client_properties;
 use crate::exit::Failure;
 use crate::kafka::meta_properties::MetaProperties;
 use crate::output::Report;
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// The leader rejects a new voter with REQUEST_TIMED_OUT for several reasons. Only the message tells them apart.
+const LAGGING: [&str; 2] = ["not caught up", "lagging"];
+const UNREACHABLE: [&str; 2] = ["ApiVersions", "API_VERSIONS"];
 
 /// Make a running controller a voter. Run this on the controller's machine.
 #[derive(Debug, Args)]
@@ -36,9 +44,62 @@ pub(super) struct Remove {
 impl Add {
     pub(super) async fn run(&self, admin: &Admin) -> Result<Report, Failure> {
         let (id, directory, endpoints) = controller(&self.file)?;
-        admin.add_raft_voter(id, directory, &endpoints).await?;
-        Ok(report("added", id, directory))
+        let began = Instant::now();
+        let error = loop {
+            match admin.add_raft_voter(id, directory, &endpoints).await {
+                Ok(()) => return Ok(report("added", id, directory)),
+                Err(error) if mentions(&error, LAGGING) && began.elapsed() < admin.timeout() => {
+                    sleep(RETRY_INTERVAL).await
+                }
+                Err(error) => break error,
+            }
+        };
+        Err(if mentions(&error, LAGGING) {
+            Failure::new(format!(
+                "controller {id} has not caught up with the leader within {:?}: check that `vltava quorum describe` \
+                 lists it as an observer with directory id {directory}, or raise --timeout-ms",
+                admin.timeout()
+            ))
+        } else if mentions(&error, UNREACHABLE) {
+            let addresses: Vec<String> = endpoints.iter().map(|it| format!("{}:{}", it.host, it.port)).collect();
+            Failure::new(format!(
+                "controller {id} is unreachable at {}: start it, and check that the leader can connect to it",
+                addresses.join(", ")
+            ))
+        } else if error.code() == Some(ErrorCode::DuplicateVoter)
+            && let Ok(old) = directory_of(admin, id).await
+            && old != directory
+        {
+            let steps = replacement_steps(id);
+            Failure::new(format!("the directory id of voter {id} has changed from {old} to {directory}: {steps}"))
+        } else {
+            explain_rejection(admin, error).await
+        })
     }
+}
+
+/// What makes a controller with a new directory id a voter again.
+pub(crate) fn replacement_steps(id: NodeId) -> String {
+    format!("run `vltava quorum remove {id}`, then `vltava quorum add` with its configuration file")
+}
+
+fn mentions(error: &AdminError, phrases: [&str; 2]) -> bool {
+    let AdminError::Refused { code: ErrorCode::RequestTimedOut, message: Some(message) } = error else { return false };
+    phrases.iter().any(|phrase| message.contains(phrase))
+}
+
+/// The voters of a static quorum have no directory id, so the leader may also reject the request as invalid.
+async fn explain_rejection(admin: &Admin, error: AdminError) -> Failure {
+    if matches!(error.code(), Some(ErrorCode::UnsupportedVersion | ErrorCode::InvalidRequest))
+        && let Ok(features) = admin.describe_features(None).await
+        && features.finalized.get(KRAFT_VERSION).is_none_or(|level| *level == 0)
+    {
+        return Failure::new(
+            "the quorum is static: controller.quorum.voters fixes its members; to make it dynamic, run \
+             `vltava features upgrade kraft.version=1`",
+        );
+    }
+    error.into()
 }
 
 impl Remove {
@@ -47,8 +108,10 @@ impl Remove {
             Some(directory) => directory,
             None => directory_of(admin, self.id).await?,
         };
-        admin.remove_raft_voter(self.id, directory).await?;
-        Ok(report("removed", self.id, directory))
+        match admin.remove_raft_voter(self.id, directory).await {
+            Ok(()) => Ok(report("removed", self.id, directory)),
+            Err(error) => Err(explain_rejection(admin, error).await),
+        }
     }
 }
 

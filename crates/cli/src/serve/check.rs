@@ -8,7 +8,7 @@ use super::roles;
 use crate::exit::Failure;
 use crate::output::{Report, terminal};
 
-const ONLY_IN_USE: &str = "all other checks passed: the node can start when these ports and directories are free";
+const ONLY_IN_USE: &str = "the node cannot start until these ports and directories are free; all other checks passed";
 
 /// Exit code 0 means that a start would succeed as things are now, provided that the controller quorum accepts the
 /// node. No other node is contacted.

@@ -26,7 +26,8 @@ pub(crate) fn print(server: &Server, settings: &Settings, warnings: &[Warning]) 
     for feature in server.unserved_features() {
         terminal::warn(&format!("the cluster has finalized {feature}, which this version does not support yet"));
     }
-    let row = |name: &str, value: &dyn Display| format!("  {name:<10} {value}");
+    let width = server.addresses().iter().map(|(name, _)| name.len()).fold("durability".len(), usize::max);
+    let row = |name: &str, value: &dyn Display| format!("  {name:<width$} {value}");
     let mut page = vec![format!("Vltava {}", env!("CARGO_PKG_VERSION"))];
     page.extend(server.addresses().iter().map(|(name, address)| row(&name.to_lowercase(), address)));
     if let Some(metrics) = server.metrics_address() {

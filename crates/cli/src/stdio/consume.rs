@@ -13,7 +13,7 @@ use super::template::Template;
 use super::{json, last};
 use crate::connect::{Connect, DEFAULT_TIMEOUT_MS, block_on_workers, default, set, warn_while_unreachable};
 use crate::exit::Failure;
-use crate::output::terminal;
+use crate::output::{partition_range, terminal};
 use crate::parse;
 use crate::settings::{self, Settings};
 
@@ -61,7 +61,7 @@ pub(crate) struct Consume {
     #[arg(long)]
     committed: bool,
     /// Output format of each record: %t topic, %p partition, %o offset, %T time in ms, %k key, %s value, %h headers, %K
-    /// and %S lengths of key and value; \\n, \\t, \\0, \\xHH.
+    /// and %S lengths of key and value; `\n`, `\t`, `\0`, `\xHH`.
     #[arg(long, value_name = "FORMAT", value_parser = Template::parse, conflicts_with = "json")]
     format: Option<Template>,
     /// A consumer property; may be repeated.
@@ -223,10 +223,8 @@ impl Consume {
                 .map(|it| it.partition)
                 .collect();
             if let Some(missing) = self.partition.iter().find(|partition| there.binary_search(partition).is_err()) {
-                let count = there.len();
-                return Err(Failure::new(format!(
-                    "{topic} has no partition {missing}: it has {count}, numbered from 0"
-                )));
+                let range = partition_range(there.len());
+                return Err(Failure::new(format!("{topic} has no partition {missing}: {range}")));
             }
             let chosen = if self.partition.is_empty() { there } else { self.partition.clone() };
             partitions.extend(chosen.into_iter().map(|partition| TopicPartition::new(topic.as_str(), partition)));
@@ -238,8 +236,18 @@ impl Consume {
     async fn seek(&self, consumer: &mut Consumer, partitions: &[TopicPartition]) -> Result<(), Failure> {
         let from = self.offsets(consumer, partitions, self.from).await?;
         let asked = from.keys().map(|partition| (partition.clone(), OffsetSpec::Latest));
+        let mut highest = 0;
         for (partition, end) in consumer.admin().list_offsets(asked, IsolationLevel::ReadUncommitted).await {
-            consumer.seek(&partition, from[&partition].min(end?.offset.unwrap_or(i64::MAX)))?;
+            let end = end?.offset.unwrap_or(i64::MAX);
+            highest = highest.max(end);
+            consumer.seek(&partition, from[&partition].min(end))?;
+        }
+        if let Some(Point::Offset(offset)) = self.from
+            && offset > highest
+        {
+            terminal::warn(&format!(
+                "--from {offset} is beyond the highest end offset, {highest}; starting at the end"
+            ));
         }
         Ok(())
     }

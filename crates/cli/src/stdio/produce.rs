@@ -53,7 +53,7 @@ pub(crate) struct Produce {
     /// Ignore the partitions in JSON lines, as when the topic has fewer partitions than their source.
     #[arg(long, requires = "json_lines")]
     ignore_partitions: bool,
-    /// Each line starts with a key, followed by this separator: \\t, or any text.
+    /// Each line starts with a key, followed by this separator: `\t`, or any text.
     #[arg(long, value_name = "TEXT", value_parser = unescaped)]
     key_separator: Option<String>,
     /// Each line starts with headers as name:value,name:value, followed by this separator.

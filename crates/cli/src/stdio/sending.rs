@@ -12,7 +12,7 @@ use super::line_format::Outgoing;
 use super::stop::Stop;
 use crate::connect::warn_while_unreachable;
 use crate::exit::Failure;
-use crate::output::terminal;
+use crate::output::{partition_range, terminal};
 
 /// Records that have been sent and not been answered yet.
 const UNANSWERED: usize = 10_000;
@@ -77,9 +77,9 @@ impl Sending {
     }
 
     fn no_partition(&self, number: i32) -> Failure {
-        let (topic, count) = (&self.topic, self.partitions);
+        let (topic, range) = (&self.topic, partition_range(self.partitions));
         Failure::new(format!(
-            "{topic} has no partition {number}: it has {count}, numbered from 0. Omit --partition, or add \
+            "{topic} has no partition {number}: {range}. Omit --partition, or add \
              --ignore-partitions to ignore the partitions in JSON lines"
         ))
     }

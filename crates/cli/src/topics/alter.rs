@@ -43,7 +43,7 @@ impl Alter {
             match outcome {
                 Ok(()) => {
                     let said = if self.validate_only { "would have" } else { "has" };
-                    report.line(format!("{name}: {said} {} partitions", self.partitions));
+                    report.line(format!("{name}: {said} {}", crate::output::counted(self.partitions, "partition")));
                     let altered = !self.validate_only;
                     report.set("topics", json!([{ "name": name, "partitions": self.partitions, "altered": altered }]));
                 }

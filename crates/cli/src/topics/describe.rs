@@ -180,10 +180,10 @@ impl Describe {
 fn tell(report: &mut Report, described: &DescribedTopic, chosen: &[&PartitionDescription]) {
     let topic = &described.topic;
     report.line(format!(
-        "{}  (id {}, {} partitions, replication factor {})",
+        "{}  (id {}, {}, replication factor {})",
         topic.name,
         topic.id,
-        topic.partitions.len(),
+        crate::output::counted(topic.partitions.len(), "partition"),
         described.replication_factor()
     ));
     for entry in described.overrides() {

@@ -2,10 +2,12 @@
 #![allow(clippy::unwrap_used, reason = "the helpers are test code")]
 
 use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use serde_json::{Value, json};
-use testkit::{TestCluster, eventually};
+use testkit::{ClosedPort, Proxy, TestBroker, TestCluster, eventually};
 use vltava_client::{
     Admin, AdminConfig, ConfigChange, ConfigResource, ConfigSource, DescribeConfigs, Execution, IsolationLevel,
     NewTopic, OffsetSpec, Producer, ProducerConfig, ProducerRecord, TopicPartition,
@@ -204,4 +206,162 @@ async fn a_lost_broker_is_drained_from_the_remaining_replicas() {
     operator.text("unregister 1", 0).await;
     assert_eq!(operator.text("health --strict --wait 60", 0).await, "the cluster is healthy\n");
     assert_eq!(operator.loads().await, BTreeMap::from([(2, (2, 1)), (3, (2, 1))]));
+}
+
+/// Runs any subcommand, checks the exit code, and returns the standard error.
+async fn stderr(servers: &str, words: &str, code: i32) -> String {
+    let mut command = Command::new(VLTAVA);
+    command.args(words.split(' ')).args(["--bootstrap-server", servers]).stdin(Stdio::null());
+    let output = tokio::task::spawn_blocking(move || command.output()).await.unwrap().unwrap();
+    let err = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(code), "{words}: {err}");
+    err
+}
+
+fn finding<'a>(document: &'a Value, check: &str) -> Option<&'a Value> {
+    document["findings"].as_array().unwrap().iter().find(|it| it["check"] == check)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn admin_calls_avoid_a_frozen_broker() {
+    let mut cluster = TestCluster::separate(1, 2).proxied().format().await;
+    let proxy = Proxy::start().await;
+    proxy.pass_to(cluster.address(2));
+    let (live, frozen) = (cluster.address(1).to_string(), proxy.address().to_string());
+    let listeners = format!("CLIENT://{frozen},REPLICATION://{}", cluster.replication_proxy(2).address());
+    cluster.set(2, "advertised.listeners", &listeners);
+    cluster.start(&[101, 1, 2]).await;
+    for servers in [&live, &frozen] {
+        let knows_both =
+            async || Admin::new(AdminConfig::new(servers.as_str())).unwrap().nodes().await.unwrap().len() == 2;
+        eventually("the broker lists both brokers", knows_both).await;
+    }
+    let admin = Admin::new(AdminConfig::new(frozen.as_str())).unwrap().within(Duration::from_secs(20));
+    admin.list_topics().await.unwrap();
+
+    proxy.pause();
+    assert_eq!(admin.nodes().await.unwrap().len(), 2);
+    admin.describe_quorum().await.unwrap();
+    admin.list_partition_reassignments(None).await.unwrap();
+    stderr(&format!("{frozen},{live}"), "topics list", 0).await;
+    let fresh = Admin::new(AdminConfig::new(live.as_str())).unwrap();
+    fresh.list_topics().await.unwrap();
+    let mut directories = fresh.within(Duration::from_millis(200)).describe_log_dirs([2]).await;
+    let error = directories.remove(&2).unwrap().unwrap_err().to_string();
+    assert!(error.contains("timed out after 200ms") && !error.contains("30s") && !error.contains('_'), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_throttle_on_a_stopped_broker_is_reported_and_removed_later() {
+    let mut cluster = TestCluster::separate(1, 2).proxied().start().await;
+    let operator = Operator::with_topic(&cluster, &[&[1]]).await;
+    cluster.replication_proxy(1).pause();
+    let mut drain = operator.spawn("drain 1 --throttle 30K");
+    eventually("a move has started", async || operator.moving().await > 0).await;
+    cluster.stop(2).await;
+    let mut lines = BufReader::new(drain.stderr.take().unwrap()).lines();
+    let warning = tokio::task::spawn_blocking(move || lines.next()).await.unwrap();
+    drain.kill().unwrap();
+    drain.wait().unwrap();
+    assert!(warning.unwrap().unwrap().contains("broker 2 does not respond"));
+    let warning = stderr(&operator.servers, "cluster drain 1 --cancel", 0).await;
+    assert!(warning.contains("broker 2 is down and may keep the throttle"), "{warning}");
+
+    cluster.replication_proxy(1).resume();
+    cluster.start(&[2]).await;
+    assert!(finding(&operator.json("health --wait 60", 0).await, "throttle-left").is_some());
+    operator.text("drain 1 --throttle 1M --dry-run", 0).await;
+    assert_eq!(stderr(&operator.servers, "cluster rebalance --cancel", 0).await, "");
+    let is_clear = async || {
+        let described = operator.admin.describe_configs([ConfigResource::broker(2)], DescribeConfigs::default()).await;
+        let mut entries = described.into_values().flat_map(Result::unwrap);
+        entries.all(|it| it.source != ConfigSource::DynamicBroker) && operator.throttles().await.is_empty()
+    };
+    eventually("no throttle is left", is_clear).await;
+
+    operator.alter(ConfigResource::broker(1), ConfigChange::set(RATE, "5000")).await;
+    eventually("broker 1 has its rate", async || operator.throttles().await.len() == 1).await;
+    let rejected = operator.text("drain 1 --throttle 1M", 3).await;
+    stderr(&operator.servers, rejected.split('`').nth(1).unwrap().trim_start_matches("vltava "), 0).await;
+    eventually("the suggested command removes the rate", async || operator.throttles().await.is_empty()).await;
+}
+
+/// Runs `quorum add` for a controller with this id, directory id and address.
+async fn add_voter(servers: &str, (id, directory, address): (i32, &str, &str), flags: &str, code: i32) -> String {
+    let data = tempfile::tempdir().unwrap();
+    let meta = format!("version=1\ncluster.id=MkU3OEVBNTcwNTJENDM2Qk\nnode.id={id}\ndirectory.id={directory}\n");
+    std::fs::write(data.path().join("meta.properties"), meta).unwrap();
+    let properties = format!(
+        "process.roles=controller\nnode.id={id}\nlisteners=CONTROLLER://{address}\nlog.dirs={}\n\
+         controller.listener.names=CONTROLLER\ncontroller.quorum.bootstrap.servers={address}\n",
+        data.path().display()
+    );
+    let file = data.path().join("controller.properties");
+    std::fs::write(&file, properties).unwrap();
+    stderr(servers, &format!("quorum add {}{flags}", file.display()), code).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_voter_with_a_replaced_disk_is_removed_and_added() {
+    let mut cluster = TestCluster::separate(3, 1).dynamic().start().await;
+    let operator = Operator::with_topic(&cluster, &[&[1]]).await;
+    let id = if operator.admin.describe_quorum().await.unwrap().leader == 103 { 102 } else { 103 };
+    let (servers, cluster_id) = (&operator.servers, cluster.cluster_id().to_owned());
+    cluster.stop(id).await;
+    cluster.replace_disk(id, &cluster_id);
+    cluster.start(&[id]).await;
+    let observer =
+        async || operator.admin.describe_quorum().await.unwrap().observers.into_iter().find(|it| it.id == id);
+    eventually("the controller is an observer", async || observer().await.is_some()).await;
+    let (directory, address) =
+        (observer().await.unwrap().directory_id.to_string(), cluster.controller_address(id).to_string());
+
+    let steps = format!("run `vltava quorum remove {id}`, then `vltava quorum add`");
+    let health = operator.text("health", 3).await;
+    assert!(health.contains("directory id has changed") && health.contains(&steps), "{health}");
+    let error = add_voter(servers, (id, &directory, &address), "", 1).await;
+    assert!(error.contains("has changed from") && error.contains(&steps), "{error}");
+    stderr(servers, &format!("quorum remove {id}"), 0).await;
+
+    let unknown = "AAAAAAAAAAEAAAAAAAAAAQ";
+    let error = add_voter(servers, (id, unknown, &address), " --timeout-ms 2000", 1).await;
+    assert!(error.contains("has not caught up with the leader within 2s"), "{error}");
+    add_voter(servers, (id, &directory, &address), "", 0).await;
+    let closed = ClosedPort::bind();
+    let error = add_voter(servers, (104, unknown, &closed.to_string()), "", 1).await;
+    assert!(error.contains(&format!("controller 104 is unreachable at {closed}")), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_is_still_needed_is_not_removed_silently() {
+    let mut cluster = TestCluster::combined(3).start().await;
+    let operator = Operator::with_topic(&cluster, &[&[1, 3]]).await;
+    let error = stderr(&operator.servers, "quorum remove 3", 1).await;
+    assert!(error.contains("the quorum is static") && error.contains("kraft.version=1"), "{error}");
+    let error = stderr(&operator.servers, "cluster unregister 9", 1).await;
+    assert!(error.starts_with("error: broker 9 is not registered"), "{error}");
+    cluster.stop(3).await;
+    let warnings = stderr(&operator.servers, "cluster unregister 3", 0).await;
+    assert!(warnings.contains("still has 1 replica:") && warnings.contains("is still a voter"), "{warnings}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wrong_security_protocol_is_reported_before_the_timeout() {
+    let (secured, plain) = (TestBroker::secured_with(&[]).await, TestBroker::in_memory().await);
+    let (authority, directory) = (testkit::Authority::default(), tempfile::tempdir().unwrap());
+    let roots = directory.path().join("ca.pem");
+    std::fs::write(&roots, authority.certificate()).unwrap();
+    let tls = format!("-X security.protocol=SSL -X ssl.ca.location={}", roots.display());
+    let cases = [
+        (secured.sasl_address(), "-X sasl.usrname=x", &["may require SASL", "did you mean `sasl.username`"][..]),
+        (plain.address(), tls.as_str(), &["may not use TLS"][..]),
+    ];
+    for (address, flags, causes) in cases {
+        let servers = address.to_string();
+        // With a timeout of its own, a command keeps trying and reports the cause as a warning.
+        let patient = stderr(&servers, &format!("topics list {flags} --timeout-ms 1500"), 1).await;
+        assert!(patient.contains("(still trying)"), "{patient}");
+        let error = stderr(&servers, &format!("produce orders {} {flags}", roots.display()), 1).await;
+        assert!(causes.iter().all(|cause| error.contains(cause)), "{error}");
+    }
 }

@@ -75,7 +75,7 @@ async fn record_files_give_the_records_that_an_editor_shows() {
     assert!(produce(b"{\"value\":\"\xfc\"}", "--json-lines").succeeded().err.contains("Latin-1"));
     produce(b"\n{\"timestamp_ms\":-5}", "--json-lines").failed_with("line 2: timestamp_ms is -5");
     let moved = b"{\"value\":\"d\",\"partition\":7}";
-    produce(moved, "--json-lines").failed_with("it has 2, numbered from 0");
+    produce(moved, "--json-lines").failed_with("its partitions are 0 to 1");
     produce(moved, "--json-lines --ignore-partitions").succeeded();
     assert_eq!(user.run("consume orders --format %k=%s,").succeeded().out, "k=a,k=é,=\u{feff}w,=b,=c,=ü,=d,");
 }

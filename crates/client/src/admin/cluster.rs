@@ -145,7 +145,7 @@ impl Admin {
         self.cluster().known_metadata(deadline).await?;
         let broker = match node {
             Some(node) => self.cluster().broker(node, Purpose::Data)?,
-            None => self.cluster().any_broker(),
+            None => self.cluster().responsive_broker(self.cluster().working_broker(), deadline).await?,
         };
         let connection = self.cluster().connect(&broker, deadline).await?;
         // What the connection heard when it was made may be old.

@@ -21,7 +21,7 @@ pub enum AdminError {
         message: Option<String>,
     },
     /// The time for the call is over. Whether it was carried out is not known.
-    #[error("{call} timed out after {after:?}{}", last_failure(last.as_deref()))]
+    #[error("the request to {} timed out after {after:?}{}", call.replace('_', " "), last_failure(last.as_deref()))]
     TimedOut {
         /// The call.
         call: &'static str,
@@ -31,7 +31,7 @@ pub enum AdminError {
         last: Option<Box<AdminError>>,
     },
     /// The answer says nothing about it.
-    #[error("the {0} response has no result for it")]
+    #[error("the request to {} returned no result for it", .0.replace('_', " "))]
     Unanswered(&'static str),
     /// Something was asked for that cannot be.
     #[error("{0}")]

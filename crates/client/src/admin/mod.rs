@@ -146,7 +146,8 @@ impl Admin {
         &self.shared.config
     }
 
-    fn timeout(&self) -> Duration {
+    /// The limit on the time of each call.
+    pub fn timeout(&self) -> Duration {
         self.timeout
     }
 

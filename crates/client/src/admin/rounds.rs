@@ -266,12 +266,18 @@ impl Admin {
             Err(error) => return vec![Err(without_metadata(error)); keys.len()],
         };
         match targets {
-            Targets::Any => vec![Ok(self.any_node()); keys.len()],
+            Targets::Any => vec![self.any_node(deadline).await; keys.len()],
             Targets::Controller => {
                 let controller = cluster.broker(metadata.controller, Purpose::Data);
-                vec![Ok(controller.unwrap_or_else(|_| cluster.any_broker())); keys.len()]
+                let first = controller.unwrap_or_else(|_| cluster.any_broker());
+                let place = match cluster.kind() {
+                    ServerKind::Controller => Ok(first),
+                    // Every broker forwards the request to the controller.
+                    ServerKind::Broker => cluster.responsive_broker(first, deadline).await.map_err(Trouble::from),
+                };
+                vec![place; keys.len()]
             }
-            Targets::Node(nodes) => keys.iter().map(|&key| self.at_node(nodes[key])).collect(),
+            Targets::Node(nodes) => self.at_nodes(&select(nodes, keys), deadline).await,
             Targets::Coordinator(kind, names) => {
                 let found = keys.iter().map(|&key| -> Boxed<'_, Place> {
                     Box::pin(self.coordinator(*kind, &names[key], rounds, deadline))
@@ -283,16 +289,22 @@ impl Admin {
     }
 
     /// Any broker, or else the active controller: a standby controller forwards nothing (KIP-919).
-    fn any_node(&self) -> Broker {
+    async fn any_node(&self, deadline: Instant) -> Place {
         let cluster = self.cluster();
         let active = (cluster.kind() == ServerKind::Controller).then(|| cluster.metadata().controller);
-        active.and_then(|id| cluster.broker(id, Purpose::Data).ok()).unwrap_or_else(|| cluster.any_broker())
+        match active.and_then(|id| cluster.broker(id, Purpose::Data).ok()) {
+            Some(active) => Ok(active),
+            None => Ok(cluster.responsive_broker(cluster.working_broker(), deadline).await?),
+        }
     }
 
-    fn at_node(&self, node: Option<i32>) -> Place {
-        let Some(node) = node else {
-            return Ok(self.any_node());
-        };
+    /// The keys without a node all go to the same broker.
+    async fn at_nodes(&self, nodes: &[Option<i32>], deadline: Instant) -> Vec<Place> {
+        let any = if nodes.contains(&None) { Some(self.any_node(deadline).await) } else { None };
+        nodes.iter().filter_map(|node| node.map(|id| self.at_node(id)).or_else(|| any.clone())).collect()
+    }
+
+    fn at_node(&self, node: i32) -> Place {
         // The metadata is fresh enough: a node that it does not name will not come into being.
         self.cluster().broker(node, Purpose::Data).map_err(|error| Trouble::Lasting(error.into()))
     }

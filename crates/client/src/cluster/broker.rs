@@ -11,7 +11,6 @@
 //! next attempt waits for the pause of the backoff.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use runtime::Random;
@@ -169,10 +168,5 @@ impl Broker {
             Some(connection) => (false, connection.in_flight()),
             None => (true, 0),
         }
-    }
-
-    /// The shortest time that an attempt can take before the system gives up on it.
-    pub(crate) fn patience(&self) -> Duration {
-        self.0.dialer.config.connection_setup_timeout_max
     }
 }

@@ -71,7 +71,7 @@ impl Cluster {
         deadline: Instant,
     ) -> Result<NodeId, NoCoordinator> {
         self.known_metadata(deadline).await.map_err(Ok)?;
-        let connection = self.connect(&self.any_broker(), deadline).await.map_err(Ok)?;
+        let connection = self.connect_any(deadline).await.map_err(Ok)?;
         let version = connection.version::<FindCoordinatorRequest>(i16::MAX).map_err(Ok)?;
         let many = version >= MANY_KEYS_SINCE;
         let request = FindCoordinatorRequest {

@@ -12,6 +12,7 @@
 mod backoff;
 mod broker;
 mod coordinator;
+mod hedge;
 mod metadata;
 mod refresh;
 
@@ -274,13 +275,10 @@ impl Cluster {
 
     /// A connection to a node, by the deadline.
     pub(crate) async fn connect(&self, broker: &Broker, deadline: Instant) -> Result<Connection, RequestError> {
+        let began = Instant::now();
         match tokio::time::timeout_at(deadline, broker.connection()).await {
             Ok(connected) => Ok(connected?),
-            Err(_) => Err(RequestError::TimedOut {
-                api: wire::ApiKey::ApiVersions,
-                peer: broker.peer().to_string(),
-                after: broker.patience(),
-            }),
+            Err(_) => Err(connect_timeout(broker, began)),
         }
     }
 
@@ -310,6 +308,11 @@ impl Cluster {
         }
         news
     }
+}
+
+/// The broker has not responded to the first request of a connection since `began`.
+fn connect_timeout(broker: &Broker, began: Instant) -> RequestError {
+    RequestError::TimedOut { api: wire::ApiKey::ApiVersions, peer: broker.peer().to_string(), after: began.elapsed() }
 }
 
 impl Shared {
@@ -348,12 +351,16 @@ impl Shared {
         if self.is_stale.swap(false, Ordering::Relaxed) { self.least(|_| ()) } else { self.any_broker() }
     }
 
-    /// The broker with the lowest rank. Among equals the choice is left to chance, so that many clients spread.
-    fn least<R: Ord>(&self, rank: impl Fn(&Broker) -> R) -> Broker {
+    /// The brokers of the metadata, or the bootstrap addresses while there is none.
+    fn candidates(&self) -> Vec<Broker> {
         let ids: BTreeSet<NodeId> = self.metadata.borrow().nodes.keys().copied().collect();
         let known: Vec<Broker> = ids.into_iter().filter_map(|id| self.broker(id, Purpose::Data).ok()).collect();
-        let candidates = if known.is_empty() { self.bootstrap_nodes.lock().clone() } else { known };
-        let best = candidates.into_iter().min_by_key(|broker| {
+        if known.is_empty() { self.bootstrap_nodes.lock().clone() } else { known }
+    }
+
+    /// The broker with the lowest rank. Among equals the choice is left to chance, so that many clients spread.
+    fn least<R: Ord>(&self, rank: impl Fn(&Broker) -> R) -> Broker {
+        let best = self.candidates().into_iter().min_by_key(|broker| {
             let chance = self.random.next_u64();
             (broker.pauses_until(), rank(broker), chance)
         });

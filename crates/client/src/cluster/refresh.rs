@@ -19,6 +19,7 @@ use wire::{DescribeClusterRequest, MetadataRequest};
 use super::{Backoff, Broker, Interest, NoMetadata, Shared};
 use crate::config::RecoveryStrategy;
 use crate::connection::{ConnectError, ConnectFailure, RequestError, ServerKind};
+use crate::together::Boxed;
 
 /// In DescribeCluster, the nodes that are asked for: controllers.
 const CONTROLLERS: i8 = 2;
@@ -44,7 +45,7 @@ pub(super) async fn keep_fresh(shared: Arc<Shared>) {
         let first_attempt = *first_attempt.get_or_insert_with(Instant::now);
         let is_news = loop {
             let broker = progress.untried(&shared).unwrap_or_else(|| shared.metadata_broker());
-            match ask(&shared, &broker).await {
+            match ask_hedged(&shared, &broker).await {
                 Ok(answer) => {
                     progress.answered(&answer);
                     break shared.take_answer(&answer);
@@ -180,10 +181,22 @@ impl Progress {
     }
 }
 
-/// True if the port is closed, or the host is unknown or has no route.
+/// True if the port is closed, the host is unknown or has no route, or the listener closes new connections, as one with
+/// another security protocol does.
 fn is_absent(error: &RequestError) -> bool {
-    use ConnectFailure::{Refused, UnknownHost, Unreachable};
-    matches!(error, RequestError::Connect(ConnectError { reason: Refused | UnknownHost(_) | Unreachable(_), .. }))
+    use ConnectFailure::{ClosedAtOnce, ClosedInTlsHandshake, Refused, UnknownHost, Unreachable};
+    match error {
+        RequestError::Connect(ConnectError { reason, .. }) => {
+            matches!(reason, Refused | UnknownHost(_) | Unreachable(_) | ClosedAtOnce | ClosedInTlsHandshake)
+        }
+        other => other.suggests_sasl(),
+    }
+}
+
+/// One attempt on this node, and on others if it is silent.
+async fn ask_hedged<'a>(shared: &'a Shared, first: &Broker) -> Result<MetadataResponse, RequestError> {
+    let request = |broker: Broker| -> Boxed<'a, _> { Box::pin(async move { ask(shared, &broker).await }) };
+    shared.hedged(first, request).await
 }
 
 /// One attempt on one node.

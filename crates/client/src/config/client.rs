@@ -95,8 +95,8 @@ settings! {
         "metadata.recovery.rebootstrap.trigger.ms" metadata_rebootstrap_trigger: Duration = Duration::from_mins(5);
         /// The socket's send buffer; `None` leaves it to the system, which sizes it by the line.
         "send.buffer.bytes" send_buffer: Option<usize> = None;
-        /// If every bootstrap address still refuses connections or does not resolve after this time, calls fail without
-        /// waiting for their own timeout. 0 turns this off. Only this client has the key.
+        /// If every bootstrap address still refuses or closes connections or does not resolve after this time, calls
+        /// fail without waiting for their own timeout. 0 turns this off. Only this client has the key.
         "bootstrap.connect.timeout.ms" bootstrap_connect_timeout: Duration = Duration::ZERO;
         /// The socket's receive buffer; `None` leaves it to the system, which sizes it by the line.
         "receive.buffer.bytes" receive_buffer: Option<usize> = None;

@@ -45,6 +45,7 @@ pub(super) const WITHOUT_EFFECT: &[&str] = &[
     "queued.min.messages",
     "socket.keepalive.enable",
     "socket.nagle.disable",
+    "ssl.crl.location",
     "statistics.interval.ms",
 ];
 

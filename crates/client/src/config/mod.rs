@@ -140,13 +140,15 @@ pub(crate) fn fill<K: AsRef<str>, V: AsRef<str>>(
 }
 
 fn warning(table: &impl Table, key: &str) -> KeyWarning {
+    let nearest = config::nearest_of(table.keys().into_iter(), key).map(str::to_owned);
+    let is_of_java = || include_str!("java.tsv").lines().any(|line| line.split('\t').next() == Some(key));
     let known = WITHOUT_EFFECT.contains(&key)
         || librdkafka::WITHOUT_EFFECT.contains(&key)
-        || WITHOUT_EFFECT_PREFIXES.iter().any(|prefix| key.starts_with(prefix));
+        || (WITHOUT_EFFECT_PREFIXES.iter().any(|prefix| key.starts_with(prefix))
+            && (nearest.is_none() || is_of_java()));
     if known {
         return KeyWarning::WithoutEffect(key.to_owned());
     }
-    let nearest = config::nearest_of(table.keys().into_iter(), key).map(str::to_owned);
     KeyWarning::Unknown { key: key.to_owned(), nearest }
 }
 

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::authenticate::{Newcomer, authenticate};
-use super::error::{ConnectError, ConnectFailure};
+use super::error::{ConnectError, ConnectFailure, rounded};
 use super::handshake::{SOFTWARE_NAME, handshake};
 use super::login::{Exchange, Login};
 use super::raw::{RawConnection, Stream};
@@ -95,6 +95,7 @@ impl Dialer {
         let name = server_name(address)?;
         match timeout(self.config.request_timeout, TlsConnector::from(config.clone()).connect(name, stream)).await {
             Err(_) => Err(ConnectFailure::Silent(self.config.request_timeout)),
+            Ok(Err(error)) if is_closed(&error) => Err(ConnectFailure::ClosedInTlsHandshake),
             Ok(Err(error)) => Err(tls_failure(&error)),
             Ok(Ok(stream)) => Ok(Box::new(stream)),
         }
@@ -105,7 +106,9 @@ impl Dialer {
         let found: Vec<SocketAddr> = match looked_up {
             Ok(Ok(found)) => found.collect(),
             Ok(Err(error)) => return Err(ConnectFailure::UnknownHost(error.to_string())),
-            Err(_) => return Err(ConnectFailure::UnknownHost(format!("no response within {setup_timeout:?}"))),
+            Err(_) => {
+                return Err(ConnectFailure::UnknownHost(format!("no response within {:?}", rounded(&setup_timeout))));
+            }
         };
         let mut failure = ConnectFailure::UnknownHost("the host name does not resolve".to_owned());
         for socket_address in found {
@@ -163,6 +166,10 @@ async fn greet(
         }
     };
     Ok(RawConnection { stream, api_versions, session_lifetime })
+}
+
+fn is_closed(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe)
 }
 
 /// What does not speak TLS is told apart from what speaks it and is not believed.

@@ -30,6 +30,8 @@ pub enum ConnectFailure {
     Silent(Duration),
     /// The connection was closed instead of an answer to the first request.
     ClosedAtOnce,
+    /// The connection was closed during the TLS handshake, as a listener without TLS does.
+    ClosedInTlsHandshake,
     /// The port expects TLS.
     Tls,
     /// The port does not speak TLS.
@@ -85,7 +87,7 @@ impl fmt::Display for ConnectError {
             }
             ConnectFailure::Unreachable(reason) => write!(f, "{address} cannot be reached: {reason}"),
             ConnectFailure::ConnectTimeout(after) => {
-                write!(f, "connecting to {address} timed out after {after:?}: check for a firewall")
+                write!(f, "connecting to {address} timed out after {:?}: check for a firewall", rounded(after))
             }
             ConnectFailure::Silent(after) => write!(
                 f,
@@ -95,6 +97,11 @@ impl fmt::Display for ConnectError {
             ConnectFailure::ClosedAtOnce => write!(
                 f,
                 "{address} closed the connection on the first request: it may expect TLS or SASL, have too many connections, or not be Kafka"
+            ),
+            ConnectFailure::ClosedInTlsHandshake => write!(
+                f,
+                "{address} closed the connection during the TLS handshake: the listener may not use TLS; set \
+                 `security.protocol` to PLAINTEXT or SASL_PLAINTEXT, or use the port of a TLS listener"
             ),
             ConnectFailure::Tls => {
                 write!(
@@ -107,7 +114,9 @@ impl fmt::Display for ConnectError {
                 "{address} does not use TLS: check `security.protocol`, and that the port belongs to a TLS listener"
             ),
             ConnectFailure::TlsHandshake(reason) => write!(f, "the TLS handshake with {address} failed: {reason}"),
-            ConnectFailure::Authentication(reason) => write!(f, "authentication with {address} failed: {reason}"),
+            ConnectFailure::Authentication(reason) => {
+                write!(f, "authentication with {address} failed: {}", without_preamble(reason))
+            }
             ConnectFailure::NoToken(reason) => write!(f, "cannot authenticate with {address}: {reason}"),
             ConnectFailure::Configuration(reason) => f.write_str(reason),
             ConnectFailure::NotKafka(seen) => {
@@ -128,6 +137,23 @@ impl fmt::Display for ConnectError {
 
 impl std::error::Error for ConnectError {}
 
+/// A broker's reason without its leading "Authentication failed".
+fn without_preamble(reason: &str) -> &str {
+    let preambles = [
+        "Authentication failed: ",
+        "Authentication failed during authentication due to ",
+        "Authentication failed due to ",
+    ];
+    preambles.into_iter().find_map(|preamble| reason.strip_prefix(preamble)).unwrap_or(reason)
+}
+
+/// A duration for a message: whole milliseconds below a second, and tenths of a second above.
+pub(super) fn rounded(duration: &Duration) -> Duration {
+    let step = if duration.as_secs() == 0 { 1 } else { 100 };
+    let millis = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+    Duration::from_millis(millis.saturating_add(step / 2) / step * step)
+}
+
 /// A request that has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
@@ -145,7 +171,7 @@ pub enum RequestError {
         reason: String,
     },
     /// No answer in time; whether the request was carried out is not known.
-    #[error("{api} to {peer} timed out after {after:?}")]
+    #[error("{api} to {peer} timed out after {:?}", rounded(after))]
     TimedOut {
         /// The request.
         api: ApiKey,
@@ -196,6 +222,11 @@ pub enum RequestError {
 }
 
 impl RequestError {
+    /// True if the server closed an unauthenticated connection on its first request after ApiVersions.
+    pub(crate) fn suggests_sasl(&self) -> bool {
+        matches!(self, RequestError::Disconnected { reason, .. } if reason.ends_with(super::task::EXPECTS_LOGIN))
+    }
+
     /// May the same request succeed later without anybody changing it?
     pub fn is_retriable(&self) -> bool {
         match self {

@@ -83,7 +83,8 @@ pub(super) struct Task<S> {
 }
 
 /// What is said of such a connection.
-const EXPECTS_LOGIN: &str = "; the listener may require SASL: set `security.protocol` to SASL_PLAINTEXT or SASL_SSL";
+pub(super) const EXPECTS_LOGIN: &str =
+    "; the listener may require SASL: set `security.protocol` to SASL_PLAINTEXT or SASL_SSL";
 
 /// What a connection lives by.
 pub(super) struct Limits {

@@ -48,7 +48,7 @@ pub(super) async fn fetch(cluster: &Cluster) -> Result<Identity, NoIdentity> {
     let deadline = Instant::now() + cluster.config().request_timeout;
     let asked = async {
         cluster.known_metadata(deadline).await?;
-        let connection = cluster.connect(&cluster.any_broker(), deadline).await?;
+        let connection = cluster.connect_any(deadline).await?;
         let request = InitProducerIdRequest {
             transactional_id: None,
             transaction_timeout_ms: i32::MAX,

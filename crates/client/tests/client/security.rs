@@ -104,7 +104,7 @@ async fn who_is_not_believed_hears_why() {
     let pairs = [("bootstrap.servers", servers.as_str()), ("security.protocol", "SSL"), trust, soon];
     let (config, _) = AdminConfig::from_properties(pairs).expect("it fits");
     let refused = failure(&Admin::new(config).expect("valid")).await;
-    assert!(matches!(refused, ConnectFailure::NoTls | ConnectFailure::ClosedAtOnce), "{refused:?}");
+    assert!(matches!(refused, ConnectFailure::NoTls | ConnectFailure::ClosedInTlsHandshake), "{refused:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -158,10 +158,12 @@ fn unchecked_nodes(snapshot: &Snapshot, voters: &[NodeId]) -> Vec<Finding> {
             .nodes([id])
     });
     let separate: Vec<NodeId> = voters.iter().copied().filter(|id| !snapshot.brokers.contains_key(id)).collect();
-    let controllers =
-        Finding::warning("unchecked-controllers", format!("controllers were not checked: {}", some_of(&separate)))
-            .cause("brokers do not report the settings of separate controllers, where topic policies run")
-            .remedy("repeat this command with --bootstrap-controller");
+    let controllers = Finding::warning(
+        "unchecked-controllers",
+        format!("the check did not cover {}", super::findings::named("controller", &separate)),
+    )
+    .cause("brokers do not report the settings of separate controllers, where topic policies run")
+    .remedy("repeat this command with --bootstrap-controller");
     down.chain((!separate.is_empty()).then(|| controllers.nodes(separate))).collect()
 }
 

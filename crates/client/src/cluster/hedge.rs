@@ -1,0 +1,97 @@
+//! Hedged requests: if the chosen broker does not respond soon, other brokers get the same request.
+//!
+//! A frozen broker accepts connections and stays in the metadata until it is fenced, so only its silence reveals it.
+
+use std::future::{pending, poll_fn};
+use std::task::Poll;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::{Broker, Cluster, Purpose, Shared, connect_timeout};
+use crate::connection::{Connection, RequestError, api_versions_request};
+use crate::together::Boxed;
+
+/// The time between the requests to two brokers.
+const HEDGE_DELAY: Duration = Duration::from_millis(500);
+/// Limit on the brokers that are tried besides the first one.
+const MAX_HEDGES: usize = 4;
+
+impl Shared {
+    /// The result of `first`, unless another broker succeeds earlier. `request` must be safe to repeat and to abandon.
+    pub(super) async fn hedged<'a, T: Send + 'a>(
+        &'a self,
+        first: &Broker,
+        request: impl Fn(Broker) -> Boxed<'a, Result<T, RequestError>> + Sync,
+    ) -> Result<T, RequestError> {
+        let hedges = async {
+            sleep(HEDGE_DELAY).await;
+            let mut others = self.candidates();
+            others.retain(|broker| !broker.is(first));
+            others.sort_by_cached_key(|broker| (broker.pauses_until(), broker.load(), self.random.next_u64()));
+            let mut attempts: Vec<Boxed<'a, T>> = Vec::new();
+            for (broker, position) in others.into_iter().take(MAX_HEDGES).zip(0_u32..) {
+                let attempt = request(broker);
+                attempts.push(Box::pin(async move {
+                    sleep(HEDGE_DELAY * position).await;
+                    let Ok(value) = attempt.await else { return pending().await };
+                    value
+                }));
+            }
+            poll_fn(|context| {
+                attempts.iter_mut().map(|it| it.as_mut().poll(context)).find(Poll::is_ready).unwrap_or(Poll::Pending)
+            })
+            .await
+        };
+        tokio::select! {
+            biased;
+            result = request(first.clone()) => result,
+            value = hedges => Ok(value),
+        }
+    }
+}
+
+impl Cluster {
+    /// The broker with the lowest load. If none has a connection, the one that has responded as a bootstrap address.
+    pub(crate) fn working_broker(&self) -> Broker {
+        let least = self.any_broker();
+        if least.ready().is_some() {
+            return least;
+        }
+        let bootstrap = self.shared().bootstrap_nodes.lock().clone();
+        let working: Vec<String> =
+            bootstrap.iter().filter(|it| it.ready().is_some()).map(|it| it.peer().address).collect();
+        let metadata = self.metadata();
+        let node = metadata.nodes.values().find(|node| working.contains(&node.address()));
+        let broker = node.and_then(|node| self.broker(node.id, Purpose::Data).ok());
+        broker.filter(|it| it.pauses_until().is_none()).unwrap_or(least)
+    }
+
+    /// A broker that has just responded: `first`, or another one if `first` is silent. The caller's own request may
+    /// change the cluster, so only the connection setup or an ApiVersions request is hedged.
+    pub(crate) async fn responsive_broker(&self, first: Broker, deadline: Instant) -> Result<Broker, RequestError> {
+        if self.metadata().nodes.len() < 2 {
+            return Ok(first);
+        }
+        let began = Instant::now();
+        let found = timeout_at(deadline, self.shared().hedged(&first, probe)).await;
+        found.unwrap_or_else(|_| Err(connect_timeout(&first, began)))
+    }
+
+    /// A connection for a request that every broker can serve.
+    pub(crate) async fn connect_any(&self, deadline: Instant) -> Result<Connection, RequestError> {
+        let broker = self.responsive_broker(self.any_broker(), deadline).await?;
+        self.connect(&broker, deadline).await
+    }
+}
+
+fn probe<'a>(broker: Broker) -> Boxed<'a, Result<Broker, RequestError>> {
+    Box::pin(async move {
+        if let Some(connection) = broker.ready() {
+            connection.ask(&api_versions_request()).await?;
+        } else {
+            broker.connection().await?;
+        }
+        Ok(broker)
+    })
+}
