@@ -31,6 +31,12 @@ impl Operator {
     async fn with_topic(cluster: &TestCluster, replicas: &[&[i32]]) -> Operator {
         let servers = cluster.bootstrap_servers();
         let admin = Admin::new(AdminConfig::new(servers.as_str())).unwrap();
+        // A broker that has just started may not yet list the others.
+        for id in cluster.brokers() {
+            let one = AdminConfig::new(cluster.address(id).to_string().as_str());
+            let listed = async || Admin::new(one.clone()).unwrap().nodes().await.unwrap().len();
+            eventually("the broker lists all brokers", async || listed().await == cluster.brokers().len()).await;
+        }
         let assignments = (0..).zip(replicas.iter().map(|it| it.to_vec())).collect();
         let created = admin.create_topics([NewTopic::assigned(TOPIC, assignments)], Execution::Apply).await;
         assert!(created[TOPIC].is_ok(), "{created:?}");
