@@ -265,7 +265,11 @@ fn reason(body: &[u8]) -> String {
 /// The start of a provider's text, as one line of ASCII. It ends with a whole word, because a part of a quoted secret
 /// could not be recognized and hidden.
 pub(crate) fn printable(text: &str) -> String {
-    let ascii = text.chars().map(|it| if it.is_ascii_graphic() { it } else { ' ' });
+    let ascii = text.chars().map(|it| match it {
+        '!'..='~' => it,
+        _ if it.is_ascii() => ' ',
+        _ => '?',
+    });
     let mut line: String = ascii.take(MAX_ERROR_CHARS + 1).collect();
     if line.len() > MAX_ERROR_CHARS {
         line.truncate(line.rfind(' ').unwrap_or(0));
