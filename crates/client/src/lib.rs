@@ -61,7 +61,7 @@
 //! ];
 //! let (config, warnings) = ProducerConfig::from_properties(keys)?;
 //! assert_eq!(config.linger, fields.linger);
-//! assert_eq!(warnings[0].to_string(), "the key `batch.sise` is unknown: was `batch.size` meant?");
+//! assert_eq!(warnings[0].to_string(), "the key `batch.sise` is unknown: did you mean `batch.size`?");
 //! # Ok::<(), vltava_client::ConfigError>(())
 //! ```
 //!
