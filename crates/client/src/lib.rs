@@ -92,6 +92,7 @@ mod cluster;
 pub mod config;
 mod connection;
 mod consumer;
+mod coordinator_link;
 mod group;
 mod isolation;
 mod producer;
@@ -105,6 +106,7 @@ pub use config::{
 };
 pub use connection::{ConnectError, ConnectFailure, Features, RequestError, raw};
 pub use consumer::*;
+pub use coordinator_link::{CoordinatorError, CoordinatorLink};
 pub use group::{CommittedOffset, ConsumerGroupMetadata};
 pub use isolation::IsolationLevel;
 pub use producer::*;

@@ -10,10 +10,12 @@ const LEVELS: &[(u8, &[&str])] = &[
     (1, &["wire", "batch", "config", "runtime", "observe", "machine"]),
     (2, &["records", "security", "tls"]),
     (3, &["quorum", "metadata", "replication", "groups", "transactions", "storage", "net", "oauth"]),
-    (4, &["client"]),
-    (5, &["broker"]),
-    (6, &["testkit"]),
-    (7, &["cli"]),
+    (4, &["client", "http"]),
+    (5, &["formats", "access"]),
+    (6, &["broker", "streams", "registry", "connect-api"]),
+    (7, &["connect", "connectors"]),
+    (8, &["testkit"]),
+    (9, &["cli"]),
 ];
 
 /// Decisions are pure: these crates may not see the operating system's crate.

@@ -1,0 +1,85 @@
+//! Requests to a group's coordinator, for programs that implement a group protocol of their own.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use types::ErrorCode;
+use wire::Request;
+
+use crate::cluster::{Cluster, CoordinatorKind, Purpose};
+use crate::config::{AdminConfig, ClientConfig, ConfigError};
+use crate::connection::{Connection, RequestError, ServerKind};
+
+/// Why a request got no response from the coordinator.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum CoordinatorError {
+    /// The request or the search for the coordinator failed.
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    /// A broker rejected FindCoordinator.
+    #[error("cannot find the coordinator of the group `{group}`: {}", message.clone().unwrap_or_else(|| code.to_string()))]
+    NotFound {
+        /// The group.
+        group: String,
+        /// The broker's error code.
+        code: ErrorCode,
+        /// The broker's message.
+        message: Option<String>,
+    },
+}
+
+/// A connection to the coordinator of one group. Clones share it.
+///
+/// It finds the coordinator with the first request, and again after a request has failed. It does not retry, and it does
+/// not read responses: call [`forget`](CoordinatorLink::forget) after `NOT_COORDINATOR` or `COORDINATOR_NOT_AVAILABLE`.
+#[derive(Clone, Debug)]
+pub struct CoordinatorLink {
+    cluster: Cluster,
+    group: String,
+}
+
+impl CoordinatorLink {
+    /// A link to the coordinator of `group`. Call this within a tokio runtime.
+    pub fn new(config: ClientConfig, group: impl Into<String>) -> Result<CoordinatorLink, ConfigError> {
+        let config = AdminConfig::new(config);
+        config.check()?;
+        let cluster = Cluster::new(&config.client, &config.client.bootstrap_servers, ServerKind::Broker, false);
+        Ok(CoordinatorLink { cluster, group: group.into() })
+    }
+
+    /// The highest version of `R`, up to `at_most`, that the coordinator supports.
+    pub async fn version<R: Request>(&self, at_most: i16) -> Result<i16, CoordinatorError> {
+        Ok(self.connection().await?.version::<R>(at_most)?)
+    }
+
+    /// Sends a request in the highest common version up to `at_most`, and waits up to `timeout` for the response.
+    pub async fn send<R: Request>(
+        &self,
+        request: &R,
+        at_most: i16,
+        timeout: Duration,
+    ) -> Result<R::Response, CoordinatorError> {
+        let connection = self.connection().await?;
+        let version = connection.version::<R>(at_most)?;
+        Ok(connection.ask_version(version, request, timeout).await.inspect_err(|_| self.forget())?)
+    }
+
+    /// Makes the next request find the coordinator again.
+    pub fn forget(&self) {
+        self.cluster.forget_coordinator(CoordinatorKind::Group, &self.group);
+        self.cluster.refresh();
+    }
+
+    async fn connection(&self) -> Result<Connection, CoordinatorError> {
+        let deadline = Instant::now() + self.cluster.config().request_timeout;
+        let node = match self.cluster.coordinator(CoordinatorKind::Group, &self.group, deadline).await {
+            Ok(node) => node,
+            Err(Ok(error)) => return Err(error.into()),
+            Err(Err((code, message))) => {
+                return Err(CoordinatorError::NotFound { group: self.group.clone(), code, message });
+            }
+        };
+        let broker = self.cluster.broker(node, Purpose::Coordination).inspect_err(|_| self.forget())?;
+        Ok(self.cluster.connect(&broker, deadline).await.inspect_err(|_| self.forget())?)
+    }
+}

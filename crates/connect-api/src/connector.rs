@@ -1,0 +1,170 @@
+//! Connectors, and what the worker gives to them and their tasks.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+
+use crate::{
+    Config, ConfigError, Error, Key, Properties, Result, SinkOffsets, SinkRecord, SinkTask, SourceOffset,
+    SourcePartition, SourceTask,
+};
+
+/// The direction of a connector.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConnectorType {
+    /// It writes to Kafka.
+    Source,
+    /// It reads from Kafka.
+    Sink,
+}
+
+/// The names and keys of a plug-in.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Description {
+    /// The Java class name that configurations use.
+    pub class: String,
+    /// Other names: a short one first, then the classes of compatible plug-ins.
+    pub aliases: Vec<String>,
+    /// The plug-in's own keys.
+    pub keys: Vec<Key>,
+}
+
+impl Description {
+    /// A description.
+    pub fn new(class: &str, aliases: &[&str], keys: Vec<Key>) -> Description {
+        Description { class: class.to_owned(), aliases: aliases.iter().map(ToString::to_string).collect(), keys }
+    }
+}
+
+/// Decides which files a connector may use.
+pub trait FileAccess: Send + Sync {
+    /// The absolute path of `path` without symbolic links, if the operator allows it. The file need not exist.
+    /// Call this before each open. `key` is the configuration key that names the file.
+    fn resolve(&self, key: &str, path: &str) -> Result<PathBuf, ConfigError>;
+}
+
+/// A connector's configuration and surroundings.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct ConnectorContext {
+    /// The connector's name.
+    pub name: String,
+    /// Its configuration, checked against its keys, with secrets resolved. A task's includes the task's own keys.
+    pub config: Config,
+    /// The files that it may use.
+    pub files: Arc<dyn FileAccess>,
+}
+
+impl ConnectorContext {
+    /// A context.
+    pub fn new(name: impl Into<String>, config: Config, files: Arc<dyn FileAccess>) -> ConnectorContext {
+        ConnectorContext { name: name.into(), config, files }
+    }
+}
+
+/// What a task is started with.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct TaskContext {
+    /// The connector, with the task's configuration.
+    pub connector: ConnectorContext,
+    /// The task's number, from 0.
+    pub task: u32,
+    /// The task only shows sample records. It must change nothing in the other system.
+    pub is_trial: bool,
+    /// The worker.
+    pub host: Arc<dyn TaskHost>,
+}
+
+impl TaskContext {
+    /// The context of a task that is no trial.
+    pub fn new(connector: ConnectorContext, task: u32, host: Arc<dyn TaskHost>) -> TaskContext {
+        TaskContext { connector, task, is_trial: false, host }
+    }
+}
+
+/// The services of the worker for one task. The task may call them from within any of its methods.
+#[async_trait]
+pub trait TaskHost: Send + Sync {
+    /// For a source: the stored offset of a source partition.
+    async fn offset(&self, partition: &SourcePartition) -> Result<Option<SourceOffset>>;
+
+    /// For a source: completes when the worker wants [`SourceTask::poll`] to return. It is safe to cancel.
+    async fn interrupted(&self);
+
+    /// For a sink: reports a record that it cannot write. With `errors.tolerance=all`, the worker counts and logs it,
+    /// writes it to the dead letter queue and returns `Ok`. Otherwise it returns the error, which the task passes on.
+    async fn reject(&self, record: &SinkRecord, error: Error) -> Result<()>;
+
+    /// For a sink: commits offsets with their metadata now. It fails if the group has fenced this task.
+    async fn commit(&self, offsets: SinkOffsets) -> Result<()>;
+
+    /// Sets a detail in the task's status, such as the progress of a snapshot. Null removes it.
+    fn set_detail(&self, name: &str, value: serde_json::Value);
+}
+
+/// A running task.
+pub enum Task {
+    /// A source's.
+    Source(Box<dyn SourceTask>),
+    /// A sink's.
+    Sink(Box<dyn SinkTask>),
+}
+
+/// A kind of connector. One value serves all configurations, so it keeps no state of its own.
+#[async_trait]
+pub trait Connector: Send + Sync {
+    /// Its names and keys.
+    fn description(&self) -> Description;
+
+    /// Its direction.
+    fn connector_type(&self) -> ConnectorType;
+
+    /// Finds the errors that the keys' definitions cannot. It may contact the other system, but changes nothing there.
+    async fn validate(&self, _context: &ConnectorContext) -> Vec<ConfigError> {
+        Vec::new()
+    }
+
+    /// Divides the work among at most `max_tasks` tasks. Each entry has the keys to add to the connector's configuration
+    /// for one task. They are stored in Kafka, so they must contain no secrets.
+    async fn tasks(&self, _context: &ConnectorContext, max_tasks: usize) -> Result<Vec<Properties>> {
+        let count = if self.connector_type() == ConnectorType::Sink { max_tasks } else { 1 };
+        Ok(vec![Properties::new(); count])
+    }
+
+    /// How often the worker calls [`tasks`](Connector::tasks) again. It restarts the tasks if the result has changed.
+    fn refresh_interval(&self, _config: &Config) -> Option<Duration> {
+        None
+    }
+
+    /// Whether a source resumes exactly at its stored offsets, which exactly-once delivery needs.
+    fn supports_exactly_once(&self, _config: &Config) -> bool {
+        false
+    }
+
+    /// Whether a source sets [`SourceBatch::ends_transaction`](crate::SourceBatch::ends_transaction).
+    fn defines_transactions(&self, _config: &Config) -> bool {
+        false
+    }
+
+    /// Checks an offset that a user wants to store for a source. `None` removes it.
+    fn check_offset(
+        &self,
+        _config: &Config,
+        _partition: &SourcePartition,
+        _offset: Option<&SourceOffset>,
+    ) -> Result<()> {
+        Ok(())
+    }
+
+    /// What stays behind in the other system when the connector is deleted, and how to remove it.
+    fn leaves_behind(&self, _config: &Config) -> Option<String> {
+        None
+    }
+
+    /// Starts a task. It must be of the connector's type.
+    async fn start(&self, context: TaskContext) -> Result<Task>;
+}

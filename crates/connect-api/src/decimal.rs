@@ -1,0 +1,124 @@
+//! Decimal numbers of any precision.
+
+use std::fmt::{self, Display, Formatter};
+use std::str::FromStr;
+
+use bytes::Bytes;
+use num_bigint::BigInt;
+
+use crate::{Error, Result};
+
+/// The most digits that a decimal may have, and the largest scale. PostgreSQL's `numeric` has at most 147,455 digits.
+const MAX_DIGITS: u32 = 150_000;
+
+/// The number `unscaled × 10^-scale`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Decimal {
+    unscaled: Bytes,
+    scale: i32,
+}
+
+impl Decimal {
+    /// A decimal from its unscaled value in big-endian two's complement.
+    pub fn from_bytes(unscaled: Bytes, scale: i32) -> Result<Decimal> {
+        if unscaled.is_empty() || unscaled.len() > MAX_DIGITS as usize / 2 || scale.unsigned_abs() > MAX_DIGITS {
+            return Err(Error::data(format!("a decimal needs 1 to {MAX_DIGITS} digits and a scale of at most that")));
+        }
+        Ok(Decimal { unscaled, scale })
+    }
+
+    fn from_big(unscaled: &BigInt, scale: i32) -> Result<Decimal> {
+        Decimal::from_bytes(unscaled.to_signed_bytes_be().into(), scale)
+    }
+
+    /// The unscaled value in big-endian two's complement.
+    pub fn unscaled(&self) -> &Bytes {
+        &self.unscaled
+    }
+
+    /// The number of digits after the point.
+    pub fn scale(&self) -> i32 {
+        self.scale
+    }
+
+    /// The same number with another scale. It fails if digits would be lost.
+    pub fn with_scale(&self, scale: i32) -> Result<Decimal> {
+        if scale == self.scale {
+            return Ok(self.clone());
+        }
+        let lossy = || Error::data(format!("{self} does not fit a decimal with the scale {scale}"));
+        if scale.unsigned_abs() > MAX_DIGITS {
+            return Err(lossy());
+        }
+        let (unscaled, factor) = (self.big(), BigInt::from(10).pow(scale.abs_diff(self.scale)));
+        match scale > self.scale {
+            true => Decimal::from_big(&(unscaled * factor), scale),
+            false if &unscaled % &factor == BigInt::ZERO => Decimal::from_big(&(unscaled / factor), scale),
+            false => Err(lossy()),
+        }
+    }
+
+    /// The nearest double.
+    pub fn to_f64(&self) -> f64 {
+        format!("{}e{}", self.big(), -self.scale).parse().unwrap_or(f64::NAN)
+    }
+
+    fn big(&self) -> BigInt {
+        BigInt::from_signed_bytes_be(&self.unscaled)
+    }
+}
+
+/// Reads `-12.50` or `1.25E+3`. The scale is that of the text.
+impl FromStr for Decimal {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Decimal> {
+        let invalid =
+            || Error::data(format!("`{}` is not a decimal number", text.chars().take(40).collect::<String>()));
+        let (number, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+        let digits = whole.strip_prefix(['-', '+']).unwrap_or(whole).bytes().chain(fraction.bytes());
+        if number.len() > MAX_DIGITS as usize || !digits.into_iter().all(|digit| digit.is_ascii_digit()) {
+            return Err(invalid());
+        }
+        let exponent: i32 = exponent.parse().map_err(|_| invalid())?;
+        let unscaled: BigInt = [whole, fraction].concat().parse().map_err(|_| invalid())?;
+        Decimal::from_big(&unscaled, (fraction.len() as i32).saturating_sub(exponent))
+    }
+}
+
+/// The number without an exponent.
+impl Display for Decimal {
+    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
+        let text = self.big().to_string();
+        let (sign, digits) = text.split_at(usize::from(text.starts_with('-')));
+        let places = self.scale.unsigned_abs() as usize;
+        match self.scale {
+            ..=0 if digits == "0" => out.write_str("0"),
+            ..=0 => write!(out, "{text}{}", "0".repeat(places)),
+            _ if digits.len() <= places => write!(out, "{sign}0.{}{digits}", "0".repeat(places - digits.len())),
+            _ => write!(out, "{sign}{}.{}", &digits[..digits.len() - places], &digits[digits.len() - places..]),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn decimal(text: &str) -> Decimal {
+        text.parse().unwrap()
+    }
+
+    #[test]
+    fn text_bytes_and_scales_agree() {
+        assert_eq!((&decimal("1.28").unscaled()[..], decimal("1.28").scale()), (&[0, 128][..], 2));
+        let printed = ["-0.050", "12", "1.5E+3", ".5", "-12.34"].map(|text| decimal(text).to_string());
+        assert_eq!(printed, ["-0.050", "12", "1500", "0.5", "-12.34"]);
+        assert_eq!(decimal("1.50").with_scale(1), Ok(decimal("1.5")));
+        assert!(decimal("1.55").with_scale(1).is_err());
+        for invalid in ["", "-", "1_0", "1.-5", "1e999999999", "NaN"] {
+            assert!(invalid.parse::<Decimal>().is_err(), "{invalid}");
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! Errors of connectors, converters and transforms.
+
+use crate::ConfigError;
+
+/// The result of a plug-in's method.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// What the worker does about an error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ErrorKind {
+    /// The same call may succeed later. The worker repeats it.
+    Retriable,
+    /// One record is invalid. `errors.tolerance` decides whether the task goes on.
+    Data,
+    /// The task cannot go on. The worker restarts it with back-off, from the stored offsets.
+    Failed,
+    /// A restart cannot help, such as after a lost replication slot. The task stays failed until a user restarts it.
+    Fatal,
+}
+
+/// An error with a message for the operator. The message must not contain secrets.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct Error {
+    /// What the worker does about it.
+    pub kind: ErrorKind,
+    /// What happened, and the remedy.
+    pub message: String,
+}
+
+impl Error {
+    /// See [`ErrorKind::Retriable`].
+    pub fn retriable(message: impl ToString) -> Error {
+        Error { kind: ErrorKind::Retriable, message: message.to_string() }
+    }
+
+    /// See [`ErrorKind::Data`].
+    pub fn data(message: impl ToString) -> Error {
+        Error { kind: ErrorKind::Data, message: message.to_string() }
+    }
+
+    /// See [`ErrorKind::Failed`].
+    pub fn failed(message: impl ToString) -> Error {
+        Error { kind: ErrorKind::Failed, message: message.to_string() }
+    }
+
+    /// See [`ErrorKind::Fatal`].
+    pub fn fatal(message: impl ToString) -> Error {
+        Error { kind: ErrorKind::Fatal, message: message.to_string() }
+    }
+
+    /// The same error with `context` before its message.
+    #[must_use]
+    pub fn context(self, context: impl std::fmt::Display) -> Error {
+        Error { kind: self.kind, message: format!("{context}: {}", self.message) }
+    }
+}
+
+impl From<ConfigError> for Error {
+    fn from(error: ConfigError) -> Error {
+        Error::fatal(error)
+    }
+}

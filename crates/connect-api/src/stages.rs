@@ -1,0 +1,82 @@
+//! The stages between a task and Kafka: converters, transforms and predicates. Each task has its own instances.
+
+use async_trait::async_trait;
+use bytes::Bytes;
+
+use crate::{Data, Record, Result};
+
+/// A header as Kafka has it.
+pub type RawHeader = vltava_client::Header;
+
+/// The part of a record that a converter handles.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// The key.
+    Key,
+    /// The value.
+    Value,
+    /// The value of each header.
+    Header,
+}
+
+/// The outcome of a conversion.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Step<T> {
+    /// It is done.
+    Done(T),
+    /// The converter lacks something, such as a schema. The worker calls [`Converter::fetch`] and tries again.
+    Fetch,
+}
+
+/// The bytes that a converter has made.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Encoded<'a> {
+    /// Kafka's null.
+    Null,
+    /// Bytes that the data had already.
+    Borrowed(&'a [u8]),
+    /// The bytes in the output buffer.
+    Written,
+}
+
+/// Converts between data and bytes.
+#[async_trait]
+pub trait Converter: Send {
+    /// Encodes `data` for `topic`. `out` is empty. The converter may add to the record's `headers`.
+    fn encode<'a>(
+        &mut self,
+        topic: &str,
+        data: &'a Data,
+        out: &mut Vec<u8>,
+        headers: &mut Vec<RawHeader>,
+    ) -> Result<Step<Encoded<'a>>>;
+
+    /// Decodes a key, a value or a header's value of a record with these `headers`.
+    fn decode(&mut self, topic: &str, bytes: Option<&Bytes>, headers: &[RawHeader]) -> Result<Step<Data>>;
+
+    /// Gets what the last conversion lacked.
+    async fn fetch(&mut self) -> Result<()> {
+        Ok(())
+    }
+}
+
+/// What becomes of a record after a transform.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// It goes on.
+    Keep,
+    /// It is filtered out.
+    Drop,
+}
+
+/// Changes single records.
+pub trait Transform: Send {
+    /// Changes the record in place. After an error, the worker discards the record.
+    fn apply(&mut self, record: &mut Record) -> Result<Verdict>;
+}
+
+/// Selects the records that a transform applies to.
+pub trait Predicate: Send {
+    /// Whether the record is selected.
+    fn test(&mut self, record: &Record) -> Result<bool>;
+}

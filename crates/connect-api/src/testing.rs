@@ -1,0 +1,94 @@
+//! Runs a connector's task without a worker, for tests.
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use async_trait::async_trait;
+
+use crate::{
+    Config, ConfigError, Connector, ConnectorContext, Error, FileAccess, Properties, Result, SinkOffsets, SinkRecord,
+    SourceBatch, SourceOffset, SourcePartition, Task, TaskContext, TaskHost,
+};
+
+/// What a [`TestHost`] has stored.
+#[derive(Debug, Default)]
+pub struct Stored {
+    /// The offsets of a source.
+    pub offsets: Vec<(SourcePartition, SourceOffset)>,
+    /// The offsets that a sink has committed itself.
+    pub committed: SinkOffsets,
+    /// The records that a sink has rejected.
+    pub rejected: Vec<(SinkRecord, Error)>,
+    /// The details of the task's status.
+    pub details: serde_json::Map<String, serde_json::Value>,
+}
+
+/// A host in memory. It allows all files, tolerates all rejected records and never interrupts.
+#[derive(Debug, Default)]
+pub struct TestHost(Mutex<Stored>);
+
+impl TestHost {
+    /// What it has stored.
+    pub fn stored(&self) -> MutexGuard<'_, Stored> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Stores the offsets of a batch, as the worker does after its delivery.
+    pub fn store(&self, batch: &SourceBatch) {
+        let offsets = &mut self.stored().offsets;
+        for (partition, offset) in &batch.offsets {
+            offsets.retain(|(known, _)| known != partition);
+            offsets.extend(offset.clone().map(|offset| (partition.clone(), offset)));
+        }
+    }
+
+    /// Validates the configuration and starts the connector's first task.
+    pub async fn start(self: &Arc<Self>, connector: &dyn Connector, config: &[(&str, &str)]) -> Result<Task> {
+        let mut properties: Properties =
+            config.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
+        let context = |properties: &Properties| -> Result<ConnectorContext> {
+            let config = Config::parse(&connector.description().keys, properties);
+            Ok(ConnectorContext::new("test", config.map_err(|mut errors| errors.remove(0))?, self.clone()))
+        };
+        let whole = context(&properties)?;
+        if let Some(error) = connector.validate(&whole).await.into_iter().next() {
+            return Err(error.into());
+        }
+        properties.extend(connector.tasks(&whole, 1).await?.into_iter().next().unwrap_or_default());
+        connector.start(TaskContext::new(context(&properties)?, 0, self.clone())).await
+    }
+}
+
+impl FileAccess for TestHost {
+    fn resolve(&self, _key: &str, path: &str) -> Result<PathBuf, ConfigError> {
+        Ok(path.into())
+    }
+}
+
+#[async_trait]
+impl TaskHost for TestHost {
+    async fn offset(&self, partition: &SourcePartition) -> Result<Option<SourceOffset>> {
+        Ok(self.stored().offsets.iter().find(|(known, _)| known == partition).map(|(_, offset)| offset.clone()))
+    }
+
+    async fn interrupted(&self) {
+        std::future::pending().await
+    }
+
+    async fn reject(&self, record: &SinkRecord, error: Error) -> Result<()> {
+        self.stored().rejected.push((record.clone(), error));
+        Ok(())
+    }
+
+    async fn commit(&self, offsets: SinkOffsets) -> Result<()> {
+        self.stored().committed.extend(offsets);
+        Ok(())
+    }
+
+    fn set_detail(&self, name: &str, value: serde_json::Value) {
+        match value {
+            serde_json::Value::Null => self.stored().details.remove(name),
+            value => self.stored().details.insert(name.to_owned(), value),
+        };
+    }
+}

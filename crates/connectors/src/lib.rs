@@ -1,0 +1,10 @@
+//! The built-in connectors. Each module uses only `connect-api`, as a custom connector would.
+
+use std::sync::Arc;
+
+use connect_api::Connector;
+
+/// All connectors of this build.
+pub fn all() -> Vec<Arc<dyn Connector>> {
+    vec![]
+}

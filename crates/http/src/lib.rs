@@ -1,0 +1,1 @@
+//! The HTTP server of all services: TLS, authentication, limits and errors.
