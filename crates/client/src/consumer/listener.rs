@@ -24,6 +24,13 @@ pub trait RebalanceListener: Send {
         BTreeMap::new()
     }
 
+    /// Whether the group waits after [`revoked`](RebalanceListener::revoked) until the program calls
+    /// [`Consumer::complete_revocation`](crate::Consumer::complete_revocation). The program can flush and commit
+    /// asynchronously in between. It must do so within `max.poll.interval.ms`.
+    fn defers_revocation(&self) -> bool {
+        false
+    }
+
     /// These partitions are somebody else's already: the group went on without this consumer.
     fn lost(&mut self, partitions: &[TopicPartition]) {
         let _ = partitions;

@@ -76,8 +76,12 @@ impl Consumer {
         let offsets = self.offsets_to_leave(&partitions);
         self.serial += 1;
         let turn = self.serial;
+        let is_deferred = !partitions.is_empty() && self.listener.as_ref().is_some_and(|it| it.defers_revocation());
         self.phase = Phase::GivingUp { turn, partitions, then };
         let pending = if offsets.is_empty() { None } else { self.commit(offsets).ok() };
+        if is_deferred {
+            return;
+        }
         let Some(pending) = pending else {
             return self.given_up(turn, Ok(()));
         };
@@ -87,6 +91,14 @@ impl Consumer {
             // A consumer that was dropped does not need it.
             let _ = events.send(Event::Group(Notice::GivenUp(turn, outcome)));
         });
+    }
+
+    /// Lets the group reassign the partitions that were revoked, for a listener that
+    /// [defers revocations](super::RebalanceListener::defers_revocation). It does nothing if no revocation is pending.
+    pub fn complete_revocation(&mut self) {
+        if let Phase::GivingUp { turn, .. } = self.phase {
+            self.given_up(turn, Ok(()));
+        }
     }
 
     /// What is to be committed before partitions go: what the listener says, and what is committed by itself.
