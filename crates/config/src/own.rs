@@ -15,6 +15,12 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
          lowers latency and costs one CPU core. 0 disables busy polling. Linux only."
     "vltava.metrics.listener" Str = Is("localhost:9644"), HostPortOrEmpty, Medium, ReadOnly, Yes;
         "The `host:port` of the HTTP endpoint for metrics and health checks. An empty value disables it."
+    "vltava.connect.listener" Str = Is(""), Any, Medium, ReadOnly, Yes;
+        "The `host:port` or URL of a Connect worker inside this node. An empty value disables it. Other keys that \
+         begin with `vltava.connect.` are passed to the worker without that prefix."
+    "vltava.registry.listener" Str = Is(""), Any, Medium, ReadOnly, Yes;
+        "The `host:port` or URL of a Schema Registry inside this node. An empty value disables it. Other keys that \
+         begin with `vltava.registry.` are passed to the registry without that prefix."
     "vltava.advertised.listeners.verify" Bool = Is("false"), Any, Medium, ReadOnly, Yes;
         "Whether the start fails if a name in `advertised.listeners` does not resolve. If the key is not set, such a \
         name gives a warning. An explicit `false` skips the lookup."

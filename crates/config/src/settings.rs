@@ -143,6 +143,12 @@ impl Settings {
         self.explicit.get(name).map(String::as_str)
     }
 
+    /// The file's keys that begin with `prefix`, without it, and their values.
+    pub fn with_prefix(&self, prefix: &str) -> Vec<(String, String)> {
+        let pairs = self.explicit.iter();
+        pairs.filter_map(|(key, value)| Some((key.strip_prefix(prefix)?.to_owned(), value.clone()))).collect()
+    }
+
     /// The keys that the file has.
     pub(crate) fn explicit_keys(&self) -> impl Iterator<Item = &String> {
         self.explicit.keys()
@@ -358,7 +364,7 @@ pub fn is_sensitive(name: &str) -> bool {
 /// keys, the others are read with their defaults.
 fn examine(name: &str, value: &str, errors: &mut Vec<ConfigError>) -> Option<Warning> {
     let Some(key) = base_key(name) else {
-        return Some(name).filter(|name| !is_setting_of_a_provider(name)).map(plugin_key);
+        return Some(name).filter(|name| !is_setting_of_a_provider(name) && !is_key_of_a_service(name)).map(plugin_key);
     };
     if key.name != name
         && let Err(error) = parse(key, value)
@@ -370,6 +376,11 @@ fn examine(name: &str, value: &str, errors: &mut Vec<ConfigError>) -> Option<War
         Acted::NotYet(reason) => Some(Warning::NotYet { key: name.to_owned(), reason }),
         Acted::Inert(reason) => Some(Warning::Inert { key: name.to_owned(), reason }),
     }
+}
+
+/// A service inside the node checks its own keys.
+fn is_key_of_a_service(name: &str) -> bool {
+    ["vltava.connect.", "vltava.registry."].iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// Keys that are handed to a plug-in have its prefix and no row.

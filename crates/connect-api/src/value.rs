@@ -1,6 +1,6 @@
 //! Values of keys, values and headers, and their text as Java prints it.
 
-use std::fmt::{self, Display, Formatter, LowerExp};
+use std::fmt::{self, Display, Formatter};
 
 use bytes::Bytes;
 
@@ -195,7 +195,7 @@ fn java_date(out: &mut Formatter<'_>, ms: i64) -> fmt::Result {
 }
 
 /// A float or a double as Java prints it: `1.0`, `1.0E10`, `NaN`, `-Infinity`.
-pub fn java_float<F: Copy + Display + LowerExp + Into<f64>>(number: F) -> String {
+pub fn java_float<F: Copy + Display + fmt::LowerExp + Into<f64>>(number: F) -> String {
     let wide: f64 = number.into();
     if !wide.is_finite() {
         return wide.to_string().replace("inf", "Infinity");

@@ -4,6 +4,7 @@ mod check;
 mod environment;
 mod parent;
 mod roles;
+pub(crate) mod services;
 mod start_page;
 
 use std::path::PathBuf;
@@ -130,8 +131,10 @@ impl Serve {
             if self.from_env {
                 terminal::tell(environment::STARTED_LINE);
             }
-            start_page::print(&server, &settings, &warnings);
+            let services = services::Services::start(&server, &settings);
+            start_page::print(&server, &settings, &warnings, &services.addresses);
             let stopped = until_stopped(&server, &mut signals).await;
+            services.stop().await;
             server.stop().await.map_err(Failure::new)?;
             stopped
         });

@@ -13,7 +13,7 @@ pub(crate) const READY_LINE: &str = "Stop with Ctrl-C.";
 /// Warnings that are printed one by one; the rest is counted.
 const MAX_WARNINGS: usize = 20;
 
-pub(crate) fn print(server: &Server, settings: &Settings, warnings: &[Warning]) {
+pub(crate) fn print(server: &Server, settings: &Settings, warnings: &[Warning], services: &[(&str, String)]) {
     for warning in warnings.iter().take(MAX_WARNINGS) {
         terminal::warn(&warning.to_string());
     }
@@ -33,6 +33,7 @@ pub(crate) fn print(server: &Server, settings: &Settings, warnings: &[Warning]) 
     if let Some(metrics) = server.metrics_address() {
         page.push(row("metrics", &format!("http://{metrics}/metrics")));
     }
+    page.extend(services.iter().map(|(name, url)| row(name, url)));
     page.push(row("data", &roles::directories(settings).join(", ")));
     page.push(row("cluster", &format!("{} (node {})", server.cluster_id(), server.node_id())));
     page.push(row("roles", &roles::names(settings).join(",")));

@@ -1,0 +1,112 @@
+//! Services inside a node. Each is a client of the node and has its own threads, so that it cannot stall or stop the broker.
+
+use std::pin::Pin;
+use std::sync::mpsc;
+use std::time::Duration;
+
+use broker::Server;
+use config::{SecurityProtocol, Settings};
+use tokio::sync::oneshot;
+
+use crate::exit::Failure;
+use crate::output::terminal;
+
+/// How long a node waits for a service to stop.
+const STOP_TIMEOUT: Duration = Duration::from_secs(15);
+/// The most threads that run the tasks of one service.
+const MAX_THREADS: usize = 4;
+
+/// Runs a service until `Service::stop` completes.
+pub(crate) type Run = fn(Service) -> Pin<Box<dyn Future<Output = Result<(), Failure>>>>;
+
+/// The services. `vltava.NAME.listener` turns one on.
+const SERVICES: &[(&str, Run)] = &[];
+
+/// What a service is started with.
+pub(crate) struct Service {
+    /// The node's keys that begin with `vltava.NAME.`, without that prefix. `listeners` is the service's own listener.
+    /// `bootstrap.servers` and `security.protocol` default to a listener of this node.
+    pub(crate) properties: Vec<(String, String)>,
+    /// The node's settings.
+    pub(crate) node: Settings,
+    /// Takes the service's URL, for the start page. Send it as soon as the port is bound.
+    pub(crate) listening: mpsc::Sender<String>,
+    /// Completes when the node stops.
+    pub(crate) stop: oneshot::Receiver<()>,
+}
+
+/// The services that run.
+#[derive(Default)]
+pub(super) struct Services {
+    /// The name and the URL of each.
+    pub(super) addresses: Vec<(&'static str, String)>,
+    stops: Vec<oneshot::Sender<()>>,
+    ends: Vec<oneshot::Receiver<()>>,
+}
+
+impl Services {
+    /// Starts the services that are turned on. One that fails is reported, and the node runs without it.
+    pub(super) fn start(server: &Server, settings: &Settings) -> Services {
+        let mut services = Services::default();
+        for (name, run) in SERVICES {
+            let Some(properties) = properties(name, server, settings) else { continue };
+            let ((listening, address), (stop, stopped), (end, ended)) =
+                (mpsc::channel(), oneshot::channel(), oneshot::channel());
+            let service = Service { properties, node: settings.clone(), listening, stop: stopped };
+            let thread = runtime::spawn_thread(name, move || {
+                if let Err(failure) = run_on_own_threads(name, *run, service) {
+                    terminal::warn(&format!("the node runs without its {name} service: {failure}"));
+                }
+                drop::<oneshot::Sender<()>>(end);
+            });
+            if let Err(error) = thread {
+                terminal::warn(&format!("the node runs without its {name} service: {error}"));
+            }
+            services.addresses.extend(address.recv_timeout(STOP_TIMEOUT).ok().map(|address| (*name, address)));
+            services.stops.push(stop);
+            services.ends.push(ended);
+        }
+        services
+    }
+
+    /// Stops the services while the broker still serves them.
+    pub(super) async fn stop(self) {
+        drop(self.stops);
+        for ended in self.ends {
+            // The sender is dropped at the end, so both results mean the same.
+            let _ = tokio::time::timeout(STOP_TIMEOUT, ended).await;
+        }
+    }
+}
+
+fn run_on_own_threads(name: &str, run: Run, service: Service) -> Result<(), Failure> {
+    let runtime = runtime::serving_threads(name, MAX_THREADS, Duration::ZERO)?;
+    let result = runtime.block_on(run(service));
+    runtime.shutdown_background();
+    result
+}
+
+/// The properties of a service, if it is turned on.
+fn properties(name: &str, server: &Server, settings: &Settings) -> Option<Vec<(String, String)>> {
+    let listener = Some(settings.get_str(&format!("vltava.{name}.listener"))).filter(|it| !it.is_empty())?;
+    let url = if listener.contains("://") { listener.to_owned() } else { format!("http://{listener}") };
+    let mut own = settings.with_prefix(&format!("vltava.{name}."));
+    own.retain(|(key, _)| key != "listener");
+    let mut pairs = vec![("listeners".to_owned(), url)];
+    if let Some((address, protocol)) = own_listener(server, settings)
+        && !own.iter().any(|(key, _)| key.ends_with("bootstrap.servers"))
+    {
+        pairs.push(("bootstrap.servers".to_owned(), address));
+        pairs.push(("security.protocol".to_owned(), protocol.to_string()));
+    }
+    pairs.extend(own);
+    Some(pairs)
+}
+
+/// The node's first listener for clients.
+fn own_listener(server: &Server, settings: &Settings) -> Option<(String, SecurityProtocol)> {
+    let address = server.address()?;
+    let (name, _) = server.addresses().iter().find(|(_, it)| *it == address)?;
+    let protocol = settings.listeners().protocol_of(name)?;
+    Some((server.advertised_address().unwrap_or_else(|| address.to_string()), protocol))
+}
