@@ -1,0 +1,281 @@
+//! Parses and validates Avro schemas by the rules of Apache Avro's Java parser.
+
+use std::collections::{HashMap, HashSet};
+
+use super::schema::{AvroSchema, Enum, Field, Fixed, Kind, Logical, Name, Node, NodeId, Record};
+use crate::schema::limits::{MAX_COMPARISON_STEPS, MAX_NAME_BYTES};
+use crate::schema::{Origin, ResolvedReference, SchemaError};
+use crate::tree::{self, Members, Tree, Value};
+
+const TYPE_ATTRIBUTES: &[&str] =
+    &["type", "name", "namespace", "doc", "aliases", "fields", "symbols", "items", "values", "size"];
+const FIELD_ATTRIBUTES: &[&str] = &["name", "type", "doc", "default", "order", "aliases"];
+
+type Parsed<T> = Result<T, SchemaError>;
+
+impl AvroSchema {
+    pub(crate) fn parse(text: &str, references: &[&ResolvedReference], origin: Origin) -> Parsed<Self> {
+        let mut parser = Parser { text, nodes: Vec::new(), names: HashMap::new(), first_own: 0 };
+        for reference in references {
+            parser.document(&reference.text).map_err(|error| error.in_reference(&reference.name))?;
+        }
+        let root = parser.document(text)?;
+        let schema = Self { nodes: parser.nodes, root, first_own: parser.first_own };
+        if origin == Origin::New {
+            schema.check_defaults(text)?;
+        }
+        Ok(schema)
+    }
+
+    fn check_defaults(&self, text: &str) -> Parsed<()> {
+        let mut steps = 0;
+        for node in &self.nodes[self.first_own..] {
+            let Kind::Record(record) = &node.kind else { continue };
+            for field in &record.fields {
+                let Some(default) = &field.default else { continue };
+                if !self.is_valid_default(field.node, default, &mut steps) {
+                    let reason = if steps > MAX_COMPARISON_STEPS {
+                        format!("checking the defaults takes more than {MAX_COMPARISON_STEPS} steps")
+                    } else {
+                        let (value, expected) = (default.excerpt(), self.describe(field.node));
+                        format!("the default {value} of the field {:?} is not of the type {expected}", field.name)
+                    };
+                    return Err(SchemaError::at(text, default.at, reason));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn is_valid_default(&self, id: NodeId, value: &Tree, steps: &mut usize) -> bool {
+        *steps += 1;
+        match (&self.node(id).kind, &value.value) {
+            _ if *steps > MAX_COMPARISON_STEPS => false,
+            (Kind::Null, Value::Null) | (Kind::Boolean, Value::Bool(_)) => true,
+            (Kind::Int, Value::Number(digits)) => digits.parse::<i32>().is_ok(),
+            (Kind::Long, Value::Number(digits)) => digits.parse::<i64>().is_ok(),
+            (Kind::Float | Kind::Double, Value::Number(_)) => true,
+            (Kind::Float | Kind::Double, Value::String(text)) => text.parse::<f64>().is_ok(),
+            (Kind::String | Kind::Bytes | Kind::Fixed(_) | Kind::Enum(_), Value::String(_)) => true,
+            (Kind::Array(inner), Value::Array(items)) => {
+                items.iter().all(|item| self.is_valid_default(*inner, item, steps))
+            }
+            (Kind::Map(inner), Value::Object(members)) => {
+                members.values().all(|item| self.is_valid_default(*inner, item, steps))
+            }
+            (Kind::Union(branches), _) => branches.iter().any(|branch| self.is_valid_default(*branch, value, steps)),
+            (Kind::Record(record), Value::Object(members)) => {
+                *steps += record.fields.len();
+                record.fields.iter().all(|field| match members.get(&field.name) {
+                    Some(member) => self.is_valid_default(field.node, member, steps),
+                    None => field.default.is_some(),
+                })
+            }
+            _ => false,
+        }
+    }
+}
+
+struct Parser<'a> {
+    text: &'a str,
+    nodes: Vec<Node>,
+    names: HashMap<String, NodeId>,
+    /// The first node of the current document.
+    first_own: usize,
+}
+
+impl<'a> Parser<'a> {
+    fn document(&mut self, text: &'a str) -> Parsed<NodeId> {
+        (self.text, self.first_own) = (text, self.nodes.len());
+        self.schema(&tree::parse_with_comments(text)?, "")
+    }
+
+    fn error(&self, at: &Tree, reason: impl Into<String>) -> SchemaError {
+        SchemaError::at(self.text, at.at, reason)
+    }
+
+    fn required<'t>(&self, object: &'t Tree, key: &str) -> Parsed<&'t Tree> {
+        object.get(key).ok_or_else(|| self.error(object, format!("the attribute {key:?} is missing")))
+    }
+
+    fn string<'t>(&self, tree: &'t Tree, what: &str) -> Parsed<&'t str> {
+        tree.as_str().ok_or_else(|| self.error(tree, format!("{what} must be a string, not {}", tree.excerpt())))
+    }
+
+    fn array<'t>(&self, tree: &'t Tree, what: &str) -> Parsed<&'t [Tree]> {
+        tree.as_array().ok_or_else(|| self.error(tree, format!("{what} must be an array, not {}", tree.excerpt())))
+    }
+
+    fn check_identifier(&self, at: &Tree, name: &str) -> Parsed<()> {
+        let is_valid = name.starts_with(|c: char| c.is_alphabetic() || c == '_')
+            && name.chars().all(|c| c.is_alphanumeric() || c == '_');
+        if is_valid {
+            return Ok(());
+        }
+        Err(self.error(
+            at,
+            format!("{} is not a valid name: use letters, digits and '_', and no digit first", at.excerpt()),
+        ))
+    }
+
+    fn add(&mut self, kind: Kind, definition: &Tree) -> NodeId {
+        let mut properties = other_attributes(definition, TYPE_ATTRIBUTES);
+        if matches!(kind, Kind::Enum(_)) {
+            properties.shift_remove("default");
+        }
+        let logical = Logical::of(&kind, &properties);
+        self.nodes.push(Node { kind, logical, doc: None, aliases: Vec::new(), properties });
+        NodeId(self.nodes.len() - 1)
+    }
+
+    fn schema(&mut self, tree: &Tree, namespace: &str) -> Parsed<NodeId> {
+        let type_name = match &tree.value {
+            Value::Array(branches) => return self.union(tree, branches, namespace),
+            Value::String(name) => name,
+            Value::Object(_) => self.string(self.required(tree, "type")?, "\"type\"")?,
+            _ => return Err(self.error(tree, format!("expected a type, found {}", tree.excerpt()))),
+        };
+        let kind = match (type_name, tree.as_object().is_some()) {
+            ("record" | "error", true) => return self.record(tree, type_name == "error", namespace),
+            ("enum", true) => return self.enumeration(tree, namespace),
+            ("fixed", true) => return self.fixed(tree, namespace),
+            ("array", true) => Kind::Array(self.schema(self.required(tree, "items")?, namespace)?),
+            ("map", true) => Kind::Map(self.schema(self.required(tree, "values")?, namespace)?),
+            _ => match Kind::primitive(type_name) {
+                Some(kind) => kind,
+                None => return self.lookup(tree.get("type").unwrap_or(tree), type_name, namespace),
+            },
+        };
+        Ok(self.add(kind, tree))
+    }
+
+    fn lookup(&self, at: &Tree, name: &str, namespace: &str) -> Parsed<NodeId> {
+        let found = self.names.get(Name::new(name, namespace).full()).or_else(|| self.names.get(name));
+        found.copied().ok_or_else(|| {
+            self.error(at, format!("unknown type {}; define it before its first use, or add a reference", at.excerpt()))
+        })
+    }
+
+    fn union(&mut self, tree: &Tree, branches: &[Tree], namespace: &str) -> Parsed<NodeId> {
+        let (mut ids, mut labels) = (Vec::new(), HashSet::new());
+        for branch in branches {
+            if branch.as_array().is_some() {
+                return Err(self.error(branch, "a union cannot directly contain a union"));
+            }
+            let id = self.schema(branch, namespace)?;
+            let label = self.nodes[id.0].label();
+            if !labels.insert(label.to_owned()) {
+                return Err(self.error(branch, format!("the union contains {label} twice")));
+            }
+            ids.push(id);
+        }
+        Ok(self.add(Kind::Union(ids), tree))
+    }
+
+    fn name(&self, tree: &Tree, enclosing: &str) -> Parsed<Name> {
+        let given = self.required(tree, "name")?;
+        let namespace = tree.get("namespace").and_then(Tree::as_str).unwrap_or(enclosing);
+        let name = Name::new(self.string(given, "\"name\"")?, namespace);
+        self.check_identifier(given, name.short())?;
+        if name.full().len() > MAX_NAME_BYTES {
+            return Err(self.error(given, format!("the full name is longer than the limit of {MAX_NAME_BYTES} bytes")));
+        }
+        if Kind::primitive(name.full()).is_some() {
+            return Err(self.error(given, format!("the primitive type {} cannot be redefined", name.full())));
+        }
+        Ok(name)
+    }
+
+    fn aliases<'t>(&self, tree: &'t Tree) -> Parsed<Vec<&'t str>> {
+        let Some(aliases) = tree.get("aliases") else { return Ok(Vec::new()) };
+        let aliases = self.array(aliases, "\"aliases\"")?.iter().map(|alias| self.string(alias, "an alias"));
+        Ok(aliases.collect::<Parsed<indexmap::IndexSet<_>>>()?.into_iter().collect())
+    }
+
+    /// Adds a named type. A document may repeat a type of an earlier one, since two references can share a type.
+    fn define(&mut self, name: &Name, kind: Kind, tree: &Tree) -> Parsed<NodeId> {
+        let id = self.add(kind, tree);
+        if self.names.insert(name.full().to_owned(), id).is_some_and(|earlier| earlier.0 >= self.first_own) {
+            return Err(self.error(tree, format!("the type {} is defined twice", name.full())));
+        }
+        self.nodes[id.0].doc = doc(tree);
+        self.nodes[id.0].aliases =
+            self.aliases(tree)?.into_iter().map(|alias| Name::new(alias, name.namespace())).collect();
+        Ok(id)
+    }
+
+    fn record(&mut self, tree: &Tree, is_error: bool, enclosing: &str) -> Parsed<NodeId> {
+        let name = self.name(tree, enclosing)?;
+        let id = self.define(&name, Kind::Record(Record { name: name.clone(), fields: Vec::new(), is_error }), tree)?;
+        let (mut fields, mut names) = (Vec::new(), HashSet::new());
+        for definition in self.array(self.required(tree, "fields")?, "\"fields\"")? {
+            let field = self.field(definition, name.namespace())?;
+            if !names.insert(field.name.clone()) {
+                return Err(self.error(definition, format!("{} has two fields named {:?}", name.full(), field.name)));
+            }
+            fields.push(field);
+        }
+        self.nodes[id.0].kind = Kind::Record(Record { name, fields, is_error });
+        Ok(id)
+    }
+
+    fn field(&mut self, tree: &Tree, namespace: &str) -> Parsed<Field> {
+        let given = self.required(tree, "name")?;
+        let name = self.string(given, "\"name\"")?;
+        self.check_identifier(given, name)?;
+        let order = match tree.get("order").map(|order| order.as_str().unwrap_or("").to_ascii_lowercase()).as_deref() {
+            None | Some("ascending") => None,
+            Some("descending") => Some("descending"),
+            Some("ignore") => Some("ignore"),
+            Some(_) => return Err(self.error(tree, "\"order\" must be ascending, descending or ignore")),
+        };
+        Ok(Field {
+            name: name.to_owned(),
+            node: self.schema(self.required(tree, "type")?, namespace)?,
+            doc: doc(tree),
+            aliases: self.aliases(tree)?.into_iter().map(str::to_owned).collect(),
+            default: tree.get("default").cloned(),
+            order,
+            properties: other_attributes(tree, FIELD_ATTRIBUTES),
+        })
+    }
+
+    fn enumeration(&mut self, tree: &Tree, enclosing: &str) -> Parsed<NodeId> {
+        let name = self.name(tree, enclosing)?;
+        let mut symbols = indexmap::IndexSet::new();
+        for given in self.array(self.required(tree, "symbols")?, "\"symbols\"")? {
+            let symbol = self.string(given, "a symbol")?;
+            self.check_identifier(given, symbol)?;
+            if !symbols.insert(symbol.to_owned()) {
+                return Err(self.error(given, format!("the enum has the symbol {symbol} twice")));
+            }
+        }
+        let default = tree.get("default").and_then(Tree::as_str).map(str::to_owned);
+        if let Some(default) = default.as_ref().filter(|default| !symbols.contains(*default)) {
+            return Err(self.error(tree, format!("the default {default:?} is not a symbol of the enum")));
+        }
+        self.define(
+            &name,
+            Kind::Enum(Enum { name: name.clone(), symbols: symbols.into_iter().collect(), default }),
+            tree,
+        )
+    }
+
+    fn fixed(&mut self, tree: &Tree, enclosing: &str) -> Parsed<NodeId> {
+        let name = self.name(tree, enclosing)?;
+        let given = self.required(tree, "size")?;
+        let Some(size @ 0..=0x7fff_ffff) = given.as_i64() else {
+            return Err(self.error(given, "\"size\" must be an integer from 0 to 2147483647"));
+        };
+        self.define(&name, Kind::Fixed(Fixed { name: name.clone(), size: size as usize }), tree)
+    }
+}
+
+fn doc(tree: &Tree) -> Option<String> {
+    tree.get("doc")?.as_str().map(str::to_owned)
+}
+
+fn other_attributes(tree: &Tree, defined: &[&str]) -> Members {
+    let others = tree.as_object().into_iter().flatten().filter(|(key, _)| !defined.contains(&key.as_str()));
+    others.map(|(key, value)| (key.clone(), value.clone())).collect()
+}

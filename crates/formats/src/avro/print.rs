@@ -1,0 +1,174 @@
+//! Prints an Avro schema as Java's `Schema.toString()` does, which is the text that the registry stores.
+
+use std::collections::HashMap;
+
+use super::schema::{AvroSchema, Field, Kind, Name, Node, NodeId};
+use crate::tree::{Members, Numbers, Tree, Value, java_double, quote};
+
+impl AvroSchema {
+    pub(crate) fn print(&self, normalize: bool) -> String {
+        let is_defined = (0..self.nodes.len()).map(|index| index < self.first_own).collect();
+        let mut short_names = HashMap::new();
+        for name in self.nodes.iter().filter_map(Node::name) {
+            *short_names.entry(name.short()).or_default() += 1;
+        }
+        let mut printer = Printer { schema: self, normalize, is_defined, short_names, out: String::new() };
+        printer.node(self.root, "");
+        printer.out
+    }
+}
+
+struct Printer<'a> {
+    schema: &'a AvroSchema,
+    normalize: bool,
+    /// By node: whether a use prints only the name.
+    is_defined: Vec<bool>,
+    /// The number of types with each short name.
+    short_names: HashMap<&'a str, usize>,
+    out: String,
+}
+
+impl Printer<'_> {
+    fn key(&mut self, key: &str) {
+        self.out.push(',');
+        quote(key, &mut self.out);
+        self.out.push(':');
+    }
+
+    fn text(&mut self, key: &str, value: Option<&str>) {
+        if let Some(value) = value {
+            self.key(key);
+            quote(value, &mut self.out);
+        }
+    }
+
+    fn list<T>(&mut self, items: &[T], mut print: impl FnMut(&mut Self, &T)) {
+        self.out.push('[');
+        for (index, item) in items.iter().enumerate() {
+            self.out.push_str(if index == 0 { "" } else { "," });
+            print(self, item);
+        }
+        self.out.push(']');
+    }
+
+    fn node(&mut self, id: NodeId, namespace: &str) {
+        let node = self.schema.node(id);
+        match (&node.kind, node.name()) {
+            (Kind::Union(branches), _) => self.list(branches, |printer, branch| printer.node(*branch, namespace)),
+            (_, Some(name)) if self.is_defined[id.0] => quote(relative(name, namespace), &mut self.out),
+            (Kind::Array(_) | Kind::Map(_), _) | (_, Some(_)) => self.definition(id, namespace),
+            (kind, None) if node.properties.is_empty() => quote(kind.type_name(), &mut self.out),
+            (_, None) => self.definition(id, namespace),
+        }
+    }
+
+    fn definition(&mut self, id: NodeId, namespace: &str) {
+        let node = self.schema.node(id);
+        self.is_defined[id.0] = true;
+        self.out.push_str("{\"type\":");
+        let is_error = matches!(&node.kind, Kind::Record(record) if record.is_error);
+        quote(if is_error { "error" } else { node.kind.type_name() }, &mut self.out);
+        if let Some(name) = node.name() {
+            self.text("name", Some(name.short()));
+            // Confluent's normalization drops an empty namespace. It stays here if that could merge two types.
+            let is_dropped = self.normalize && name.namespace().is_empty() && self.short_names[name.short()] == 1;
+            self.text("namespace", Some(name.namespace()).filter(|own| *own != namespace && !is_dropped));
+            self.text("doc", node.doc.as_deref());
+        }
+        match &node.kind {
+            Kind::Array(inner) | Kind::Map(inner) => {
+                self.key(if matches!(node.kind, Kind::Array(_)) { "items" } else { "values" });
+                self.node(*inner, namespace);
+            }
+            Kind::Record(record) => {
+                self.key("fields");
+                self.list(&record.fields, |printer, field| printer.field(field, record.name.namespace()));
+            }
+            Kind::Enum(enumeration) => {
+                self.key("symbols");
+                self.list(&enumeration.symbols, |printer, symbol| quote(symbol, &mut printer.out));
+                self.text("default", enumeration.default.as_deref());
+            }
+            Kind::Fixed(fixed) => {
+                self.key("size");
+                self.out.push_str(&fixed.size.to_string());
+            }
+            _ => {}
+        }
+        self.properties(&node.properties);
+        let mut aliases: Vec<_> = node.aliases.iter().collect();
+        if self.normalize {
+            aliases.sort();
+        }
+        let own = node.name().map_or("", Name::namespace);
+        self.aliases(&aliases.into_iter().map(|alias| relative(alias, own)).collect::<Vec<_>>());
+        self.out.push('}');
+    }
+
+    fn field(&mut self, field: &Field, namespace: &str) {
+        self.out.push_str("{\"name\":");
+        quote(&field.name, &mut self.out);
+        self.key("type");
+        self.node(field.node, namespace);
+        self.text("doc", field.doc.as_deref());
+        if let Some(default) = &field.default {
+            self.key("default");
+            self.default(field.node, default);
+        }
+        self.text("order", field.order);
+        let mut aliases: Vec<_> = field.aliases.iter().map(String::as_str).collect();
+        if self.normalize {
+            aliases.sort_unstable();
+        }
+        self.aliases(&aliases);
+        self.properties(&field.properties);
+        self.out.push('}');
+    }
+
+    fn default(&mut self, id: NodeId, value: &Tree) {
+        let kind = match &self.schema.node(id).kind {
+            Kind::Union(branches) if self.normalize && !branches.is_empty() => &self.schema.node(branches[0]).kind,
+            kind => kind,
+        };
+        let number = match (kind, &value.value) {
+            (Kind::Float | Kind::Double, Value::Number(digits)) if self.normalize => digits.parse().ok(),
+            (Kind::Float | Kind::Double, Value::String(digits)) => digits.parse().ok(),
+            (Kind::Array(inner), Value::Array(items)) if self.normalize => {
+                return self.list(items, |printer, item| printer.default(*inner, item));
+            }
+            _ => None,
+        };
+        match number.filter(|number: &f64| number.is_finite()) {
+            Some(number) => self.out.push_str(&java_double(number)),
+            None => value.print(Numbers::Double, false, &mut self.out),
+        }
+    }
+
+    fn aliases(&mut self, aliases: &[&str]) {
+        if !aliases.is_empty() {
+            self.key("aliases");
+            self.list(aliases, |printer, alias| quote(alias, &mut printer.out));
+        }
+    }
+
+    fn properties(&mut self, properties: &Members) {
+        let mut properties: Vec<_> = properties.iter().collect();
+        if self.normalize {
+            properties.sort_by_key(|(key, _)| (*key != "logicalType", *key));
+        }
+        for (key, value) in properties {
+            self.key(key);
+            value.print(Numbers::Double, self.normalize, &mut self.out);
+        }
+    }
+}
+
+/// The shortest text that means `name` within `namespace`.
+fn relative<'a>(name: &'a Name, namespace: &str) -> &'a str {
+    const TYPE_NAMES: [&str; 14] = [
+        "null", "boolean", "int", "long", "float", "double", "bytes", "string", "array", "map", "union", "record",
+        "enum", "fixed",
+    ];
+    let is_ambiguous = TYPE_NAMES.iter().any(|word| word.eq_ignore_ascii_case(name.short()));
+    if name.namespace() == namespace && !is_ambiguous { name.short() } else { name.full() }
+}

@@ -1,0 +1,152 @@
+//! Avro's schema resolution rules, with the verdicts of Apache Avro's `SchemaCompatibility`.
+
+use std::collections::{HashMap, HashSet};
+
+use super::{Checked, Report};
+use crate::avro::{AvroSchema, Enum, Kind, Node, NodeId, Record};
+use crate::tree::shorten;
+
+pub(super) fn check(reader: &AvroSchema, writer: &AvroSchema, report: &mut Report) -> Checked {
+    let root = reader.node(reader.root()).name().map_or("", |name| name.short());
+    Comparison { reader, writer, report }.compare(root.to_owned(), reader.root(), writer.root())
+}
+
+struct Comparison<'a> {
+    reader: &'a AvroSchema,
+    writer: &'a AvroSchema,
+    report: &'a mut Report,
+}
+
+impl Comparison<'_> {
+    fn compare(&mut self, segment: String, reader: NodeId, writer: NodeId) -> Checked {
+        self.report.enter(segment)?;
+        if let Some(visit) = self.report.begin_pair(self.reader.node(reader), self.writer.node(writer)) {
+            self.compare_kinds(reader, writer)?;
+            self.report.end_pair(visit);
+        }
+        self.report.leave();
+        Ok(())
+    }
+
+    fn fail(&mut self, rule: &'static str, reader: NodeId, writer: NodeId, explanation: &str) {
+        let is_listing = self.report.is_listing();
+        let (reader, writer) =
+            (is_listing.then(|| self.reader.describe(reader)), is_listing.then(|| self.writer.describe(writer)));
+        self.report.add(rule, writer, reader, explanation);
+    }
+
+    fn compare_kinds(&mut self, reader: NodeId, writer: NodeId) -> Checked {
+        let (reader_node, writer_node) = (self.reader.node(reader), self.writer.node(writer));
+        let is_same_kind = reader_node.kind.type_name() == writer_node.kind.type_name();
+        if is_same_kind && !self.names_match(reader_node, writer_node)? {
+            let explanation = "the type has another name; give {reader} an alias with the full name in {writer}";
+            self.fail("NAME_MISMATCH", reader, writer, explanation);
+            return Ok(());
+        }
+        match (&reader_node.kind, &writer_node.kind) {
+            (Kind::Union(readers), Kind::Union(writers)) => {
+                for branch in writers {
+                    self.find_branch(reader, readers, writer, *branch)?;
+                }
+            }
+            (Kind::Union(readers), _) => self.find_branch(reader, readers, writer, writer)?,
+            (_, Kind::Union(writers)) => {
+                for branch in writers {
+                    self.find_branch(reader, &[reader], writer, *branch)?;
+                }
+            }
+            (Kind::Array(reader), Kind::Array(writer)) => self.compare("[]".to_owned(), *reader, *writer)?,
+            (Kind::Map(reader), Kind::Map(writer)) => self.compare("{}".to_owned(), *reader, *writer)?,
+            (Kind::Record(reader), Kind::Record(writer)) => self.records(reader, writer)?,
+            (Kind::Enum(reader), Kind::Enum(writer)) => self.enums(reader, writer)?,
+            (Kind::Fixed(a), Kind::Fixed(b)) if a.size != b.size => {
+                self.fail("FIXED_SIZE_MISMATCH", reader, writer, "the size of a fixed cannot change");
+            }
+            (Kind::Long, Kind::Int)
+            | (Kind::Float, Kind::Int | Kind::Long)
+            | (Kind::Double, Kind::Int | Kind::Long | Kind::Float)
+            | (Kind::String, Kind::Bytes)
+            | (Kind::Bytes, Kind::String) => {}
+            _ if is_same_kind => {}
+            _ => {
+                let explanation = "{reader} cannot read the type in {writer}; Avro promotes only int to long to float \
+                                   to double, and between string and bytes";
+                self.fail("TYPE_MISMATCH", reader, writer, explanation);
+            }
+        }
+        Ok(())
+    }
+
+    fn names_match(&mut self, reader: &Node, writer: &Node) -> Checked<bool> {
+        let (Some(reader_name), Some(writer_name)) = (reader.name(), writer.name()) else { return Ok(true) };
+        self.report.spend(reader.aliases().len())?;
+        Ok(reader_name.short() == writer_name.short() || reader.aliases().contains(writer_name))
+    }
+
+    /// One of `candidates`, the branches of `reader`, must read `branch`, which is `writer` or one of its branches.
+    fn find_branch(&mut self, reader: NodeId, candidates: &[NodeId], writer: NodeId, branch: NodeId) -> Checked {
+        let branch_node = self.writer.node(branch);
+        let mut closest = None;
+        for &candidate in candidates {
+            let node = self.reader.node(candidate);
+            self.report.spend(1)?;
+            if !self.names_match(node, branch_node)? {
+                continue;
+            }
+            let trial = self.report.begin_trial();
+            self.compare(String::new(), candidate, branch)?;
+            if self.report.end_trial(trial) {
+                return Ok(());
+            }
+            if node.kind.type_name() == branch_node.kind.type_name() {
+                closest = Some(candidate);
+            }
+        }
+        // The differences within a branch of the same kind explain more than "no branch matches".
+        let failures = self.report.failures;
+        if let Some(closest) = closest {
+            self.compare(String::new(), closest, branch)?;
+        }
+        if self.report.failures == failures {
+            let explanation = format!("{{writer}} allows {} here, which {{reader}} cannot read", branch_node.label());
+            let is_union = matches!(self.reader.node(reader).kind, Kind::Union(_));
+            self.fail(if is_union { "MISSING_UNION_BRANCH" } else { "TYPE_MISMATCH" }, reader, writer, &explanation);
+        }
+        Ok(())
+    }
+
+    fn records(&mut self, reader: &Record, writer: &Record) -> Checked {
+        self.report.spend(writer.fields.len())?;
+        let written: HashMap<_, _> = writer.fields.iter().map(|field| (&field.name, field.node)).collect();
+        for field in &reader.fields {
+            self.report.spend(1 + field.aliases.len())?;
+            let segment = format!(".{}", field.name);
+            match std::iter::once(&field.name).chain(&field.aliases).find_map(|name| written.get(name)) {
+                Some(written) => self.compare(segment, field.node, *written)?,
+                None if field.default.is_some() => {}
+                None => {
+                    let explanation = "the field is missing in {writer} and has no default in {reader}";
+                    self.report.enter(segment)?;
+                    let described = Some(self.reader.describe(field.node));
+                    self.report.add("READER_FIELD_MISSING_DEFAULT_VALUE", None, described, explanation);
+                    self.report.leave();
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn enums(&mut self, reader: &Enum, writer: &Enum) -> Checked {
+        self.report.spend(reader.symbols.len() + writer.symbols.len())?;
+        let known: HashSet<_> = reader.symbols.iter().collect();
+        let missing: Vec<_> = writer.symbols.iter().filter(|symbol| !known.contains(symbol)).cloned().collect();
+        if !missing.is_empty() && reader.default.is_none() {
+            let missing = shorten(missing.join(", "));
+            let explanation = format!("the enum in {{reader}} lacks the symbols {missing} and has no default");
+            let [writer, reader] =
+                [writer, reader].map(|side| Some(shorten(format!("enum [{}]", side.symbols.join(", ")))));
+            self.report.add("MISSING_ENUM_SYMBOLS", writer, reader, &explanation);
+        }
+        Ok(())
+    }
+}

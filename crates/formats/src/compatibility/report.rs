@@ -1,0 +1,143 @@
+//! The state of one compatibility check: the path, the differences, the pairs already compared and the limits.
+
+use indexmap::IndexMap;
+
+use super::{Difference, Direction};
+use crate::schema::SchemaError;
+use crate::schema::limits::{MAX_COMPARISON_DEPTH, MAX_COMPARISON_STEPS, MAX_DIFFERENCES};
+
+pub(super) type Checked<T = ()> = Result<T, SchemaError>;
+
+/// Collects the differences of one check, and enforces its limits.
+pub(super) struct Report {
+    direction: Direction,
+    pub differences: Vec<Difference>,
+    /// One segment for each level of recursion. Segments may be empty.
+    path: Vec<String>,
+    steps: usize,
+    /// The differences found, including those that are not listed.
+    pub failures: usize,
+    /// Above 0 while a branch of a union is tried. Differences are then only counted.
+    trials: usize,
+    /// The pairs of a reader's and a writer's type, by address, in the order in which they were first met.
+    pairs: IndexMap<(usize, usize), Verdict>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    /// A pair that is met again while it is being compared is assumed to be compatible.
+    InProgress {
+        is_assumed: bool,
+    },
+    Compatible,
+    Incompatible {
+        is_listed: bool,
+    },
+}
+
+/// A pair that is being compared.
+pub(super) struct Visit {
+    index: usize,
+    first_descendant: usize,
+    failures_before: usize,
+}
+
+impl Report {
+    pub fn new(direction: Direction) -> Self {
+        Self {
+            direction,
+            differences: Vec::new(),
+            path: Vec::new(),
+            steps: 0,
+            failures: 0,
+            trials: 0,
+            pairs: IndexMap::new(),
+        }
+    }
+
+    /// Returns `None` if the verdict on this pair is known and has been counted.
+    pub fn begin_pair<T>(&mut self, reader: &T, writer: &T) -> Option<Visit> {
+        let key = (std::ptr::from_ref(reader).addr(), std::ptr::from_ref(writer).addr());
+        let is_listing = self.is_listing();
+        match self.pairs.get_mut(&key) {
+            Some(Verdict::InProgress { is_assumed }) => *is_assumed = true,
+            Some(Verdict::Compatible) => {}
+            Some(Verdict::Incompatible { is_listed }) if *is_listed || !is_listing => self.failures += 1,
+            _ => {
+                let (index, _) = self.pairs.insert_full(key, Verdict::InProgress { is_assumed: false });
+                return Some(Visit { index, first_descendant: self.pairs.len(), failures_before: self.failures });
+            }
+        }
+        None
+    }
+
+    pub fn end_pair(&mut self, visit: Visit) {
+        if self.failures == visit.failures_before {
+            self.pairs[visit.index] = Verdict::Compatible;
+            return;
+        }
+        // Verdicts of "compatible" that rest on a wrong assumption are forgotten.
+        if self.pairs[visit.index] == (Verdict::InProgress { is_assumed: true }) {
+            let later = self.pairs.split_off(visit.first_descendant);
+            self.steps += later.len() / 16;
+            self.pairs.extend(later.into_iter().filter(|(_, verdict)| *verdict != Verdict::Compatible));
+        }
+        self.pairs[visit.index] = Verdict::Incompatible { is_listed: self.trials == 0 };
+    }
+
+    pub fn spend(&mut self, steps: usize) -> Checked {
+        self.steps += steps;
+        if self.steps > MAX_COMPARISON_STEPS {
+            return Err(SchemaError::new(format!(
+                "comparing the schemas takes more than {MAX_COMPARISON_STEPS} steps"
+            )));
+        }
+        Ok(())
+    }
+
+    pub fn enter(&mut self, segment: String) -> Checked {
+        if self.path.len() == MAX_COMPARISON_DEPTH {
+            return Err(SchemaError::new(format!("the schemas nest more than {MAX_COMPARISON_DEPTH} types deep")));
+        }
+        self.spend(1 + segment.len() / 256)?;
+        self.path.push(segment);
+        Ok(())
+    }
+
+    pub fn leave(&mut self) {
+        self.path.pop();
+    }
+
+    /// Starts a comparison whose differences do not count. Pass the result to [`Self::end_trial`].
+    pub fn begin_trial(&mut self) -> usize {
+        self.trials += 1;
+        self.failures
+    }
+
+    /// Returns whether the trial found no difference.
+    pub fn end_trial(&mut self, failures_before: usize) -> bool {
+        self.trials -= 1;
+        std::mem::replace(&mut self.failures, failures_before) == failures_before
+    }
+
+    /// Whether the next difference is listed, and not only counted.
+    pub fn is_listing(&self) -> bool {
+        self.trials == 0 && self.differences.len() < MAX_DIFFERENCES
+    }
+
+    /// In `explanation`, `{reader}` and `{writer}` become "the new schema" and "the old schema", or the reverse.
+    pub fn add(&mut self, rule: &'static str, writer: Option<String>, reader: Option<String>, explanation: &str) {
+        self.failures += 1;
+        if !self.is_listing() {
+            return;
+        }
+        let (old, new, reader_name, writer_name) = match self.direction {
+            Direction::Backward => (writer, reader, "the new schema", "the old schema"),
+            Direction::Forward => (reader, writer, "the old schema", "the new schema"),
+        };
+        let explanation = explanation.replace("{reader}", reader_name).replace("{writer}", writer_name);
+        let path = self.path.concat();
+        let path = if path.is_empty() { "the root".to_owned() } else { path.trim_start_matches('.').to_owned() };
+        self.differences.push(Difference { direction: self.direction, rule, path, old, new, explanation });
+    }
+}

@@ -1,0 +1,185 @@
+//! Resolves `$ref` within a JSON Schema and its references. URIs are only names here: nothing is fetched.
+
+use std::collections::HashMap;
+use std::rc::Rc;
+
+use reqwest::Url;
+
+use crate::schema::limits::MAX_NAME_BYTES;
+use crate::schema::{ResolvedReference, SchemaError};
+use crate::tree::{Tree, Value};
+
+/// The base URI of a schema without `$id`.
+pub(super) const DEFAULT_BASE: &str = "https://schemas.invalid/";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Draft {
+    Four,
+    Six,
+    Seven,
+    Of2019,
+    Of2020,
+}
+
+impl Draft {
+    pub fn of(root: &Tree) -> Option<Self> {
+        let uri = root.get("$schema")?.as_str()?;
+        let drafts = [
+            ("draft-04", Self::Four),
+            ("draft-06", Self::Six),
+            ("draft-07", Self::Seven),
+            ("2019-09", Self::Of2019),
+            ("2020-12", Self::Of2020),
+        ];
+        drafts.into_iter().find(|(name, _)| uri.contains(name)).map(|(_, draft)| draft)
+    }
+}
+
+/// A value in one of the documents.
+#[derive(Clone, Copy)]
+pub(super) struct Location<'a> {
+    pub document: usize,
+    pub tree: &'a Tree,
+}
+
+impl<'a> Location<'a> {
+    pub fn key(self) -> (usize, usize) {
+        (self.document, self.tree.at)
+    }
+
+    pub fn with(self, tree: &'a Tree) -> Self {
+        Self { tree, ..self }
+    }
+
+    pub fn get(self, key: &str) -> Option<Self> {
+        self.tree.get(key).map(|tree| self.with(tree))
+    }
+}
+
+struct Document<'a> {
+    /// `None` for the schema itself.
+    name: Option<&'a str>,
+    text: &'a str,
+    root: &'a Tree,
+    draft: Draft,
+}
+
+/// The schema, which is document 0, and its references.
+pub(super) struct Documents<'a> {
+    documents: Vec<Document<'a>>,
+    /// Subschemas by absolute URI, and documents by the name of their reference.
+    named: HashMap<String, Location<'a>>,
+    /// The base URI of each object that has a `$ref`.
+    bases: HashMap<(usize, usize), Rc<Url>>,
+}
+
+impl<'a> Documents<'a> {
+    pub fn index(
+        text: &'a str,
+        root: &'a Tree,
+        references: &[&'a ResolvedReference],
+        trees: &'a [Tree],
+    ) -> Result<Self, SchemaError> {
+        let draft = Draft::of(root).unwrap_or(Draft::Seven);
+        let mut documents = vec![Document { name: None, text, root, draft }];
+        documents.extend(references.iter().zip(trees).map(|(reference, root)| Document {
+            name: Some(&reference.name),
+            text: &reference.text,
+            root,
+            draft: Draft::of(root).unwrap_or(draft),
+        }));
+        let mut this = Self { documents, named: HashMap::new(), bases: HashMap::new() };
+        let default = Url::parse(DEFAULT_BASE).map_err(|error| SchemaError::new(error.to_string()))?;
+        let root_base = this.id(this.root(0)).and_then(|id| join(&default, id)).unwrap_or_else(|| default.clone());
+        for document in 0..this.documents.len() {
+            let (root, name) = (this.root(document), this.documents[document].name);
+            let base = match name {
+                None => default.clone(),
+                Some(name) => {
+                    this.named.insert(name.trim_end_matches('#').to_owned(), root);
+                    let fallback = || join(&default, &format!("reference-{document}"));
+                    join(&root_base, name).or_else(fallback).unwrap_or_else(|| default.clone())
+                }
+            };
+            this.named.entry(without_fragment(&base).to_owned()).or_insert(root);
+            this.walk(root, &Rc::new(base));
+        }
+        Ok(this)
+    }
+
+    pub fn root(&self, document: usize) -> Location<'a> {
+        Location { document, tree: self.documents[document].root }
+    }
+
+    pub fn draft(&self, at: Location<'_>) -> Draft {
+        self.documents[at.document].draft
+    }
+
+    pub fn error(&self, at: Location<'_>, reason: impl Into<String>) -> SchemaError {
+        let document = &self.documents[at.document];
+        let error = SchemaError::at(document.text, at.tree.at, reason);
+        match document.name {
+            Some(name) => error.in_reference(name),
+            None => error,
+        }
+    }
+
+    fn id(&self, at: Location<'a>) -> Option<&'a str> {
+        at.tree.get("$id").or_else(|| at.tree.get("id").filter(|_| self.draft(at) == Draft::Four))?.as_str()
+    }
+
+    fn walk(&mut self, at: Location<'a>, base: &Rc<Url>) {
+        match &at.tree.value {
+            Value::Array(items) => items.iter().for_each(|item| self.walk(at.with(item), base)),
+            Value::Object(members) => {
+                let own = self.id(at).and_then(|id| join(base, id)).map(Rc::new);
+                if let Some(own) = &own {
+                    self.named.entry(own.as_str().trim_end_matches('#').to_owned()).or_insert(at);
+                }
+                let base = own.as_ref().unwrap_or(base);
+                for anchor in ["$anchor", "$dynamicAnchor"].iter().filter_map(|key| at.tree.get(key)?.as_str()) {
+                    self.named.entry(format!("{}#{anchor}", without_fragment(base))).or_insert(at);
+                }
+                if members.contains_key("$ref") {
+                    self.bases.insert(at.key(), Rc::clone(base));
+                }
+                members.values().for_each(|member| self.walk(at.with(member), base));
+            }
+            _ => {}
+        }
+    }
+
+    /// The subschema that the `$ref` of the object `from` names.
+    pub fn resolve(&self, from: Location<'a>, reference: &str) -> Option<Location<'a>> {
+        let (path, fragment) = reference.split_once('#').unwrap_or((reference, ""));
+        let base = self.bases.get(&from.key())?;
+        let uri = if path.is_empty() { Some(Url::clone(base)) } else { join(base, path) };
+        let uri = uri.as_ref().map_or(path, without_fragment);
+        let own = path.is_empty().then(|| self.root(from.document));
+        let by_name = self.named.get(path).copied().filter(|_| !path.is_empty());
+        let mut resources = [by_name, self.named.get(uri).copied(), own].into_iter().flatten();
+        let fragment = percent_encoding::percent_decode_str(fragment).decode_utf8().ok()?;
+        if fragment.is_empty() || fragment.starts_with('/') {
+            return resources.find_map(|resource| follow_pointer(resource, &fragment));
+        }
+        self.named.get(&format!("{uri}#{fragment}")).copied().or_else(|| {
+            let id = resources.find_map(|resource| self.id(resource))?;
+            self.named.get(&format!("{}#{fragment}", id.trim_end_matches('#'))).copied()
+        })
+    }
+}
+
+fn join(base: &Url, reference: &str) -> Option<Url> {
+    base.join(reference).ok().filter(|url| url.as_str().len() <= MAX_NAME_BYTES)
+}
+
+fn without_fragment(url: &Url) -> &str {
+    url.as_str().split_once('#').map_or(url.as_str(), |(resource, _)| resource)
+}
+
+fn follow_pointer<'a>(resource: Location<'a>, pointer: &str) -> Option<Location<'a>> {
+    pointer.split('/').skip(1).try_fold(resource, |at, token| match at.tree.as_array() {
+        Some(items) => Some(at.with(items.get(token.parse::<usize>().ok()?)?)),
+        None => at.get(&token.replace("~1", "/").replace("~0", "~")),
+    })
+}

@@ -1,0 +1,38 @@
+//! JSON Schema, drafts 4 to 2020-12. A schema without `$schema` is draft 7.
+
+mod documents;
+pub(crate) mod model;
+
+use self::documents::Documents;
+use self::model::Model;
+use crate::schema::{ResolvedReference, SchemaError};
+use crate::tree::{Numbers, Tree};
+
+/// A parsed JSON Schema with its references. [`crate::schema::Schema::parse`] makes one.
+#[derive(Debug)]
+pub struct JsonSchema {
+    tree: Tree,
+    pub(crate) model: Model,
+}
+
+impl JsonSchema {
+    pub(crate) fn parse(text: &str, references: &[&ResolvedReference]) -> Result<Self, SchemaError> {
+        let tree = crate::tree::parse(text)?;
+        let parse = |reference: &&ResolvedReference| {
+            crate::tree::parse(&reference.text).map_err(|error| error.in_reference(&reference.name))
+        };
+        let trees = references.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
+        let model = Model::build(&Documents::index(text, &tree, references, &trees)?)?;
+        Ok(Self { tree, model })
+    }
+
+    pub(crate) fn print(&self, normalize: bool) -> String {
+        let mut text = String::new();
+        self.tree.print(Numbers::BigDecimal, normalize, &mut text);
+        text
+    }
+
+    pub(crate) fn title(&self) -> Option<&str> {
+        self.tree.get("title")?.as_str()
+    }
+}

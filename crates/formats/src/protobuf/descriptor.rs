@@ -1,0 +1,82 @@
+//! Schemas that arrive as a serialized `FileDescriptorProto`. They are printed, and the text is compiled, so that the
+//! stored text is known to be valid.
+
+use prost_reflect::prost::DecodeError;
+use prost_reflect::prost_types::uninterpreted_option::NamePart;
+use prost_reflect::prost_types::{FileDescriptorProto, UninterpretedOption};
+use prost_reflect::{DescriptorPool, DynamicMessage, Kind, ReflectMessage, Value};
+
+use super::print::{self, Style};
+use super::{ProtobufSchema, compile};
+use crate::schema::{ResolvedReference, SchemaError};
+
+pub(super) fn compile(bytes: &[u8], references: &[&ResolvedReference]) -> Result<ProtobufSchema, SchemaError> {
+    let attempt = |pool: Option<&DescriptorPool>| {
+        let file = with_options_as_text(bytes, pool).map_err(|error| {
+            SchemaError::new(format!("the schema is neither Protobuf text nor a base64 FileDescriptorProto: {error}"))
+        })?;
+        let text = print::print(&file, Style::Descriptor);
+        crate::schema::limits::check_sizes(&text, &[])?;
+        // A position in the generated text would not help the client.
+        compile::compile(&text, references).map_err(|error| SchemaError { position: None, ..error })
+    };
+    // Custom options can be decoded only when their definitions have been compiled.
+    let schema = attempt(None)?;
+    let pool = schema.file.parent_pool();
+    if pool.all_extensions().len() == 0 { Ok(schema) } else { attempt(Some(pool)) }
+}
+
+/// Decodes a file and turns all options into the uninterpreted form that the parser produces and the printer takes.
+pub(super) fn with_options_as_text(
+    bytes: &[u8],
+    pool: Option<&DescriptorPool>,
+) -> Result<FileDescriptorProto, DecodeError> {
+    let standard = FileDescriptorProto::default().descriptor();
+    let file_type = pool.and_then(|pool| pool.get_message_by_name(standard.full_name())).unwrap_or(standard);
+    let mut file = DynamicMessage::decode(file_type, bytes)?;
+    file.clear_field_by_name("source_code_info");
+    rewrite_options(&mut file)?;
+    file.transcode_to()
+}
+
+fn rewrite_options(message: &mut DynamicMessage) -> Result<(), DecodeError> {
+    for (field, value) in message.fields_mut() {
+        match value {
+            Value::Message(options) if field.name() == "options" => *options = uninterpreted(options)?,
+            Value::List(items) => items.iter_mut().filter_map(Value::as_message_mut).try_for_each(rewrite_options)?,
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+fn uninterpreted(options: &DynamicMessage) -> Result<DynamicMessage, DecodeError> {
+    const UNINTERPRETED_OPTION: u32 = 999;
+    let standard = options.fields().filter(|(field, _)| field.number() != UNINTERPRETED_OPTION);
+    let standard = standard.map(|(field, value)| (field.name().to_owned(), false, field.kind(), value));
+    let custom = options.extensions().map(|(field, value)| (field.full_name().to_owned(), true, field.kind(), value));
+    let mut encoded = Vec::new();
+    for (name_part, is_extension, kind, value) in standard.chain(custom) {
+        for value in value.as_list().unwrap_or(std::slice::from_ref(value)) {
+            let name = vec![NamePart { name_part: name_part.clone(), is_extension }];
+            let option = UninterpretedOption { name, ..option_value(&kind, value) };
+            prost_reflect::prost::encoding::message::encode(UNINTERPRETED_OPTION, &option, &mut encoded);
+        }
+    }
+    DynamicMessage::decode(options.descriptor(), &encoded[..])
+}
+
+fn option_value(kind: &Kind, value: &Value) -> UninterpretedOption {
+    let mut option = UninterpretedOption::default();
+    match value {
+        Value::String(text) => option.string_value = Some(text.clone().into_bytes()),
+        Value::Bytes(bytes) => option.string_value = Some(bytes.to_vec()),
+        Value::Message(message) => option.aggregate_value = Some(message.to_text_format()),
+        Value::EnumNumber(number) => {
+            let name = kind.as_enum().and_then(|values| values.get_value(*number));
+            option.identifier_value = Some(name.map_or_else(|| number.to_string(), |value| value.name().to_owned()));
+        }
+        other => option.identifier_value = Some(other.to_string()),
+    }
+    option
+}

@@ -1,0 +1,79 @@
+//! Protobuf: schemas as text and as descriptors, and dynamic messages.
+
+mod builtin;
+mod compile;
+mod descriptor;
+mod options;
+mod print;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+pub use prost_reflect;
+use prost_reflect::prost_types::FileDescriptorProto;
+use prost_reflect::{FileDescriptor, MessageDescriptor};
+
+use self::print::Style;
+use crate::schema::{ResolvedReference, SchemaError};
+
+/// A compiled Protobuf file with its imports. [`crate::schema::Schema::parse`] makes one.
+#[derive(Debug)]
+pub struct ProtobufSchema {
+    file: FileDescriptor,
+    /// The stored text, which has type names and options as they were written.
+    text: String,
+}
+
+impl ProtobufSchema {
+    pub(crate) fn parse(text: &str, references: &[&ResolvedReference]) -> Result<Self, SchemaError> {
+        // The text of a schema has a space, a brace or a semicolon, so it is never valid base64.
+        let parse = || match STANDARD.decode(text.trim()) {
+            Ok(bytes) => descriptor::compile(&bytes, references),
+            Err(_) => compile::compile(text, references),
+        };
+        // The compiler trusts the definitions in the package google.protobuf, which a schema can replace.
+        std::panic::catch_unwind(parse)
+            .unwrap_or_else(|_| Err(SchemaError::new("the Protobuf compiler failed on this schema")))
+    }
+
+    /// The file's descriptor. Its pool has the imports.
+    pub fn file(&self) -> &FileDescriptor {
+        &self.file
+    }
+
+    /// The message that a record's message indexes select. `[0]` is the first message of the file.
+    /// As in Confluent's Java serializers, the generated entry types of maps have no index.
+    pub fn message(&self, indexes: &[u32]) -> Option<MessageDescriptor> {
+        let (first, nested) = indexes.split_first()?;
+        let outer = self.file.messages().nth(*first as usize)?;
+        nested.iter().try_fold(outer, |message, index| declared_children(&message).nth(*index as usize))
+    }
+
+    /// The message indexes of the message with this full name, if the file itself defines it.
+    pub fn indexes_of(&self, full_name: &str) -> Option<Vec<u32>> {
+        let mut message = self.file.parent_pool().get_message_by_name(full_name)?;
+        let mut indexes = Vec::new();
+        while let Some(parent) = message.parent_message() {
+            indexes.push(declared_children(&parent).position(|child| child == message)? as u32);
+            message = parent;
+        }
+        indexes.push(self.file.messages().position(|outer| outer == message)? as u32);
+        indexes.reverse();
+        Some(indexes)
+    }
+
+    pub(crate) fn print(&self, normalize: bool) -> String {
+        if !normalize {
+            return self.text.clone();
+        }
+        let resolved = descriptor::with_options_as_text(&self.file.encode_to_vec(), Some(self.file.parent_pool()));
+        resolved.map_or_else(|_| self.text.clone(), |file: FileDescriptorProto| print::print(&file, Style::Normalized))
+    }
+
+    pub(crate) fn serialized(&self) -> String {
+        STANDARD.encode(self.file.encode_to_vec())
+    }
+}
+
+fn declared_children(message: &MessageDescriptor) -> impl Iterator<Item = MessageDescriptor> {
+    message.child_messages().filter(|child| !child.is_map_entry())
+}

@@ -1,0 +1,139 @@
+//! Prints JSON without spaces, as Java's Jackson does. Schema ids depend on these bytes.
+
+use std::fmt::Write;
+
+use super::{Tree, Value};
+
+/// How numbers with a fraction or an exponent are printed.
+#[derive(Clone, Copy)]
+pub(crate) enum Numbers {
+    AsWritten,
+    /// As Java's `Double.toString`.
+    Double,
+    /// As Java's `BigDecimal.toString`.
+    BigDecimal,
+    /// Equal numbers give equal text.
+    Comparable,
+}
+
+impl Tree {
+    pub fn print(&self, numbers: Numbers, sort_keys: bool, out: &mut String) {
+        match &self.value {
+            Value::Null => out.push_str("null"),
+            Value::Bool(value) => out.push_str(if *value { "true" } else { "false" }),
+            Value::Number(digits) => out.push_str(&number(digits, numbers).unwrap_or_else(|| digits.clone())),
+            Value::String(text) => quote(text, out),
+            Value::Array(items) => {
+                out.push('[');
+                for (index, item) in items.iter().enumerate() {
+                    out.push_str(if index == 0 { "" } else { "," });
+                    item.print(numbers, sort_keys, out);
+                }
+                out.push(']');
+            }
+            Value::Object(members) => {
+                let mut members: Vec<_> = members.iter().collect();
+                if sort_keys {
+                    members.sort_by(|a, b| a.0.encode_utf16().cmp(b.0.encode_utf16()));
+                }
+                out.push('{');
+                for (index, (key, value)) in members.into_iter().enumerate() {
+                    out.push_str(if index == 0 { "" } else { "," });
+                    quote(key, out);
+                    out.push(':');
+                    value.print(numbers, sort_keys, out);
+                }
+                out.push('}');
+            }
+        }
+    }
+}
+
+/// Appends `text` as a JSON string.
+pub(crate) fn quote(text: &str, out: &mut String) {
+    out.push('"');
+    for c in text.chars() {
+        match c {
+            '"' => out.push_str("\\\""),
+            '\\' => out.push_str("\\\\"),
+            '\n' => out.push_str("\\n"),
+            '\r' => out.push_str("\\r"),
+            '\t' => out.push_str("\\t"),
+            '\u{8}' => out.push_str("\\b"),
+            '\u{c}' => out.push_str("\\f"),
+            ..' ' => _ = write!(out, "\\u{:04X}", u32::from(c)),
+            _ => out.push(c),
+        }
+    }
+    out.push('"');
+}
+
+/// `None` leaves the number as it was written.
+fn number(digits: &str, numbers: Numbers) -> Option<String> {
+    let is_integer = !digits.contains(['.', 'e', 'E']);
+    match numbers {
+        Numbers::AsWritten => None,
+        Numbers::Comparable => {
+            let (sign, unscaled, exponent) = decimal_parts(digits)?;
+            let significant = unscaled.trim_end_matches('0');
+            let exponent = exponent + (unscaled.len() - significant.len()) as i64;
+            Some(if significant.is_empty() { "0".to_owned() } else { format!("{sign}{significant}e{exponent}") })
+        }
+        _ if is_integer => (digits == "-0").then(|| "0".to_owned()),
+        Numbers::Double => digits.parse().ok().filter(|value: &f64| value.is_finite()).map(java_double),
+        Numbers::BigDecimal => java_big_decimal(digits),
+    }
+}
+
+/// The sign, the digits without leading zeros, and the power of ten by which they are multiplied.
+fn decimal_parts(number: &str) -> Option<(&'static str, String, i64)> {
+    let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let exponent = i64::from(exponent.parse::<i32>().ok()?) - fraction.len() as i64;
+    Some(match format!("{whole}{fraction}").trim_start_matches(['-', '0']) {
+        "" => ("", "0".to_owned(), exponent),
+        unscaled => (if whole.starts_with('-') { "-" } else { "" }, unscaled.to_owned(), exponent),
+    })
+}
+
+fn java_big_decimal(number: &str) -> Option<String> {
+    let (sign, unscaled, exponent) = decimal_parts(number)?;
+    let adjusted = exponent + unscaled.len() as i64 - 1;
+    Some(if exponent == 0 {
+        format!("{sign}{unscaled}")
+    } else if exponent < 0 && adjusted >= -6 {
+        let scale = exponent.unsigned_abs() as usize;
+        let padded = format!("{unscaled:0>width$}", width = scale + 1);
+        let (whole, fraction) = padded.split_at(padded.len() - scale);
+        format!("{sign}{whole}.{fraction}")
+    } else {
+        let (first, rest) = unscaled.split_at(1);
+        format!("{sign}{first}{}{rest}E{adjusted:+}", if rest.is_empty() { "" } else { "." })
+    })
+}
+
+/// A finite number as Java's `Double.toString` prints it.
+pub(crate) fn java_double(value: f64) -> String {
+    if value == 0.0 || (1e-3..1e7).contains(&value.abs()) {
+        return format!("{value:?}");
+    }
+    let text = format!("{value:E}");
+    if text.contains('.') { text } else { text.replace('E', ".0E") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_are_printed_as_java_prints_them() {
+        let print = |numbers| {
+            let mut out = String::new();
+            let text = "[-0, 1.50, 12e2, 0.0000001, -0.00012, 1e-2, 12345678.0]";
+            crate::tree::parse(text).unwrap().print(numbers, false, &mut out);
+            out
+        };
+        assert_eq!(print(Numbers::BigDecimal), "[0,1.50,1.2E+3,1E-7,-0.00012,0.01,12345678.0]");
+        assert_eq!(print(Numbers::Double), "[0,1.5,1200.0,1.0E-7,-1.2E-4,0.01,1.2345678E7]");
+    }
+}

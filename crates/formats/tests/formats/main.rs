@@ -1,0 +1,5 @@
+//! The tests of the crate's public interface.
+#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
+
+mod schemas;
+mod vectors;
