@@ -1,5 +1,8 @@
 //! The built-in connectors. Each module uses only `connect-api`, as a custom connector would.
 
+mod net;
+mod postgres;
+
 use std::sync::Arc;
 
 use connect_api::Connector;

@@ -1,0 +1,158 @@
+//! Connections to PostgreSQL with libpq's `sslmode` values. The SQL connectors use them too.
+
+use std::error::Error as _;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use connect_api::{ConfigError, Error, FileAccess, Result};
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use socket2::{SockRef, TcpKeepalive};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio_postgres::{Client, NoTls};
+use tokio_rustls::TlsConnector;
+
+use crate::net::{self, TlsFiles, Verify};
+
+/// The values of `sslmode`.
+pub(crate) const SSL_MODES: [&str; 6] = ["disable", "allow", "prefer", "require", "verify-ca", "verify-full"];
+
+/// The limit on connecting, the TLS handshake and authentication together.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The idle time before the first TCP keepalive probe, and between probes.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
+const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
+
+/// A socket with or without TLS.
+pub(super) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
+
+/// Whether and how connections use TLS.
+#[derive(Clone)]
+pub(crate) struct Tls {
+    /// The settings of each connection attempt, in order. `None` is an attempt without TLS.
+    attempts: Vec<Option<Arc<ClientConfig>>>,
+}
+
+impl Tls {
+    /// Reads the files that `mode`, one of [`SSL_MODES`], needs. `mode_key` is the configuration key of `mode`.
+    pub(crate) async fn load(
+        mode_key: &str,
+        mode: &str,
+        tls: TlsFiles<'_>,
+        files: &dyn FileAccess,
+    ) -> Result<Tls, ConfigError> {
+        let verify = match mode {
+            "disable" => return Ok(Tls { attempts: vec![None] }),
+            // With a root certificate, libpq treats `require` as `verify-ca`.
+            "require" if tls.roots.is_some() => Verify::Ca,
+            "allow" | "prefer" | "require" => Verify::Nothing,
+            "verify-ca" => Verify::Ca,
+            "verify-full" => Verify::Full,
+            _ => {
+                let message = format!("`{mode}` is not an sslmode; use one of {}", SSL_MODES.join(", "));
+                return Err(ConfigError::new(mode_key, message));
+            }
+        };
+        let config = Some(net::client_config(mode_key, verify, tls, files).await?);
+        let attempts = match mode {
+            "allow" => vec![None, config],
+            "prefer" => vec![config, None],
+            _ => vec![config],
+        };
+        Ok(Tls { attempts })
+    }
+}
+
+/// A database, and how to connect to it.
+#[derive(Clone)]
+pub(crate) struct Endpoint {
+    pub host: String,
+    pub port: u16,
+    pub user: String,
+    pub password: Option<String>,
+    pub database: String,
+    pub tls: Tls,
+}
+
+impl Endpoint {
+    /// Opens a connection for SQL. It closes when the client is dropped. Errors are of the kind `Failed`.
+    pub(crate) async fn connect(&self) -> Result<Client> {
+        let mut config = tokio_postgres::Config::new();
+        config.user(&self.user).dbname(&self.database).application_name("Vltava");
+        config.ssl_mode(tokio_postgres::config::SslMode::Disable);
+        if let Some(password) = &self.password {
+            config.password(password);
+        }
+        let start = |socket| async { config.connect_raw(socket, NoTls).await.map_err(|error| describe(&error)) };
+        let (client, connection) = self.open(start).await?;
+        tokio::spawn(connection);
+        Ok(client)
+    }
+
+    /// Opens a socket and runs the protocol's start-up on it, with and without TLS as the mode says.
+    pub(super) async fn open<T, F>(&self, start: impl Fn(Box<dyn Socket>) -> F) -> Result<T>
+    where
+        F: Future<Output = Result<T, String>>,
+    {
+        let attempts = async {
+            let mut reasons = Vec::new();
+            for tls in &self.tls.attempts {
+                let tcp = self.tcp().await.map_err(|error| error.to_string())?;
+                let started = match self.secure(tcp, tls.clone()).await {
+                    Ok(socket) => start(socket).await,
+                    Err(error) => Err(error.to_string()),
+                };
+                match started {
+                    Ok(connection) => return Ok(connection),
+                    Err(reason) => reasons.push(reason),
+                }
+            }
+            reasons.dedup();
+            Err(reasons.join("; "))
+        };
+        let outcome = tokio::time::timeout(CONNECT_TIMEOUT, attempts).await;
+        outcome.unwrap_or_else(|_| Err(format!("no response within {CONNECT_TIMEOUT:?}"))).map_err(|reason| {
+            Error::failed(format!("cannot connect to PostgreSQL at {}:{}: {reason}", self.host, self.port))
+        })
+    }
+
+    fn bare_host(&self) -> &str {
+        self.host.trim_matches(['[', ']'])
+    }
+
+    async fn tcp(&self) -> io::Result<TcpStream> {
+        let tcp = TcpStream::connect((self.bare_host(), self.port)).await?;
+        tcp.set_nodelay(true)?;
+        let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL).with_interval(KEEPALIVE_INTERVAL);
+        SockRef::from(&tcp).set_tcp_keepalive(&keepalive)?;
+        Ok(tcp)
+    }
+
+    async fn secure(&self, mut tcp: TcpStream, tls: Option<Arc<ClientConfig>>) -> io::Result<Box<dyn Socket>> {
+        let Some(config) = tls else { return Ok(Box::new(tcp)) };
+        tcp.write_all(&SSL_REQUEST).await?;
+        if tcp.read_u8().await? != b'S' {
+            return Err(io::Error::other("the server does not support TLS"));
+        }
+        let name = ServerName::try_from(self.bare_host().to_owned()).map_err(io::Error::other)?;
+        Ok(Box::new(TlsConnector::from(config).connect(name, tcp).await?))
+    }
+}
+
+/// The server's message with its SQLSTATE, or the driver's message with its cause.
+pub(crate) fn describe(error: &tokio_postgres::Error) -> String {
+    match (error.as_db_error(), error.source()) {
+        (Some(error), _) => format!("{} (SQLSTATE {})", error.message(), error.code().code()),
+        (None, Some(cause)) => format!("{error}: {cause}"),
+        (None, None) => error.to_string(),
+    }
+}
+
+/// A name as a quoted SQL identifier.
+pub(crate) fn identifier(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}

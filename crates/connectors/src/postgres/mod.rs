@@ -1,0 +1,3 @@
+//! PostgreSQL change capture with Debezium's configuration, records and offsets.
+
+pub(crate) mod connection;

@@ -1,0 +1,3 @@
+//! The servers that the tests start.
+
+pub mod postgres;
