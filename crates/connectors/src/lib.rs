@@ -9,5 +9,5 @@ use connect_api::Connector;
 
 /// All connectors of this build.
 pub fn all() -> Vec<Arc<dyn Connector>> {
-    vec![]
+    vec![Arc::new(postgres::PostgresConnector)]
 }

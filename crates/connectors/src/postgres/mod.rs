@@ -1,3 +1,111 @@
 //! PostgreSQL change capture with Debezium's configuration, records and offsets.
+//!
+//! ```text
+//! COPY ────────► snapshot ─┐
+//!                          ├─► table, types ─► events ─► capture ─► task ─► worker
+//! replication ─► stream ───┘                                          │
+//!      ▲                                                              │
+//!      └──────────────────── positions whose offsets are stored ──────┘
+//! ```
 
+mod backlog;
+mod capture;
+mod catalog;
+mod config;
 pub(crate) mod connection;
+mod events;
+mod offset;
+mod pgoutput;
+mod publication;
+mod replication;
+mod selection;
+mod slot;
+mod snapshot;
+mod stream;
+mod table;
+mod task;
+mod types;
+mod wire;
+
+use connect_api::{
+    Config, ConfigError, Connector, ConnectorContext, ConnectorType, Description, Error, Result, SourceOffset,
+    SourcePartition, Task, TaskContext, async_trait,
+};
+
+use catalog::Catalog;
+use config::Settings;
+use connection::identifier;
+use wire::{Purpose, Wire};
+
+/// The oldest supported `server_version_num`.
+const MIN_SERVER_VERSION: i32 = 130_000;
+
+pub(crate) struct PostgresConnector;
+
+#[async_trait]
+impl Connector for PostgresConnector {
+    fn description(&self) -> Description {
+        Description::new("io.debezium.connector.postgresql.PostgresConnector", &["postgres"], config::keys())
+    }
+
+    fn connector_type(&self) -> ConnectorType {
+        ConnectorType::Source
+    }
+
+    async fn validate(&self, context: &ConnectorContext) -> Vec<ConfigError> {
+        let checked = match Settings::load(context).await {
+            Ok(settings) => check_server(&settings).await,
+            Err(error) => return vec![error],
+        };
+        checked.unwrap_or_else(|error| vec![ConfigError::new("database.hostname", error)])
+    }
+
+    fn supports_exactly_once(&self, _config: &Config) -> bool {
+        true
+    }
+
+    fn check_offset(&self, config: &Config, partition: &SourcePartition, offset: Option<&SourceOffset>) -> Result<()> {
+        let Some(offset) = offset else { return Ok(()) };
+        let own = offset::partition(config.text("topic.prefix"));
+        if *partition != own {
+            return Err(Error::fatal(format!("the connector's only partition is {}", serde_json::Value::Object(own))));
+        }
+        offset::Offset::read(offset).map(drop)
+    }
+
+    fn leaves_behind(&self, config: &Config) -> Option<String> {
+        let (slot, publication) = (config.text("slot.name"), identifier(config.text("publication.name")));
+        (config.text("snapshot.mode") != "initial_only" && !config.flag("slot.drop.on.stop")).then(|| {
+            format!(
+                "The replication slot {slot} retains WAL until it is dropped, and can fill the database's disk. Run \
+                 SELECT pg_drop_replication_slot('{slot}'), and DROP PUBLICATION {publication} if nothing else uses it."
+            )
+        })
+    }
+
+    async fn start(&self, context: TaskContext) -> Result<Task> {
+        Ok(Task::Source(Box::new(task::PostgresTask::start(context).await?)))
+    }
+}
+
+/// Finds what would make the task fail at its start. It changes nothing.
+async fn check_server(settings: &Settings) -> Result<Vec<ConfigError>> {
+    let catalog = Catalog::connect(&settings.endpoint).await?;
+    if catalog.value::<i32>("SELECT current_setting('server_version_num')::int").await? < MIN_SERVER_VERSION {
+        return Err(Error::fatal("change capture needs PostgreSQL 13 or later"));
+    }
+    if !settings.streams() {
+        return Ok(Vec::new());
+    }
+    if catalog.value::<String>("SELECT current_setting('wal_level')").await? != "logical" {
+        return Err(Error::fatal("run ALTER SYSTEM SET wal_level = logical, and restart PostgreSQL"));
+    }
+    let mut errors = Vec::new();
+    if let Err(error) = Wire::connect(&settings.endpoint, Purpose::Replication).await {
+        errors.push(ConfigError::new("database.user", format!("{error}; the user needs the REPLICATION attribute")));
+    }
+    let slot = slot::find(&catalog, settings.slot()).await?;
+    errors.extend(slot.and_then(|slot| slot.conflict(settings.slot())).map(|why| ConfigError::new("slot.name", why)));
+    errors.extend(publication::plan(&catalog, settings).await?.err());
+    Ok(errors)
+}

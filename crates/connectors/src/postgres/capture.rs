@@ -1,0 +1,202 @@
+//! The work of a task, in order: publication, slot, backlog, snapshot, stream. It sends batches to `poll`.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use connect_api::{Error, Result, SourceBatch, TaskHost};
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+
+use super::backlog::Unread;
+use super::catalog::{Catalog, Definition, Listed};
+use super::config::Settings;
+use super::events::{Events, now_us};
+use super::offset::{self, Lsn, Offset, Progress};
+use super::snapshot::Snapshot;
+use super::stream::{Backlog, Stream};
+use super::table::Table;
+use super::{publication, slot, types};
+
+/// A batch ends after this much input.
+const MAX_BATCH_BYTES: usize = 1 << 20;
+/// A record takes about 2 KB of memory besides its text, so this limit applies also if `max.batch.size` is larger.
+const MAX_BATCH_RECORDS: usize = 1024;
+
+/// How a task starts.
+pub(super) enum Start {
+    /// A snapshot without a slot.
+    SnapshotOnly(Progress),
+    /// Nothing is left to do.
+    Finished,
+    NewSlot,
+    Continue(Offset),
+}
+
+pub(super) struct Capture {
+    pub settings: Arc<Settings>,
+    pub catalog: Catalog,
+    pub host: Arc<dyn TaskHost>,
+    pub events: Events,
+    /// The position of the stored offset.
+    pub stored: watch::Receiver<Lsn>,
+    /// The input since the last batch. The batch's records may keep all of it in memory.
+    pub batch_bytes: usize,
+    pub last_flush: Instant,
+    run_id: String,
+    max_records: usize,
+    last_offset: Option<Offset>,
+    batches: mpsc::Sender<Result<SourceBatch>>,
+}
+
+impl Capture {
+    pub(super) fn new(
+        settings: Arc<Settings>,
+        catalog: Catalog,
+        host: Arc<dyn TaskHost>,
+        stored: watch::Receiver<Lsn>,
+        batches: mpsc::Sender<Result<SourceBatch>>,
+    ) -> Result<Capture> {
+        let mut random = [0; 16];
+        aws_lc_rs::rand::fill(&mut random).map_err(|_| Error::failed("the system has no random numbers"))?;
+        let run_id = types::uuid(random, 4);
+        Ok(Capture {
+            events: Events::new(&settings, &run_id),
+            max_records: settings.config.count("max.batch.size").min(MAX_BATCH_RECORDS),
+            batch_bytes: 0,
+            last_flush: Instant::now(),
+            last_offset: None,
+            settings,
+            catalog,
+            host,
+            stored,
+            run_id,
+            batches,
+        })
+    }
+
+    pub(super) async fn run(mut self, start: Start) {
+        let outcome = match start {
+            Start::SnapshotOnly(progress) => self.snapshot_only(progress).await,
+            Start::Finished => Ok(()),
+            Start::NewSlot => self.start_new().await,
+            Start::Continue(offset) => self.resume(offset).await,
+        };
+        match outcome {
+            // The task may be gone.
+            Err(error) => drop(self.batches.send(Err(error)).await),
+            Ok(()) => self.batches.closed().await,
+        }
+    }
+
+    async fn snapshot_only(&mut self, progress: Progress) -> Result<()> {
+        Snapshot::open(self, None, progress).await?.run(self).await.map(drop)
+    }
+
+    async fn start_new(&mut self) -> Result<()> {
+        // The slot decodes with the catalog of its time, so the publication must be older than the slot.
+        self.publish().await?;
+        slot::remove(&self.catalog, self.settings.slot()).await?;
+        self.set_phase("creating the slot");
+        let exported = slot::create(&self.settings).await?;
+        let mut offset = Offset { resume: exported.lsn, time_us: now_us(), ..Offset::default() };
+        if self.settings.takes_snapshot() {
+            let snapshot = Snapshot::open(self, Some(exported), Progress::default()).await?;
+            self.set_phase("snapshot");
+            offset = snapshot.run(self).await?;
+        } else {
+            drop(exported);
+        }
+        self.stream(offset, None).await
+    }
+
+    async fn resume(&mut self, mut offset: Offset) -> Result<()> {
+        self.publish().await?;
+        offset.snapshot = offset.snapshot.filter(|_| self.settings.takes_snapshot());
+        let last_commit = Some(offset.resume);
+        if offset.snapshot.is_none() && self.settings.snapshot_mode() != "always" {
+            return self.stream(offset, last_commit).await;
+        }
+        self.set_phase("creating a temporary slot");
+        let exported = slot::export_now(&self.settings, &self.run_id).await?;
+        let snapshot = Snapshot::open(self, Some(exported), offset.snapshot.clone().unwrap_or_default()).await?;
+        let mut backlog = Backlog { end: snapshot.lsn, unread: Unread::default() };
+        if let Some(progress) = &mut offset.snapshot {
+            progress.clone_from(&snapshot.progress);
+            backlog.unread = snapshot.unread(self).await?;
+        }
+        if offset.resume < backlog.end {
+            self.set_phase("streaming the changes before the snapshot");
+            Stream::new(self, offset, last_commit, Some(backlog)).run().await?;
+        }
+        self.set_phase("snapshot");
+        let offset = snapshot.run(self).await?;
+        self.stream(offset, None).await
+    }
+
+    async fn stream(&mut self, offset: Offset, last_commit: Option<Lsn>) -> Result<()> {
+        self.set_phase("streaming");
+        self.flush(&offset).await?;
+        Stream::new(self, offset, last_commit, None).run().await
+    }
+
+    fn set_phase(&self, phase: &str) {
+        self.host.set_detail("phase", phase.into());
+    }
+
+    async fn publish(&self) -> Result<()> {
+        if let Some(statement) = publication::plan(&self.catalog, &self.settings).await?? {
+            let context = format!("cannot set up the publication {}", self.settings.publication());
+            self.catalog.execute(&statement).await.map_err(|error| error.context(context))?;
+        }
+        let unpublished = publication::unpublished(&self.catalog, &self.settings, &self.tables().await?).await?;
+        if let Some(tables) = &unpublished {
+            tracing::warn!(tables, "the publication does not report changes of these captured tables");
+        }
+        self.host.set_detail("unpublished_tables", unpublished.into());
+        Ok(())
+    }
+
+    /// The captured tables. Of a partitioned table and its partitions, it has the side that the stream reports.
+    pub(super) async fn tables(&self) -> Result<Vec<Listed>> {
+        let mut tables = publication::captured(&self.catalog.tables().await?, &self.settings)?;
+        let is_via_root = match publication::find(&self.catalog, &self.settings).await? {
+            Some(publication) => publication.is_via_root,
+            None => self.settings.config.flag("publish.via.partition.root"),
+        };
+        if is_via_root {
+            let captured: HashSet<u32> = tables.iter().map(|table| table.oid).collect();
+            tables.retain(|table| !table.ancestors.iter().any(|ancestor| captured.contains(ancestor)));
+        } else {
+            let ancestors: HashSet<u32> = tables.iter().flat_map(|table| table.ancestors.clone()).collect();
+            tables.retain(|table| !ancestors.contains(&table.oid));
+        }
+        Ok(tables)
+    }
+
+    pub(super) fn table(&self, definition: Definition) -> Result<Table> {
+        Table::new(definition, &self.settings, &self.events.schemas)
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        let records = self.events.records.len();
+        records >= self.max_records || (records > 0 && self.batch_bytes >= MAX_BATCH_BYTES)
+    }
+
+    /// Sends the records so far with the offset after them, unless there is nothing new. It waits for the worker.
+    pub(super) async fn flush(&mut self, offset: &Offset) -> Result<()> {
+        self.batch_bytes = 0;
+        let count = self.events.records.len();
+        if count == 0 && self.last_offset.as_ref() == Some(offset) {
+            return Ok(());
+        }
+        let batch = SourceBatch {
+            records: std::mem::replace(&mut self.events.records, Vec::with_capacity(count)),
+            offsets: vec![(offset::partition(self.settings.prefix()), Some(offset.write()))],
+            ticket: Some(offset.resume.0),
+            ends_transaction: false,
+        };
+        self.batches.send(Ok(batch)).await.map_err(|_| Error::failed("the task has stopped"))?;
+        (self.last_offset, self.last_flush) = (Some(offset.clone()), Instant::now());
+        Ok(())
+    }
+}

@@ -1,0 +1,254 @@
+//! Reads tables, columns, keys and types from the system catalogs.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use connect_api::{Error, Result};
+use tokio_postgres::types::{FromSqlOwned, ToSql};
+use tokio_postgres::{Client, Row};
+
+use super::connection::{Endpoint, describe, identifier};
+use super::pgoutput::{Relation, RelationColumn};
+use super::types::SqlType;
+use super::wire::SESSION;
+
+const TABLES: &str = "
+    SELECT c.oid, n.nspname::text, c.relname::text, c.relkind = 'p', c.relpersistence = 'p',
+        ARRAY(SELECT relid::oid FROM pg_partition_ancestors(c.oid) WHERE relid <> c.oid),
+        c.relreplident = 'f' OR EXISTS (
+            SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisvalid AND i.indimmediate
+            AND (c.relreplident = 'd' AND i.indisprimary OR c.relreplident = 'i' AND i.indisreplident)),
+        greatest(c.reltuples, 0)::int8
+    FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+    WHERE c.relkind IN ('r', 'p') AND c.relpersistence <> 't' AND n.nspname NOT IN ('pg_catalog', 'information_schema')
+    ORDER BY n.nspname, c.relname";
+
+const COLUMNS: &str = "
+    SELECT a.attname::text, a.atttypid, a.atttypmod, a.attnotnull OR t.typnotnull, pg_get_expr(d.adbin, d.adrelid)
+    FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid
+    LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
+    WHERE a.attrelid = $1 AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum";
+
+const UNIQUE_KEYS: &str = "
+    SELECT array_agg(a.attname::text ORDER BY k.n),
+        array_agg(format_type(a.atttypid, a.atttypmod)
+            || coalesce(' COLLATE ' || o.collnamespace::regnamespace || '.' || quote_ident(o.collname), '') ORDER BY k.n),
+        bool_and(a.attnotnull AND i.indpred IS NULL)
+    FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
+    CROSS JOIN unnest(i.indkey) WITH ORDINALITY k(attnum, n)
+    JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = k.attnum
+    LEFT JOIN pg_collation o ON o.oid = a.attcollation
+    WHERE i.indrelid = $1 AND i.indisunique AND i.indisvalid AND i.indexprs IS NULL AND k.n <= i.indnkeyatts
+    GROUP BY c.relname, i.indisprimary, i.indisreplident
+    ORDER BY i.indisprimary DESC, i.indisreplident DESC, c.relname";
+
+const TYPE: &str = "
+    SELECT typname::text, typtype::text, typbasetype, typtypmod, typinput = 'array_in'::regproc, typelem,
+        ARRAY(SELECT enumlabel::text FROM pg_enum WHERE enumtypid = t.oid ORDER BY enumsortorder)
+    FROM pg_type t WHERE oid = $1";
+
+/// A table of the database.
+#[derive(Clone, Debug)]
+pub(super) struct Listed {
+    pub oid: u32,
+    pub schema: String,
+    pub name: String,
+    pub is_partitioned: bool,
+    pub is_logged: bool,
+    /// The partitioned tables that contain it.
+    pub ancestors: Vec<u32>,
+    pub has_identity: bool,
+    pub estimated_rows: i64,
+}
+
+impl Listed {
+    /// `SCHEMA.TABLE`, for patterns and messages.
+    pub(super) fn id(&self) -> String {
+        format!("{}.{}", self.schema, self.name)
+    }
+
+    /// The table in SQL, with its partitions but without the tables that inherit from it.
+    pub(super) fn sql(&self) -> String {
+        let only = if self.is_partitioned { "" } else { "ONLY " };
+        format!("{only}{}.{}", identifier(&self.schema), identifier(&self.name))
+    }
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Column {
+    pub name: String,
+    pub sql: SqlType,
+    pub modifier: i32,
+    pub is_optional: bool,
+    pub default: Option<String>,
+    /// Whether the old row of an update or delete contains it.
+    pub is_identity: bool,
+}
+
+/// All that the schemas of a table depend on.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Definition {
+    pub schema: String,
+    pub name: String,
+    pub columns: Vec<Column>,
+    /// The positions of the key's columns.
+    pub key: Vec<usize>,
+}
+
+/// The columns of a unique index.
+#[derive(Clone, Debug)]
+pub(super) struct UniqueKey {
+    pub columns: Vec<String>,
+    /// The type of each column in SQL, with its collation.
+    pub types: Vec<String>,
+    /// Whether it orders all rows: it has no nulls and no predicate.
+    pub is_total: bool,
+}
+
+/// A connection for catalog queries. Clones share the connection.
+#[derive(Clone)]
+pub(super) struct Catalog {
+    client: Arc<Client>,
+    /// Built-in types, which never change.
+    builtin: HashMap<u32, (SqlType, i32)>,
+}
+
+/// `FirstNormalObjectId`.
+const FIRST_USER_OID: u32 = 16_384;
+
+impl Catalog {
+    pub(super) async fn connect(endpoint: &Endpoint) -> Result<Catalog> {
+        let catalog = Catalog { client: Arc::new(endpoint.connect().await?), builtin: HashMap::new() };
+        catalog.execute(SESSION).await?;
+        Ok(catalog)
+    }
+
+    pub(super) async fn execute(&self, sql: &str) -> Result<()> {
+        self.client.batch_execute(sql).await.map_err(failed)
+    }
+
+    pub(super) async fn query(&self, sql: &str, parameters: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>> {
+        self.client.query(sql, parameters).await.map_err(failed)
+    }
+
+    /// The result of a query with one row and one column.
+    pub(super) async fn value<T: FromSqlOwned>(&self, sql: &str) -> Result<T> {
+        get(&self.client.query_typed_one(sql, &[]).await.map_err(failed)?, 0)
+    }
+
+    /// The names of the columns that a query returns.
+    pub(super) async fn result_columns(&self, sql: &str) -> Result<Vec<String>> {
+        let statement = self.client.prepare(sql).await.map_err(failed)?;
+        Ok(statement.columns().iter().map(|column| column.name().to_owned()).collect())
+    }
+
+    /// All tables of users, in the order of their names.
+    pub(super) async fn tables(&self) -> Result<Vec<Listed>> {
+        let listed = |row: &Row| {
+            Ok(Listed {
+                oid: get(row, 0)?,
+                schema: get(row, 1)?,
+                name: get(row, 2)?,
+                is_partitioned: get(row, 3)?,
+                is_logged: get(row, 4)?,
+                ancestors: get(row, 5)?,
+                has_identity: get(row, 6)?,
+                estimated_rows: get(row, 7)?,
+            })
+        };
+        self.query(TABLES, &[]).await?.iter().map(listed).collect()
+    }
+
+    /// The primary key comes first, then the replica identity.
+    pub(super) async fn unique_keys(&self, table: u32) -> Result<Vec<UniqueKey>> {
+        let key = |row: &Row| Ok(UniqueKey { columns: get(row, 0)?, types: get(row, 1)?, is_total: get(row, 2)? });
+        self.query(UNIQUE_KEYS, &[&table]).await?.iter().map(key).collect()
+    }
+
+    /// The current definition of a table.
+    pub(super) async fn current(&mut self, table: &Listed) -> Result<Definition> {
+        let rows = self.query(COLUMNS, &[&table.oid]).await?;
+        let column = |row: &Row| {
+            Ok(RelationColumn { name: get(row, 0)?, type_oid: get(row, 1)?, modifier: get(row, 2)?, is_identity: true })
+        };
+        let columns = rows.iter().map(column).collect::<Result<_>>()?;
+        let (schema, name) = (table.schema.clone(), table.name.clone());
+        self.complete(&Relation { oid: table.oid, schema, name, identity: b'f', columns }, &rows).await
+    }
+
+    /// The definition for a Relation message. Nullability and defaults come from the catalog, which may be newer.
+    pub(super) async fn definition(&mut self, relation: &Relation) -> Result<Definition> {
+        let rows = self.query(COLUMNS, &[&relation.oid]).await?;
+        self.complete(relation, &rows).await
+    }
+
+    async fn complete(&mut self, relation: &Relation, rows: &[Row]) -> Result<Definition> {
+        let known = |row: &Row| Ok((get(row, 0)?, (get(row, 3)?, get(row, 4)?)));
+        let mut known: HashMap<String, (bool, Option<String>)> = rows.iter().map(known).collect::<Result<_>>()?;
+        let mut columns = Vec::with_capacity(relation.columns.len());
+        for column in &relation.columns {
+            // The columns of a key are required, also if the table has been dropped since.
+            let in_key = column.is_identity && relation.identity != b'f';
+            let (is_required, default) = known.remove(&column.name).unwrap_or((in_key, None));
+            let (sql, domain_modifier) = self.resolve(column.type_oid).await?;
+            columns.push(Column {
+                name: column.name.clone(),
+                sql,
+                modifier: if column.modifier < 0 { domain_modifier } else { column.modifier },
+                is_optional: !is_required,
+                default,
+                is_identity: column.is_identity,
+            });
+        }
+        let key = key_of(relation, self.unique_keys(relation.oid).await?.first());
+        Ok(Definition { schema: relation.schema.clone(), name: relation.name.clone(), columns, key })
+    }
+
+    /// A type with its domains resolved, and the modifier that a domain sets.
+    async fn resolve(&mut self, oid: u32) -> Result<(SqlType, i32)> {
+        if let Some(known) = self.builtin.get(&oid) {
+            return Ok(known.clone());
+        }
+        let rows = self.query(TYPE, &[&oid]).await?;
+        // The type was dropped after the change. Its values are still available as text.
+        let Some(row) = rows.first() else { return Ok((SqlType::Named("text".to_owned()), -1)) };
+        let resolved = match get::<String>(row, 1)?.as_str() {
+            "d" => {
+                let (base, inherited) = Box::pin(self.resolve(get(row, 2)?)).await?;
+                (base, Some(get(row, 3)?).filter(|own| *own >= 0).unwrap_or(inherited))
+            }
+            "e" => (SqlType::Enum(get(row, 6)?), -1),
+            "b" if get(row, 4)? => {
+                let (element, modifier) = Box::pin(self.resolve(get(row, 5)?)).await?;
+                (SqlType::Array(Box::new(element)), modifier)
+            }
+            "b" | "r" => (SqlType::Named(get(row, 0)?), -1),
+            _ => (SqlType::Other, -1),
+        };
+        if oid < FIRST_USER_OID {
+            self.builtin.insert(oid, resolved.clone());
+        }
+        Ok(resolved)
+    }
+}
+
+/// The catalog has the order of the key's columns. The message has the primary key at the time of the change.
+fn key_of(relation: &Relation, current: Option<&UniqueKey>) -> Vec<usize> {
+    let position = |name: &String| relation.columns.iter().position(|column| column.name == *name);
+    let current: Option<Vec<usize>> = current.and_then(|key| key.columns.iter().map(position).collect());
+    let in_identity = |index: &usize| relation.identity != b'f' && relation.columns[*index].is_identity;
+    let identity: Vec<usize> = (0..relation.columns.len()).filter(in_identity).collect();
+    match current {
+        Some(key) if relation.identity != b'd' || identity.is_empty() => key,
+        Some(key) if key.len() == identity.len() && key.iter().all(in_identity) => key,
+        _ => identity,
+    }
+}
+
+pub(super) fn get<T: FromSqlOwned>(row: &Row, column: usize) -> Result<T> {
+    row.try_get(column).map_err(failed)
+}
+
+fn failed(error: tokio_postgres::Error) -> Error {
+    Error::failed(describe(&error))
+}

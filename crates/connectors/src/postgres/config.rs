@@ -1,0 +1,269 @@
+//! The connector's keys, and their values in the form that the task uses.
+
+use std::time::Duration;
+
+use connect_api::{Config, ConfigError, ConnectorContext, Key, KeyType};
+
+use super::connection::{Endpoint, SSL_MODES, Tls};
+use super::selection::Selection;
+use super::types::Modes;
+use crate::net::{ConfiguredFile, TlsFiles};
+
+/// Keys of Debezium that change the results and are not supported, with the values that change nothing.
+const UNSUPPORTED: &[(&str, &[&str])] = &[
+    ("column.propagate.source.type", &[]),
+    ("converters", &[]),
+    ("database.initial.statements", &[]),
+    ("database.sslfactory", &[]),
+    ("datatype.propagate.source.type", &[]),
+    ("flush.lsn.source", &["true"]),
+    ("include.schema.comments", &["false"]),
+    ("lsn.flush.mode", &["connector", "connector_and_driver"]),
+    ("notification.enabled.channels", &["log", "jmx"]),
+    ("post.processors", &[]),
+    ("replica.identity.autoset.values", &[]),
+    ("signal.data.collection", &[]),
+    ("signal.enabled.channels", &["source"]),
+    ("slot.stream.params", &[]),
+    ("snapshot.query.mode", &["select_all"]),
+    ("sourceinfo.struct.maker", &["io.debezium.connector.postgresql.PostgresSourceInfoStructMaker"]),
+    ("table.ignore.builtin", &["true"]),
+    ("topic.naming.strategy", &["io.debezium.schema.SchemaTopicNamingStrategy"]),
+    ("transaction.metadata.factory", &["io.debezium.pipeline.txmetadata.DefaultTransactionMetadataFactory"]),
+    ("xmin.fetch.interval.ms", &["0"]),
+];
+
+fn text(name: &str, doc: &str) -> Key {
+    Key::new(name, KeyType::String, doc)
+}
+
+fn flag(name: &str, default: &str, doc: &str) -> Key {
+    Key::new(name, KeyType::Boolean, doc).default(default)
+}
+
+/// The first choice is the default.
+fn choice(name: &str, choices: &[&str], doc: &str) -> Key {
+    text(name, doc).one_of(choices).default(choices[0])
+}
+
+fn number(name: &str, default: &str, range: std::ops::RangeInclusive<i64>, doc: &str) -> Key {
+    Key::new(name, KeyType::Int, doc).default(default).within(range)
+}
+
+pub(super) fn keys() -> Vec<Key> {
+    [connection_keys(), replication_keys(), selection_keys(), record_keys(), type_keys()].concat()
+}
+
+fn connection_keys() -> Vec<Key> {
+    vec![
+        text("database.hostname", "The host name or address of the PostgreSQL server.").required(),
+        number("database.port", "5432", 1..=65_535, "The server's port."),
+        text("database.user", "A user with the REPLICATION attribute who can read the tables.").required(),
+        Key::new("database.password", KeyType::Password, "The user's password."),
+        text("database.dbname", "The database to capture.").required(),
+        text("database.sslmode", "Whether to use TLS, and what to verify.").one_of(&SSL_MODES).default("prefer"),
+        text("database.sslrootcert", "A file with the trusted CAs. The default is the system trust store."),
+        text("database.sslcert", "A file with the client's certificate."),
+        text("database.sslkey", "A file with the client's private key."),
+        Key::new("database.sslpassword", KeyType::Password, "The password of the private key."),
+    ]
+}
+
+fn replication_keys() -> Vec<Key> {
+    vec![
+        choice("plugin.name", &["pgoutput"], "The logical decoding plug-in."),
+        text("slot.name", "The replication slot. Each connector needs its own.").default("debezium"),
+        flag("slot.drop.on.stop", "false", "Drops the slot when the task stops. Later changes are lost."),
+        flag("slot.failover", "false", "Creates a slot that standbys synchronize. It needs PostgreSQL 17."),
+        choice(
+            "offset.mismatch.strategy",
+            &["no_validation", "trust_offset", "trust_slot", "trust_greater_lsn"],
+            "If the slot is ahead of the stored offset, the last two values continue at the slot. The others fail.",
+        ),
+        text("publication.name", "The publication to stream.").default("dbz_publication"),
+        choice(
+            "publication.autocreate.mode",
+            &["all_tables", "filtered", "no_tables", "disabled"],
+            "The tables of the publication that the connector creates if there is none.",
+        ),
+        flag("publish.via.partition.root", "false", "Creates a publication that reports partitions as their root."),
+        choice(
+            "snapshot.mode",
+            &["initial", "always", "initial_only", "no_data", "never", "when_needed"],
+            "When the connector reads the existing rows.",
+        ),
+        text("snapshot.select.statement.overrides", "Tables whose snapshot query is in this key plus `.SCHEMA.TABLE`."),
+        number("max.batch.size", "2048", 1..=i32::MAX.into(), "The most changes in one batch."),
+        number("heartbeat.interval.ms", "0", 0..=i32::MAX.into(), "The time between heartbeat records. 0 means none."),
+        text("heartbeat.action.query", "A statement to run with each heartbeat."),
+    ]
+}
+
+fn selection_keys() -> Vec<Key> {
+    let lists = [
+        ("schema", "schema names"),
+        ("table", "`SCHEMA.TABLE`"),
+        ("column", "`SCHEMA.TABLE.COLUMN`"),
+        ("message.prefix", "the prefixes of logical decoding messages"),
+    ];
+    let mut keys = vec![
+        text("snapshot.include.collection.list", "Patterns for `SCHEMA.TABLE`. Snapshots read only these tables."),
+        text("message.key.columns", "Key columns as `SCHEMA.TABLE:COLUMN,COLUMN;…`. The default is the primary key."),
+    ];
+    for (kind, names) in lists {
+        let include = text(&format!("{kind}.include.list"), &format!("Patterns for {names} to capture."));
+        let exclude = text(&format!("{kind}.exclude.list"), &format!("Patterns for {names} to leave out."));
+        keys.extend([include.alias(&format!("{kind}.whitelist")), exclude.alias(&format!("{kind}.blacklist"))]);
+    }
+    keys
+}
+
+fn record_keys() -> Vec<Key> {
+    vec![
+        text("topic.prefix", "The first part of all topic names. It also identifies the offsets.")
+            .required()
+            .alias("database.server.name"),
+        text("topic.delimiter", "The text between the parts of a topic name.").default("."),
+        text("topic.transaction", "The last part of the transaction topic's name.").default("transaction"),
+        text("topic.heartbeat.prefix", "The first part of the heartbeat topic's name.").default("__debezium-heartbeat"),
+        text("topic.heartbeat.name", "The whole name of the heartbeat topic."),
+        Key::new("skipped.operations", KeyType::List, "The operations to leave out.")
+            .one_of(&["c", "u", "d", "t", "none"])
+            .default("t"),
+        flag("tombstones.on.delete", "true", "Writes a tombstone after each delete."),
+        flag("skip.messages.without.change", "false", "Leaves out updates that change no captured column."),
+        flag("provide.transaction.metadata", "false", "Writes BEGIN and END records, and numbers the changes."),
+        flag("extended.headers.enabled", "true", "Adds the `__debezium.context` headers."),
+        choice("schema.name.adjustment.mode", &["none", "avro"], "Replaces what Avro forbids in schema names."),
+        choice("field.name.adjustment.mode", &["none", "avro"], "Replaces what Avro forbids in field names."),
+    ]
+}
+
+fn type_keys() -> Vec<Key> {
+    vec![
+        choice("decimal.handling.mode", &["precise", "double", "string"], "The type of numeric and money values."),
+        choice(
+            "time.precision.mode",
+            &["adaptive", "adaptive_time_microseconds", "connect", "isostring", "microseconds", "nanoseconds"],
+            "The type of dates, times and timestamps without a time zone.",
+        ),
+        choice("binary.handling.mode", &["bytes", "base64", "base64-url-safe", "hex"], "The type of bytea values."),
+        choice("interval.handling.mode", &["numeric", "string"], "Intervals as microseconds or in ISO 8601."),
+        choice("hstore.handling.mode", &["json", "map"], "The type of hstore values."),
+        number("money.fraction.digits", "2", 0..=18, "The scale of money values."),
+        flag("include.unknown.datatypes", "false", "Includes columns of other types, as the bytes of their text."),
+        text("unavailable.value.placeholder", "Stands for a TOAST value that an update did not change.")
+            .default("__debezium_unavailable_value"),
+        choice(
+            "event.converting.failure.handling.mode",
+            &["warn", "fail", "skip"],
+            "Whether a value that does not fit its schema fails the task or becomes null.",
+        ),
+    ]
+}
+
+/// A checked configuration.
+pub(super) struct Settings {
+    pub config: Config,
+    pub endpoint: Endpoint,
+    pub selection: Selection,
+    pub modes: Modes,
+}
+
+impl Settings {
+    pub(super) async fn load(context: &ConnectorContext) -> Result<Settings, ConfigError> {
+        let config = &context.config;
+        check_names(config)?;
+        check_supported(config)?;
+        let (selection, modes) = (Selection::new(config)?, Modes::new(config)?);
+        Ok(Settings { config: config.clone(), endpoint: endpoint(context).await?, selection, modes })
+    }
+
+    pub(super) fn prefix(&self) -> &str {
+        self.config.text("topic.prefix")
+    }
+
+    pub(super) fn slot(&self) -> &str {
+        self.config.text("slot.name")
+    }
+
+    pub(super) fn publication(&self) -> &str {
+        self.config.text("publication.name")
+    }
+
+    pub(super) fn snapshot_mode(&self) -> &str {
+        self.config.text("snapshot.mode")
+    }
+
+    pub(super) fn takes_snapshot(&self) -> bool {
+        !matches!(self.snapshot_mode(), "no_data" | "never")
+    }
+
+    pub(super) fn streams(&self) -> bool {
+        self.snapshot_mode() != "initial_only"
+    }
+
+    pub(super) fn heartbeat_interval(&self) -> Option<Duration> {
+        Some(self.config.millis("heartbeat.interval.ms")).filter(|interval| !interval.is_zero())
+    }
+
+    /// The user's snapshot query for `SCHEMA.TABLE`.
+    pub(super) fn snapshot_query(&self, table: &str) -> Option<&str> {
+        let listed = self.config.list("snapshot.select.statement.overrides");
+        let name = listed.into_iter().find(|name| name.replace('"', "") == table)?;
+        let query = self.config.get(&format!("snapshot.select.statement.overrides.{name}"))?;
+        Some(query.trim().trim_end_matches(';'))
+    }
+}
+
+pub(super) fn is_topic_character(letter: char) -> bool {
+    letter.is_ascii_alphanumeric() || "._-".contains(letter)
+}
+
+fn check_names(config: &Config) -> Result<(), ConfigError> {
+    let slot = config.text("slot.name");
+    let is_valid = slot.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_');
+    if !is_valid || !(1..=63).contains(&slot.len()) {
+        return Err(ConfigError::new("slot.name", "use 1 to 63 lower-case letters, digits and underscores"));
+    }
+    if !(1..=63).contains(&config.text("publication.name").len()) {
+        return Err(ConfigError::new("publication.name", "use a name of 1 to 63 bytes"));
+    }
+    let topic_keys =
+        ["topic.prefix", "topic.delimiter", "topic.transaction", "topic.heartbeat.prefix", "topic.heartbeat.name"];
+    match topic_keys.into_iter().find(|key| !config.text(key).chars().all(is_topic_character)) {
+        Some(key) => Err(ConfigError::new(key, "use only letters, digits, dots, hyphens and underscores")),
+        None => Ok(()),
+    }
+}
+
+fn check_supported(config: &Config) -> Result<(), ConfigError> {
+    for (key, harmless) in UNSUPPORTED {
+        if config.get(key).is_some_and(|value| !harmless.iter().any(|it| it.eq_ignore_ascii_case(value.trim()))) {
+            let message =
+                "this setting of Debezium is not supported; remove the key, or run Debezium on Apache's worker";
+            return Err(ConfigError::new(*key, message));
+        }
+    }
+    Ok(())
+}
+
+async fn endpoint(context: &ConnectorContext) -> Result<Endpoint, ConfigError> {
+    let config = &context.config;
+    let file = |key| config.get(key).map(|path| ConfiguredFile { key, path });
+    let files = TlsFiles {
+        roots: file("database.sslrootcert"),
+        roots_password: None,
+        certificate: file("database.sslcert"),
+        private_key: file("database.sslkey"),
+        key_password: config.get("database.sslpassword"),
+    };
+    Ok(Endpoint {
+        host: config.text("database.hostname").to_owned(),
+        port: config.count("database.port") as u16,
+        user: config.text("database.user").to_owned(),
+        password: config.get("database.password").map(str::to_owned),
+        database: config.text("database.dbname").to_owned(),
+        tls: Tls::load("database.sslmode", config.text("database.sslmode"), files, &*context.files).await?,
+    })
+}

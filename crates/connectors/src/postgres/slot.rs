@@ -1,0 +1,156 @@
+//! The replication slot: its state, its creation, and whether it still has the changes after the stored offset.
+
+use std::time::Duration;
+
+use connect_api::{Error, Result};
+
+use super::catalog::{Catalog, get};
+use super::config::Settings;
+use super::connection::identifier;
+use super::offset::{Lsn, Offset};
+use super::wire::{Purpose, Wire};
+
+const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
+
+const WAL_END: &str = "SELECT (CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() \
+    ELSE pg_current_wal_lsn() END)::text";
+
+const SLOT: &str = "
+    SELECT coalesce(plugin = 'pgoutput' AND database = current_database(), false), active_pid,
+        coalesce(wal_status = 'lost' OR (to_jsonb(s) ->> 'conflicting')::bool, false)
+            OR to_jsonb(s) ->> 'invalidation_reason' IS NOT NULL,
+        confirmed_flush_lsn::text, restart_lsn::text
+    FROM pg_replication_slots s WHERE slot_name = $1";
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Slot {
+    /// Whether it belongs to this database and uses pgoutput.
+    is_suitable: bool,
+    /// The server process that uses it.
+    user: Option<i32>,
+    is_invalidated: bool,
+    /// It is missing while the slot is being created.
+    pub confirmed: Option<Lsn>,
+    /// The start of the WAL that it retains.
+    pub restart: Option<Lsn>,
+}
+
+pub(super) async fn find(catalog: &Catalog, name: &str) -> Result<Option<Slot>> {
+    let rows = catalog.query(SLOT, &[&name]).await?;
+    let Some(row) = rows.first() else { return Ok(None) };
+    let lsn = |column| get::<Option<String>>(row, column)?.map(|text| text.parse()).transpose();
+    let (is_suitable, user, is_invalidated) = (get(row, 0)?, get(row, 1)?, get(row, 2)?);
+    Ok(Some(Slot { is_suitable, user, is_invalidated, confirmed: lsn(3)?, restart: lsn(4)? }))
+}
+
+pub(super) async fn wal_end(catalog: &Catalog) -> Result<Lsn> {
+    catalog.value::<String>(WAL_END).await?.parse()
+}
+
+/// Like [`find`], but waits until no connection uses the slot. The server needs a moment to notice a closed one.
+pub(super) async fn find_released(catalog: &Catalog, name: &str) -> Result<Option<Slot>> {
+    let deadline = tokio::time::Instant::now() + RELEASE_TIMEOUT;
+    loop {
+        let slot = find(catalog, name).await?;
+        let Some(process) = slot.filter(|slot| slot.is_suitable).and_then(|slot| slot.user) else { return Ok(slot) };
+        if tokio::time::Instant::now() >= deadline {
+            return Err(Error::failed(format!(
+                "the server process {process} uses the replication slot {name}; stop the other connector, or give \
+                 this one its own `slot.name`"
+            )));
+        }
+        tokio::time::sleep(RELEASE_POLL_INTERVAL).await;
+    }
+}
+
+pub(super) async fn remove(catalog: &Catalog, name: &str) -> Result<()> {
+    if find_released(catalog, name).await?.is_some() {
+        catalog.query("SELECT pg_drop_replication_slot($1)", &[&name]).await?;
+    }
+    Ok(())
+}
+
+impl Slot {
+    /// Why the connector cannot use it.
+    pub(super) fn conflict(&self, name: &str) -> Option<String> {
+        (!self.is_suitable).then(|| {
+            format!("the replication slot {name} is not a pgoutput slot of this database; use another `slot.name`")
+        })
+    }
+}
+
+/// Where to continue in `slot`, or `None` to start again with a new slot. It fails if changes would be missed.
+pub(super) fn continuation(
+    slot: Option<Slot>,
+    stored: Option<Offset>,
+    wal_end: Lsn,
+    settings: &Settings,
+) -> Result<Option<Offset>> {
+    let name = settings.slot();
+    if let Some(conflict) = slot.and_then(|slot| slot.conflict(name)) {
+        return Err(Error::fatal(conflict));
+    }
+    let confirmed = slot.filter(|slot| !slot.is_invalidated).and_then(|slot| slot.confirmed);
+    let Some(stored) = stored else {
+        let snapshot = settings.takes_snapshot().then(Default::default);
+        return Ok(confirmed.map(|resume| Offset { resume, snapshot, ..Offset::default() }));
+    };
+    let trusts_slot = matches!(settings.config.text("offset.mismatch.strategy"), "trust_slot" | "trust_greater_lsn");
+    let (problem, end) = match confirmed {
+        None if slot.is_none() => ("does not exist".to_owned(), wal_end),
+        None => ("was invalidated, for example by `max_slot_wal_keep_size`".to_owned(), wal_end),
+        Some(_) if stored.resume > wal_end => {
+            return Err(Error::fatal(format!(
+                "the stored offset {} is beyond the end of the WAL at {wal_end}, so the database was restored or \
+                 replaced; reset the connector's offsets to take a new snapshot",
+                stored.resume
+            )));
+        }
+        Some(confirmed) if confirmed <= stored.resume => return Ok(Some(stored)),
+        Some(resume) if trusts_slot => return Ok(Some(Offset { resume, partial: None, ..stored })),
+        Some(confirmed) => (format!("is at {confirmed}, ahead of the stored offset"), confirmed),
+    };
+    let time = jiff::Timestamp::from_microsecond(stored.time_us).ok().filter(|_| stored.time_us > 0);
+    let missed = format!(
+        "the replication slot {name} {problem}: any changes between the WAL positions {}{} and {end} were missed",
+        stored.resume,
+        time.map(|time| format!(" (reached at {time})")).unwrap_or_default(),
+    );
+    if matches!(settings.snapshot_mode(), "when_needed" | "always") {
+        tracing::warn!("{missed}; taking a new snapshot, which does not report the rows that were deleted");
+        return Ok(None);
+    }
+    let accept = if confirmed.is_some() { ", or set `offset.mismatch.strategy=trust_slot` to skip them" } else { "" };
+    Err(Error::fatal(format!("{missed}. Reset the connector's offsets to take a new snapshot{accept}")))
+}
+
+/// A snapshot of the database that other connections can import while this value lives.
+pub(super) struct Exported {
+    /// The snapshot contains exactly the transactions whose commit record starts before this position.
+    pub lsn: Lsn,
+    pub name: String,
+    _connection: Wire,
+}
+
+/// Creates the connector's slot. PostgreSQL waits for the running transactions to end.
+pub(super) async fn create(settings: &Settings) -> Result<Exported> {
+    let options =
+        if settings.config.flag("slot.failover") { "(SNAPSHOT 'export', FAILOVER)" } else { "EXPORT_SNAPSHOT" };
+    export(settings, settings.slot(), &format!("LOGICAL pgoutput {options}")).await
+}
+
+/// Exports a snapshot through a temporary slot, which the server drops with the connection.
+pub(super) async fn export_now(settings: &Settings, run_id: &str) -> Result<Exported> {
+    let name = format!("vltava_snapshot_{}", run_id.replace('-', ""));
+    export(settings, &name, "TEMPORARY LOGICAL pgoutput EXPORT_SNAPSHOT").await
+}
+
+async fn export(settings: &Settings, name: &str, options: &str) -> Result<Exported> {
+    let mut connection = Wire::connect(&settings.endpoint, Purpose::Replication).await?;
+    let row = connection.query(&format!("CREATE_REPLICATION_SLOT {} {options}", identifier(name))).await;
+    match &row.map_err(|error| error.context(format!("cannot create the replication slot {name}")))?[..] {
+        [_, lsn, snapshot, ..] => Ok(Exported { lsn: lsn.parse()?, name: snapshot.clone(), _connection: connection }),
+        _ => Err(Error::failed(format!("the server exported no snapshot for the replication slot {name}"))),
+    }
+}

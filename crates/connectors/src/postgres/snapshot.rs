@@ -1,0 +1,219 @@
+//! Reads the existing rows with COPY, in key order, so that a restart can continue after the last stored key.
+
+use std::collections::HashSet;
+
+use connect_api::{Error, Result};
+use serde_json::json;
+
+use super::backlog::{Unread, row_literal};
+use super::capture::Capture;
+use super::catalog::{Listed, UniqueKey};
+use super::connection::identifier;
+use super::events::{Source, now_us, set_marker};
+use super::offset::{Cursor, Lsn, Offset, Progress};
+use super::pgoutput::{Cell, copy_row};
+use super::slot::{self, Exported};
+use super::table::Table;
+use super::wire::{Purpose, Wire, literal};
+
+/// A transaction that sees the database at one position, and the tables that it has to read.
+pub(super) struct Snapshot {
+    wire: Wire,
+    pub lsn: Lsn,
+    pub progress: Progress,
+    pending: Vec<Listed>,
+    source: Source,
+    /// The rows that this run has read.
+    rows: u64,
+}
+
+/// The query for one table.
+struct Scan {
+    table: Table,
+    sql: String,
+    /// The key that orders the rows, with the positions of its columns.
+    order: Option<(UniqueKey, Vec<usize>)>,
+}
+
+impl Snapshot {
+    /// Starts the transaction. Without an exported snapshot, no stream can continue exactly where it ends.
+    pub(super) async fn open(capture: &Capture, exported: Option<Exported>, progress: Progress) -> Result<Snapshot> {
+        let mut wire = Wire::connect(&capture.settings.endpoint, Purpose::Sql).await?;
+        wire.query("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
+        let lsn = match exported {
+            Some(exported) => {
+                wire.query(&format!("SET TRANSACTION SNAPSHOT {}", literal(&exported.name))).await?;
+                exported.lsn
+            }
+            None => slot::wal_end(&capture.catalog).await?,
+        };
+        let mut source = Source::new("true");
+        source.xid = wire.query("SELECT txid_snapshot_xmax(txid_current_snapshot())").await?.concat().parse().ok();
+        source.time_us = now_us();
+        source.locate(None, lsn);
+        let done: HashSet<u32> = progress.done.iter().copied().collect();
+        let mut pending = Vec::new();
+        for table in capture.tables().await? {
+            if !done.contains(&table.oid) && capture.settings.selection.snapshots(&table.id())? {
+                pending.push(table);
+            }
+        }
+        let mut snapshot = Snapshot { wire, lsn, progress, pending, source, rows: 0 };
+        snapshot.check_cursor(capture).await?;
+        Ok(snapshot)
+    }
+
+    /// Moves the cursor's table to the front, or forgets the cursor if the table or its key has changed.
+    async fn check_cursor(&mut self, capture: &Capture) -> Result<()> {
+        let Some(cursor) = self.progress.cursor.take() else { return Ok(()) };
+        let Some(index) = self.pending.iter().position(|table| table.oid == cursor.table) else { return Ok(()) };
+        if order(capture, &self.pending[index]).await?.is_some_and(|key| key.columns == cursor.columns) {
+            self.pending[..=index].rotate_right(1);
+            self.progress.cursor = Some(cursor);
+        }
+        Ok(())
+    }
+
+    pub(super) async fn unread(&self, capture: &Capture) -> Result<Unread> {
+        // A user's query may leave rows out, so it does not make their changes redundant.
+        let whole = self.pending.iter().filter(|table| capture.settings.snapshot_query(&table.id()).is_none());
+        let split = match (&self.progress.cursor, self.pending.first()) {
+            (Some(cursor), Some(table)) => order(capture, table).await?.map(|key| (cursor.clone(), key)),
+            _ => None,
+        };
+        Ok(Unread { tables: whole.map(|table| table.oid).collect(), split })
+    }
+
+    /// Reads all tables, and returns the offset after the snapshot.
+    ///
+    /// A full batch is sent only when another row follows. So the last row is still there when its marker is known.
+    pub(super) async fn run(mut self, capture: &mut Capture) -> Result<Offset> {
+        let total = self.progress.done.len() + self.pending.len();
+        for listed in std::mem::take(&mut self.pending) {
+            let read = self.read(capture, &listed, total).await;
+            read.map_err(|error| error.context(format!("cannot read the snapshot of {}", listed.id())))?;
+            self.progress.done.push(listed.oid);
+            self.progress.cursor = None;
+        }
+        if let Some(last) = capture.events.records.last_mut() {
+            set_marker(last, "last");
+        }
+        let offset = Offset { snapshot: None, ..self.offset() };
+        capture.flush(&offset).await?;
+        capture.host.set_detail("snapshot", serde_json::Value::Null);
+        Ok(offset)
+    }
+
+    fn offset(&self) -> Offset {
+        Offset { resume: self.lsn, partial: None, time_us: self.source.time_us, snapshot: Some(self.progress.clone()) }
+    }
+
+    async fn read(&mut self, capture: &mut Capture, listed: &Listed, total: usize) -> Result<()> {
+        self.lock(listed).await?;
+        let scan = Scan::new(capture, listed, self.progress.cursor.as_ref()).await?;
+        self.wire.start_copy(&format!("COPY ({}) TO STDOUT", scan.sql), b'H').await?;
+        let first_marker = match &self.progress {
+            Progress { cursor: Some(_), .. } => "true",
+            Progress { done, .. } if done.is_empty() => "first",
+            _ => "first_in_data_collection",
+        };
+        let (mut cells, mut rows) = (Vec::new(), 0_u64);
+        loop {
+            let line = match self.wire.reader.next().await? {
+                (b'd', line) => line,
+                (b'Z', _) => break,
+                _ => continue,
+            };
+            if capture.is_full() {
+                if rows > 0 {
+                    self.progress.cursor = scan.cursor(listed.oid, &cells);
+                }
+                self.report(capture, listed, rows, total);
+                capture.flush(&self.offset()).await?;
+            }
+            capture.batch_bytes += line.len();
+            copy_row(line, &mut cells)?;
+            self.source.marker = if rows == 0 { first_marker } else { "true" };
+            capture.events.row("r", &scan.table, &cells, &self.source)?;
+            rows += 1;
+        }
+        if let Some(last) = capture.events.records.last_mut().filter(|_| rows > 0 && self.source.marker != "first") {
+            set_marker(last, "last_in_data_collection");
+        }
+        self.rows += rows;
+        Ok(())
+    }
+
+    /// Locks the table against DDL. A table that was rewritten after the snapshot's start would look empty.
+    async fn lock(&mut self, listed: &Listed) -> Result<()> {
+        let sql = format!(
+            "SELECT FROM {table} LIMIT 0; SELECT count(*) FROM pg_class WHERE relfilenode <> pg_relation_filenode(oid) \
+             AND (oid = {oid} OR oid IN (SELECT relid FROM pg_partition_tree({oid}::oid::regclass)))",
+            table = listed.sql(),
+            oid = listed.oid,
+        );
+        if self.wire.query(&sql).await? != ["0"] {
+            return Err(Error::failed("the table was rewritten or truncated; the snapshot continues after a restart"));
+        }
+        Ok(())
+    }
+
+    fn report(&self, capture: &Capture, listed: &Listed, rows: u64, total: usize) {
+        let detail = json!({
+            "table": listed.id(),
+            "table_rows_read": rows,
+            "table_rows_estimated": listed.estimated_rows,
+            "rows_read": self.rows + rows,
+            "tables_done": self.progress.done.len(),
+            "tables": total,
+        });
+        capture.host.set_detail("snapshot", detail);
+    }
+}
+
+/// The key in whose order the table is read.
+async fn order(capture: &Capture, table: &Listed) -> Result<Option<UniqueKey>> {
+    if capture.settings.snapshot_query(&table.id()).is_some() {
+        return Ok(None);
+    }
+    Ok(capture.catalog.unique_keys(table.oid).await?.into_iter().find(|key| key.is_total))
+}
+
+impl Scan {
+    async fn new(capture: &mut Capture, listed: &Listed, cursor: Option<&Cursor>) -> Result<Scan> {
+        let definition = capture.catalog.current(listed).await?;
+        let table = capture.table(definition)?;
+        let columns = &table.definition.columns;
+        let position = |name: &String| columns.iter().position(|column| column.name == *name);
+        let order = order(capture, listed).await?.and_then(|key| {
+            let positions: Vec<usize> = key.columns.iter().map(position).collect::<Option<_>>()?;
+            Some((key, positions))
+        });
+        let (from, available) = match capture.settings.snapshot_query(&listed.id()) {
+            Some(query) => (format!("({query}\n)"), Some(capture.catalog.result_columns(query).await?)),
+            None => (listed.sql(), None),
+        };
+        let select = |(index, name): (usize, &String)| {
+            let is_needed = table.uses(index) || order.as_ref().is_some_and(|(_, key)| key.contains(&index));
+            let is_available = available.as_ref().is_none_or(|names| names.contains(name));
+            if is_needed && is_available { format!("t.{}", identifier(name)) } else { "NULL".to_owned() }
+        };
+        let list: Vec<String> = columns.iter().map(|column| &column.name).enumerate().map(select).collect();
+        let mut sql = format!("SELECT {} FROM {from} t", list.join(", "));
+        if let Some((key, positions)) = &order {
+            let names = positions.iter().map(|index| list[*index].as_str()).collect::<Vec<_>>().join(", ");
+            if let Some(cursor) = cursor.filter(|cursor| cursor.columns == key.columns) {
+                sql += &format!(" WHERE ({names}) > {}", row_literal(key, &cursor.values));
+            }
+            sql += &format!(" ORDER BY {names}");
+        }
+        Ok(Scan { table, sql, order })
+    }
+
+    fn cursor(&self, table: u32, cells: &[Cell]) -> Option<Cursor> {
+        let (key, positions) = self.order.as_ref()?;
+        let values =
+            positions.iter().map(|index| Some(cells.get(*index)?.text()?.to_owned())).collect::<Option<_>>()?;
+        Some(Cursor { table, columns: key.columns.clone(), values })
+    }
+}

@@ -1,0 +1,114 @@
+//! The task as the worker sees it. The capture runs beside it, and is at most two batches ahead.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use connect_api::{Error, Result, SourceBatch, SourceTask, TaskContext, TaskHost, async_trait};
+use serde_json::json;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+
+use super::capture::{Capture, Start};
+use super::catalog::Catalog;
+use super::config::Settings;
+use super::offset::{self, Lsn, Offset, Progress};
+use super::slot;
+
+/// The time between updates of the slot's details in the task's status.
+const MONITOR_INTERVAL: Duration = Duration::from_secs(2);
+
+pub(super) struct PostgresTask {
+    settings: Arc<Settings>,
+    catalog: Catalog,
+    host: Arc<dyn TaskHost>,
+    batches: mpsc::Receiver<Result<SourceBatch>>,
+    stored: watch::Sender<Lsn>,
+    drops_slot: bool,
+    /// Dropping them closes the snapshot and replication connections.
+    background: JoinSet<()>,
+}
+
+impl PostgresTask {
+    pub(super) async fn start(context: TaskContext) -> Result<PostgresTask> {
+        let mut settings = Settings::load(&context.connector).await?;
+        let catalog = Catalog::connect(&settings.endpoint).await?;
+        settings.modes.server_money_digits = catalog.value("SELECT scale(1::money::numeric)").await?;
+        let (settings, host) = (Arc::new(settings), context.host);
+        let start = if context.is_trial {
+            Start::SnapshotOnly(Progress::default())
+        } else {
+            plan(&settings, &catalog, &*host).await?
+        };
+        let has_slot = matches!(start, Start::NewSlot | Start::Continue(_));
+        let (stored, confirmed) = watch::channel(Lsn::default());
+        let (sender, batches) = mpsc::channel(1);
+        let mut background = JoinSet::new();
+        background.spawn(Capture::new(settings.clone(), catalog.clone(), host.clone(), confirmed, sender)?.run(start));
+        if has_slot {
+            background.spawn(monitor(settings.clone(), catalog.clone(), host.clone()));
+        }
+        let drops_slot = has_slot && settings.config.flag("slot.drop.on.stop");
+        Ok(PostgresTask { settings, catalog, host, batches, stored, drops_slot, background })
+    }
+}
+
+async fn plan(settings: &Settings, catalog: &Catalog, host: &dyn TaskHost) -> Result<Start> {
+    let stored = async || {
+        let stored = host.offset(&offset::partition(settings.prefix())).await?;
+        stored.as_ref().map(Offset::read).transpose()
+    };
+    if !settings.streams() {
+        let progress = stored().await?.map_or_else(|| Some(Progress::default()), |offset| offset.snapshot);
+        return Ok(progress.map_or(Start::Finished, Start::SnapshotOnly));
+    }
+    // The offset is read last: until the previous task releases the slot, it can store offsets and confirm them.
+    let slot = slot::find_released(catalog, settings.slot()).await?;
+    let stored = stored().await?;
+    let offset = slot::continuation(slot, stored, slot::wal_end(catalog).await?, settings)?;
+    Ok(offset.map_or(Start::NewSlot, Start::Continue))
+}
+
+/// Shows the WAL that the slot retains, also while the task is paused.
+async fn monitor(settings: Arc<Settings>, catalog: Catalog, host: Arc<dyn TaskHost>) {
+    while let (Ok(slot), Ok(end)) = (slot::find(&catalog, settings.slot()).await, slot::wal_end(&catalog).await) {
+        let behind = |position: Option<Lsn>| position.map(|position| end.0.saturating_sub(position.0));
+        let detail = slot.map(|slot| {
+            json!({
+                "name": settings.slot(),
+                "retained_wal_bytes": behind(slot.restart),
+                "unconfirmed_wal_bytes": behind(slot.confirmed),
+            })
+        });
+        host.set_detail("slot", detail.into());
+        tokio::time::sleep(MONITOR_INTERVAL).await;
+    }
+    host.set_detail("slot", serde_json::Value::Null);
+}
+
+#[async_trait]
+impl SourceTask for PostgresTask {
+    async fn poll(&mut self) -> Result<SourceBatch> {
+        let batch = tokio::select! {
+            biased;
+            batch = self.batches.recv() => batch.unwrap_or_else(|| Err(Error::failed("change capture has ended"))),
+            () = self.host.interrupted() => Ok(SourceBatch::default()),
+        };
+        // A task that failed is restarted, and needs its slot then.
+        self.drops_slot &= batch.is_ok();
+        batch
+    }
+
+    async fn stored(&mut self, ticket: u64) -> Result<()> {
+        self.stored.send_if_modified(|stored| std::mem::replace(stored, Lsn(ticket.max(stored.0))) < Lsn(ticket));
+        Ok(())
+    }
+
+    async fn stop(&mut self) {
+        self.background.shutdown().await;
+        if self.drops_slot
+            && let Err(error) = slot::remove(&self.catalog, self.settings.slot()).await
+        {
+            tracing::warn!(slot = self.settings.slot(), %error, "cannot drop the replication slot");
+        }
+    }
+}

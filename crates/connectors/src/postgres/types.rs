@@ -1,0 +1,261 @@
+//! Maps PostgreSQL's types to Debezium's schemas, and the text of their values to Connect's values.
+
+mod collections;
+mod defaults;
+mod geometry;
+mod numeric;
+mod temporal;
+
+use base64::Engine;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE};
+use connect_api::{Bytes, Config, ConfigError, Schema, Text, Type, Value};
+use md5::{Digest, Md5};
+
+pub(super) use collections::sort_as_java_hash_map;
+use geometry::Shape;
+use numeric::Numeric;
+use temporal::Temporal;
+
+/// A column's type, with domains resolved to their base type.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum SqlType {
+    /// A base or range type, by its `pg_type.typname`.
+    Named(String),
+    Enum(Vec<String>),
+    Array(Box<SqlType>),
+    Other,
+}
+
+/// The handling modes of the configuration.
+#[derive(Clone)]
+pub(super) struct Modes {
+    decimal: String,
+    time: String,
+    pub binary: Binary,
+    is_interval_text: bool,
+    is_hstore_map: bool,
+    includes_unknown: bool,
+    money_digits: i32,
+    /// The digits after the point in the server's `lc_monetary`.
+    pub server_money_digits: i32,
+    placeholder: Bytes,
+}
+
+impl Modes {
+    pub(super) fn new(config: &Config) -> Result<Modes, ConfigError> {
+        const PLACEHOLDER: &str = "unavailable.value.placeholder";
+        let placeholder = match config.text(PLACEHOLDER).strip_prefix("hex:") {
+            Some(digits) => unhex(digits).ok_or_else(|| ConfigError::new(PLACEHOLDER, "use pairs of hex digits"))?,
+            None => config.text(PLACEHOLDER).into(),
+        };
+        Ok(Modes {
+            decimal: config.text("decimal.handling.mode").to_owned(),
+            time: config.text("time.precision.mode").to_owned(),
+            binary: match config.text("binary.handling.mode") {
+                "base64" => Binary::Base64,
+                "base64-url-safe" => Binary::Base64Url,
+                "hex" => Binary::Hex,
+                _ => Binary::Bytes,
+            },
+            is_interval_text: config.text("interval.handling.mode") == "string",
+            is_hstore_map: config.text("hstore.handling.mode") == "map",
+            includes_unknown: config.flag("include.unknown.datatypes"),
+            money_digits: config.count("money.fraction.digits") as i32,
+            server_money_digits: 2,
+            placeholder: placeholder.into(),
+        })
+    }
+}
+
+/// The representation of bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Binary {
+    Bytes,
+    Base64,
+    Base64Url,
+    Hex,
+}
+
+impl Binary {
+    pub(super) fn schema(self) -> Schema {
+        Schema::of(if self == Binary::Bytes { Type::Bytes } else { Type::String })
+    }
+
+    pub(super) fn value(self, bytes: Bytes) -> Value {
+        match self {
+            Binary::Bytes => bytes.into(),
+            Binary::Base64 => STANDARD.encode(bytes).into(),
+            Binary::Base64Url => URL_SAFE.encode(bytes).into(),
+            Binary::Hex => hex(&bytes).into(),
+        }
+    }
+}
+
+/// How the text of a value is converted.
+#[derive(Clone, Debug)]
+pub(super) enum Codec {
+    Boolean,
+    Int16,
+    Int32,
+    Int64,
+    Float32,
+    Float64,
+    Text,
+    Bytea(Binary),
+    Unknown(Binary),
+    Bits,
+    Numeric(Numeric),
+    Temporal(Temporal),
+    Shape(Shape),
+    Hstore,
+    Array(Box<Codec>),
+    Vector(Box<Codec>),
+    SparseVector,
+}
+
+/// A schema of version 1 with the name `io.debezium.NAME`.
+fn semantic(kind: Type, name: &str) -> Schema {
+    Schema::of(kind).named(format!("io.debezium.{name}")).with_version(1)
+}
+
+pub(super) fn enum_schema(allowed: &str) -> Schema {
+    semantic(Type::String, "data.Enum").with_parameter("allowed", allowed)
+}
+
+/// The codec and schema of a column, or `None` if records leave it out. `modifier` is `pg_attribute.atttypmod`.
+pub(super) fn map(sql: &SqlType, modifier: i32, modes: &Modes) -> Option<(Codec, Schema)> {
+    let unknown = || modes.includes_unknown.then(|| (Codec::Unknown(modes.binary), modes.binary.schema()));
+    match sql {
+        SqlType::Named(name) => map_named(name, modifier, modes).or_else(unknown),
+        SqlType::Enum(labels) => Some((Codec::Text, enum_schema(&labels.join(",")))),
+        SqlType::Other => unknown(),
+        SqlType::Array(element) => {
+            // Debezium has no mapping for arrays of these types.
+            let unmapped = ["bit", "box", "interval", "money", "name", "point", "varbit", "xml"];
+            if matches!(&**element, SqlType::Named(name) if unmapped.contains(&name.as_str())) {
+                return unknown();
+            }
+            let (codec, schema) = map(element, modifier, modes)?;
+            let schema = schema.with_optional(!matches!(**element, SqlType::Enum(_)));
+            Some((Codec::Array(Box::new(codec)), Schema::of(Type::Array(schema))))
+        }
+    }
+}
+
+fn map_named(name: &str, modifier: i32, modes: &Modes) -> Option<(Codec, Schema)> {
+    let text = |name| (Codec::Text, semantic(Type::String, name));
+    let vector = |codec, kind, name| (Codec::Vector(Box::new(codec)), semantic(Type::Array(Schema::of(kind)), name));
+    Some(match name {
+        "bool" => (Codec::Boolean, Schema::of(Type::Boolean)),
+        "bit" | "varbit" if modifier == 1 => (Codec::Boolean, Schema::of(Type::Boolean)),
+        "bit" | "varbit" => {
+            let length = if modifier < 0 { i32::MAX } else { modifier };
+            (Codec::Bits, semantic(Type::Bytes, "data.Bits").with_parameter("length", length.to_string()))
+        }
+        "int2" => (Codec::Int16, Schema::of(Type::Int16)),
+        "int4" => (Codec::Int32, Schema::of(Type::Int32)),
+        "int8" | "oid" => (Codec::Int64, Schema::of(Type::Int64)),
+        "float4" => (Codec::Float32, Schema::of(Type::Float32)),
+        "float8" => (Codec::Float64, Schema::of(Type::Float64)),
+        "text" | "varchar" | "bpchar" | "char" | "name" | "citext" | "isbn" | "inet" | "cidr" | "macaddr"
+        | "macaddr8" | "int4range" | "int8range" | "numrange" | "tsrange" | "tstzrange" | "daterange" => {
+            (Codec::Text, Schema::of(Type::String))
+        }
+        "json" | "jsonb" => text("data.Json"),
+        "uuid" => text("data.Uuid"),
+        "xml" => text("data.Xml"),
+        "ltree" => text("data.Ltree"),
+        "tsvector" => text("data.Tsvector"),
+        "bytea" => (Codec::Bytea(modes.binary), modes.binary.schema()),
+        "hstore" if modes.is_hstore_map => {
+            let string = Schema::of(Type::String);
+            (Codec::Hstore, Schema::of(Type::Map(string.clone(), string.with_optional(true))))
+        }
+        "hstore" => (Codec::Hstore, semantic(Type::String, "data.Json")),
+        "vector" => vector(Codec::Float64, Type::Float64, "data.DoubleVector"),
+        "halfvec" => vector(Codec::Float32, Type::Float32, "data.FloatVector"),
+        "sparsevec" => (Codec::SparseVector, collections::sparse_vector_schema()),
+        _ => {
+            return numeric::map(name, modifier, modes)
+                .or_else(|| temporal::map(name, modifier, modes))
+                .or_else(|| geometry::map(name));
+        }
+    })
+}
+
+impl Codec {
+    /// Converts PostgreSQL's text. It returns `None` if `schema` cannot hold the value.
+    pub(super) fn decode(&self, text: &Text, schema: &Schema) -> Option<Value> {
+        Some(match self {
+            Codec::Boolean => Value::Boolean(text.starts_with(['t', '1'])),
+            Codec::Int16 => Value::Int16(text.parse().ok()?),
+            Codec::Int32 => Value::Int32(text.parse().ok()?),
+            Codec::Int64 => Value::Int64(text.parse().ok()?),
+            Codec::Float32 => Value::Float32(text.parse().ok()?),
+            Codec::Float64 => Value::Float64(text.parse().ok()?),
+            Codec::Text => Value::String(text.clone()),
+            Codec::Bytea(binary) => binary.value(unhex(text.strip_prefix("\\x")?)?.into()),
+            Codec::Unknown(binary) => binary.value(text.as_bytes().clone()),
+            Codec::Bits => bits(text),
+            Codec::Numeric(numeric) => numeric.decode(text, schema)?,
+            Codec::Temporal(temporal) => temporal.decode(text)?,
+            Codec::Shape(shape) => shape.decode(text, schema)?,
+            Codec::Hstore => collections::hstore_value(collections::hstore(text)?, schema),
+            Codec::Array(element) => collections::array(text, element, schema)?,
+            Codec::Vector(element) => {
+                let items = text.trim_matches(['[', ']']).split(',');
+                Value::Array(items.map(|item| element.decode(&text.slice_ref(item), schema)).collect::<Option<_>>()?)
+            }
+            Codec::SparseVector => collections::sparse_vector(text, schema)?,
+        })
+    }
+
+    /// The value that stands for an unchanged TOAST value, if the schema can hold one.
+    pub(super) fn placeholder(&self, schema: &Schema, modes: &Modes) -> Option<Value> {
+        let bytes = &modes.placeholder;
+        let text = String::from_utf8_lossy(bytes).into_owned();
+        let signed = bytes.iter().map(|byte| *byte as i8);
+        Some(match (self, &schema.kind) {
+            (Codec::Hstore, _) => collections::hstore_value(vec![(text.clone(), Some(text))], schema),
+            (Codec::Numeric(_), Type::Bytes) => return None,
+            (_, Type::String) => text.into(),
+            (_, Type::Bytes) => bytes.clone().into(),
+            (Codec::Array(element), Type::Array(items)) => Value::Array(match items.kind {
+                Type::Int32 if items.name.is_none() => signed.map(|byte| Value::Int32(byte.into())).collect(),
+                Type::Int64 if items.name.is_none() => signed.map(|byte| Value::Int64(byte.into())).collect(),
+                _ if items.name.as_deref() == Some("io.debezium.data.Uuid") => {
+                    vec![uuid(Md5::digest(bytes).into(), 3).into()]
+                }
+                _ => vec![element.placeholder(items, modes)?],
+            }),
+            _ => return None,
+        })
+    }
+}
+
+/// Little-endian, without trailing zero bytes.
+fn bits(text: &str) -> Value {
+    let byte = |digits: &[u8]| digits.iter().fold(0, |byte, digit| byte << 1 | digit & 1);
+    Value::Bytes(text.trim_start_matches('0').as_bytes().rchunks(8).map(byte).collect())
+}
+
+/// The text of a UUID of this version.
+pub(super) fn uuid(mut bytes: [u8; 16], version: u8) -> String {
+    bytes[6] = bytes[6] & 0x0f | version << 4;
+    bytes[8] = bytes[8] & 0x3f | 0x80;
+    [0..4, 4..6, 6..8, 8..10, 10..16].map(|part| hex(&bytes[part])).join("-")
+}
+
+pub(super) fn hex(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    digits.map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])).collect()
+}
+
+fn unhex(digits: &str) -> Option<Vec<u8>> {
+    let digit = |byte: u8| char::from(byte).to_digit(16);
+    let mut bytes = Vec::with_capacity(digits.len() / 2);
+    for pair in digits.as_bytes().chunks(2) {
+        bytes.push((digit(pair[0])? << 4 | digit(*pair.get(1)?)?) as u8);
+    }
+    Some(bytes)
+}

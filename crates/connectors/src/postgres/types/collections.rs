@@ -1,0 +1,97 @@
+//! Arrays, `hstore` and sparse vectors.
+
+use connect_api::{Field, Schema, Struct, Text, Type, Value};
+use serde_json::json;
+
+use super::{Codec, semantic};
+
+type Entries = Vec<(String, Option<String>)>;
+
+/// An array of one dimension.
+pub(super) fn array(text: &Text, element: &Codec, schema: &Schema) -> Option<Value> {
+    let Type::Array(schema) = &schema.kind else { return None };
+    // Bounds such as `[0:2]=` may precede the braces.
+    let mut rest = text.split_once('{')?.1.strip_suffix('}')?;
+    // PostGIS separates elements by colons.
+    let delimiter = if matches!(element, Codec::Shape(shape) if shape.is_postgis()) { ':' } else { ',' };
+    let mut values = Vec::new();
+    while !rest.is_empty() {
+        values.push(if rest.starts_with('"') {
+            element.decode(&quoted(&mut rest)?.into(), schema)?
+        } else {
+            let item;
+            (item, rest) = rest.split_at(rest.find(delimiter).unwrap_or(rest.len()));
+            match item {
+                "NULL" => Value::Null,
+                _ if item.starts_with('{') => return None,
+                _ => element.decode(&text.slice_ref(item), schema)?,
+            }
+        });
+        rest = rest.strip_prefix(delimiter).unwrap_or(rest);
+    }
+    Some(Value::Array(values))
+}
+
+/// Takes a string in double quotes with backslash escapes from the start of `rest`.
+fn quoted(rest: &mut &str) -> Option<String> {
+    let (mut text, mut letters) = (String::new(), rest.strip_prefix('"')?.chars());
+    loop {
+        match letters.next()? {
+            '"' => break,
+            '\\' => text.push(letters.next()?),
+            letter => text.push(letter),
+        }
+    }
+    *rest = letters.as_str();
+    Some(text)
+}
+
+pub(super) fn hstore(mut rest: &str) -> Option<Entries> {
+    let mut entries = Vec::new();
+    while !rest.is_empty() {
+        let key = quoted(&mut rest)?;
+        rest = rest.strip_prefix("=>")?;
+        let null = rest.strip_prefix("NULL");
+        rest = null.unwrap_or(rest);
+        entries.push((key, if null.is_some() { None } else { Some(quoted(&mut rest)?) }));
+        rest = rest.trim_start_matches([',', ' ']);
+    }
+    Some(entries)
+}
+
+/// A JSON string or a map, as `schema` says.
+pub(super) fn hstore_value(mut entries: Entries, schema: &Schema) -> Value {
+    sort_as_java_hash_map(&mut entries);
+    if schema.kind != Type::String {
+        return Value::Map(entries.into_iter().map(|(key, value)| (key.into(), value.into())).collect());
+    }
+    let members: Vec<String> = entries.iter().map(|(key, value)| format!("{}:{}", json!(key), json!(value))).collect();
+    format!("{{{}}}", members.join(",")).into()
+}
+
+/// Orders entries as Java's `HashMap` iterates over them, which decides the text of Debezium's records.
+pub(in crate::postgres) fn sort_as_java_hash_map<T>(entries: &mut [(String, T)]) {
+    let buckets = (entries.len() * 4).div_ceil(3).next_power_of_two().max(16);
+    entries.sort_by_cached_key(|(key, _)| {
+        let hash = key.encode_utf16().fold(0_u32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
+        (hash ^ hash >> 16) as usize % buckets
+    });
+}
+
+pub(super) fn sparse_vector_schema() -> Schema {
+    let vector = Schema::of(Type::Map(Schema::of(Type::Int16), Schema::of(Type::Float64)));
+    let fields = vec![Field::new("dimensions", Schema::of(Type::Int16)), Field::new("vector", vector)];
+    let schema = semantic(Type::Struct(fields), "data.SparseDoubleVector");
+    schema.with(|parts| parts.doc = Some("Sparse double vector".into()))
+}
+
+/// From `{1:0.5,3:2}/5`.
+pub(super) fn sparse_vector(text: &str, schema: &Schema) -> Option<Value> {
+    let (items, dimensions) = text.strip_prefix('{')?.split_once("}/")?;
+    let entry = |item: &str| {
+        let (index, number) = item.split_once(':')?;
+        Some((Value::Int16(index.parse().ok()?), Value::Float64(number.parse().ok()?)))
+    };
+    let entries = items.split_terminator(',').map(entry).collect::<Option<_>>()?;
+    Some(Struct::new(schema.clone(), vec![Value::Int16(dimensions.parse().ok()?), Value::Map(entries)]).into())
+}

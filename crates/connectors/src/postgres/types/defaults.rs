@@ -1,0 +1,70 @@
+//! The default values in schemas, and the values of required columns that an old row does not contain.
+
+use connect_api::{Schema, Text, Type, Value};
+
+use super::{Codec, Shape, SqlType, Temporal};
+
+/// The types, besides enums, whose schemas carry the column's default.
+const WITH_DEFAULTS: &str = "bit varbit bool bpchar varchar text numeric float4 float8 int2 int4 int8 json jsonb xml \
+    uuid date time timestamp timestamptz interval";
+
+impl Codec {
+    /// The schema's default for the text of `pg_get_expr`. A function call counts as the type's zero.
+    pub(in crate::postgres) fn default_value(&self, sql: &SqlType, expression: &str, schema: &Schema) -> Option<Value> {
+        let name = match sql {
+            SqlType::Named(name) if WITH_DEFAULTS.split(' ').any(|known| known == name) => name,
+            SqlType::Enum(_) if expression.starts_with('\'') => "",
+            _ => return None,
+        };
+        let text = match name {
+            _ if expression.starts_with("NULL::") => return None,
+            _ if !is_call(expression) => first_literal(expression).unwrap_or_else(|| expression.to_owned()),
+            "json" | "jsonb" => "{}".to_owned(),
+            "uuid" => "00000000-0000-0000-0000-000000000000".to_owned(),
+            _ => self.zero_text().to_owned(),
+        };
+        self.decode(&text.into(), schema).filter(|value| !matches!(value, Value::Struct(_)))
+    }
+
+    /// The value of a required column without a default in an old row that has only the replica identity.
+    pub(in crate::postgres) fn zero(&self, schema: &Schema) -> Value {
+        let codec = match self {
+            Codec::Temporal(Temporal::ZonedTimestamp(_)) => &Codec::Temporal(Temporal::ZonedTimestamp(0)),
+            Codec::Vector(_) if matches!(schema.kind, Type::Array(_)) => return Value::Array(Vec::new()),
+            other => other,
+        };
+        codec.decode(&Text::from_static(self.zero_text()), schema).unwrap_or_default()
+    }
+
+    fn zero_text(&self) -> &'static str {
+        match self {
+            Codec::Text | Codec::Unknown(_) | Codec::Hstore => "",
+            Codec::Bytea(_) => "\\x",
+            Codec::Temporal(temporal) => temporal.zero(),
+            Codec::Array(_) => "{}",
+            Codec::SparseVector => "{}/0",
+            // An empty geometry collection.
+            Codec::Shape(Shape::Postgis) => "010700000000000000",
+            Codec::Shape(_) => "(0,0)",
+            _ => "0",
+        }
+    }
+}
+
+fn is_call(expression: &str) -> bool {
+    let clocks = ["current_timestamp", "current_time", "current_date", "localtime", "localtimestamp"];
+    let start = expression.strip_prefix('(').unwrap_or(expression);
+    let rest = start.trim_start_matches(|letter: char| letter.is_ascii_alphanumeric() || "_.".contains(letter));
+    (rest.len() < start.len() && rest.starts_with('(')) || clocks.iter().any(|it| it.eq_ignore_ascii_case(expression))
+}
+
+fn first_literal(expression: &str) -> Option<String> {
+    let (mut text, mut rest) = (String::new(), expression.split_once('\'')?.1);
+    loop {
+        let (part, after) = rest.split_once('\'')?;
+        text.push_str(part);
+        let Some(more) = after.strip_prefix('\'') else { return Some(text) };
+        text.push('\'');
+        rest = more;
+    }
+}

@@ -1,0 +1,122 @@
+//! `numeric` and `money`.
+
+use connect_api::{Bytes, Decimal, Field, Logical, Schema, Struct, Text, Type, Value};
+
+use super::{Codec, Modes, semantic};
+
+/// The most digits that always fit an `i128`.
+const MAX_SMALL_DIGITS: usize = 38;
+
+#[derive(Clone, Debug)]
+pub(in crate::postgres) struct Numeric {
+    form: Form,
+    /// For money: the digits after the point in the server's text.
+    money_digits: Option<i32>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Form {
+    Fixed(i32),
+    Variable,
+    Double,
+    Text,
+}
+
+pub(super) fn map(name: &str, modifier: i32, modes: &Modes) -> Option<(Codec, Schema)> {
+    let money_digits = match name {
+        "numeric" => None,
+        "money" => Some(modes.server_money_digits),
+        _ => return None,
+    };
+    let fixed = |scale| Schema::of_logical(Logical::Decimal(scale));
+    let (form, schema) = match modes.decimal.as_str() {
+        "double" => (Form::Double, Schema::of(Type::Float64)),
+        "string" => (Form::Text, Schema::of(Type::String)),
+        _ if name == "money" => (Form::Fixed(modes.money_digits), fixed(modes.money_digits)),
+        _ if modifier < 4 => {
+            let fields =
+                vec![Field::new("scale", Schema::of(Type::Int32)), Field::new("value", Schema::of(Type::Bytes))];
+            let schema = semantic(Type::Struct(fields), "data.VariableScaleDecimal");
+            (Form::Variable, schema.with(|parts| parts.doc = Some("Variable scaled decimal".into())))
+        }
+        _ => {
+            // The scale is a signed number of 11 bits.
+            let (precision, scale) = ((modifier - 4) >> 16, ((modifier - 4) & 0x7ff ^ 1024) - 1024);
+            (Form::Fixed(scale), fixed(scale).with_parameter("connect.decimal.precision", precision.to_string()))
+        }
+    };
+    Some((Codec::Numeric(Numeric { form, money_digits }), schema))
+}
+
+impl Numeric {
+    pub(super) fn decode(&self, text: &Text, schema: &Schema) -> Option<Value> {
+        match self.money_digits {
+            Some(digits) => self.convert(&self.plain_money(text, digits)?.into(), schema),
+            None => self.convert(text, schema),
+        }
+    }
+
+    fn convert(&self, text: &Text, schema: &Schema) -> Option<Value> {
+        Some(match self.form {
+            Form::Fixed(scale) => {
+                let number = decimal(text)?;
+                if number.scale() == scale { number.into() } else { number.with_scale(scale).ok()?.into() }
+            }
+            Form::Variable => {
+                let trimmed = if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { text };
+                let number = decimal(trimmed)?;
+                Struct::new(schema.clone(), vec![number.scale().into(), number.unscaled().clone().into()]).into()
+            }
+            Form::Double => Value::Float64(text.parse().ok()?),
+            Form::Text => match &**text {
+                "NaN" => "NAN".into(),
+                "Infinity" => "POSITIVE_INFINITY".into(),
+                "-Infinity" => "NEGATIVE_INFINITY".into(),
+                _ => text.clone().into(),
+            },
+        })
+    }
+
+    /// An amount without the locale's symbols, rounded half up to a smaller configured scale.
+    fn plain_money(&self, text: &str, mut scale: i32) -> Option<String> {
+        let mut units: i128 = text.chars().filter(char::is_ascii_digit).collect::<String>().parse().ok()?;
+        if let Form::Fixed(wanted) = self.form
+            && wanted < scale
+        {
+            let divisor = 10_i128.checked_pow(wanted.abs_diff(scale))?;
+            (units, scale) = ((units + divisor / 2) / divisor, wanted);
+        }
+        Some(small(if text.contains(['-', '(']) { -units } else { units }, scale)?.to_string())
+    }
+}
+
+fn decimal(text: &str) -> Option<Decimal> {
+    let digits = text.strip_prefix('-').unwrap_or(text);
+    if digits.len() > MAX_SMALL_DIGITS {
+        return text.parse().ok();
+    }
+    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+    let append = |number: i128, digit: u8| digit.is_ascii_digit().then(|| number * 10 + i128::from(digit - b'0'));
+    let magnitude = whole.bytes().chain(fraction.bytes()).try_fold(0, append)?;
+    small(if text.starts_with('-') { -magnitude } else { magnitude }, fraction.len() as i32)
+}
+
+/// A decimal with the fewest bytes that keep the sign, as Java's `BigInteger` writes them.
+fn small(unscaled: i128, scale: i32) -> Option<Decimal> {
+    let sign_bits = if unscaled < 0 { unscaled.leading_ones() } else { unscaled.leading_zeros() };
+    let bytes = &unscaled.to_be_bytes()[(sign_bits as usize - 1) / 8..];
+    Decimal::from_bytes(Bytes::copy_from_slice(bytes), scale).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn small_decimals_equal_those_of_any_precision() {
+        for text in ["0", "0.00", "1.27", "1.28", "-1.28", "-1.29", "-1", "32768", &"9".repeat(38), &"9".repeat(39)] {
+            assert_eq!(decimal(text), text.parse().ok(), "{text}");
+        }
+        assert_eq!(decimal("NaN"), None);
+    }
+}

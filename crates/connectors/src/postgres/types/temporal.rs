@@ -1,0 +1,309 @@
+//! Dates, times, timestamps and intervals, from the text of `DateStyle=ISO` and `IntervalStyle=iso_8601`.
+//!
+//! PostgreSQL's years range from 4713 BC to 5874897, beyond those of calendar libraries.
+
+use std::fmt::Write;
+
+use connect_api::{Logical, Schema, Type, Value};
+
+use super::{Codec, Modes, semantic};
+
+const SECOND_US: i64 = 1_000_000;
+const DAY_US: i64 = 86_400 * SECOND_US;
+/// The milliseconds by which the JDBC driver represents `infinity` and `-infinity`.
+const INFINITY_MS: [i64; 2] = [9_223_372_036_825_200_000, -9_223_372_036_832_400_000];
+/// The days that Debezium derives from them.
+const INFINITY_DAYS: [i32; 2] = [-2_147_472_692, -2_147_472_691];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::postgres) enum Unit {
+    Millis,
+    Micros,
+    Nanos,
+    /// Connect's own logical types.
+    Connect,
+    Iso,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::postgres) enum Temporal {
+    Date(Unit),
+    Time(Unit),
+    Timestamp(Unit),
+    ZonedTime,
+    /// With this number of digits after the point.
+    ZonedTimestamp(usize),
+    IntervalMicros,
+    IntervalText,
+}
+
+pub(super) fn map(name: &str, modifier: i32, modes: &Modes) -> Option<(Codec, Schema)> {
+    let precision = usize::try_from(modifier).unwrap_or(6).min(6);
+    let unit = match modes.time.as_str() {
+        "connect" => Unit::Connect,
+        "isostring" => Unit::Iso,
+        "nanoseconds" => Unit::Nanos,
+        "microseconds" => Unit::Micros,
+        "adaptive_time_microseconds" if name == "time" => Unit::Micros,
+        _ if precision <= 3 => Unit::Millis,
+        _ => Unit::Micros,
+    };
+    let temporal = match name {
+        "date" => Temporal::Date(unit),
+        "time" => Temporal::Time(unit),
+        "timestamp" => Temporal::Timestamp(unit),
+        "timetz" => Temporal::ZonedTime,
+        "timestamptz" => Temporal::ZonedTimestamp(precision),
+        "interval" if modes.is_interval_text => Temporal::IntervalText,
+        "interval" => Temporal::IntervalMicros,
+        _ => return None,
+    };
+    Some((Codec::Temporal(temporal), temporal.schema()))
+}
+
+impl Temporal {
+    fn schema(self) -> Schema {
+        let (kind, name) = match self {
+            Temporal::Date(Unit::Connect) => return Schema::of_logical(Logical::Date),
+            Temporal::Time(Unit::Connect) => return Schema::of_logical(Logical::Time),
+            Temporal::Timestamp(Unit::Connect) => return Schema::of_logical(Logical::Timestamp),
+            Temporal::Date(Unit::Iso) => (Type::String, "time.IsoDate"),
+            Temporal::Date(_) => (Type::Int32, "time.Date"),
+            Temporal::Time(Unit::Millis) => (Type::Int32, "time.Time"),
+            Temporal::Time(Unit::Micros) => (Type::Int64, "time.MicroTime"),
+            Temporal::Time(Unit::Nanos) => (Type::Int64, "time.NanoTime"),
+            Temporal::Time(Unit::Iso) => (Type::String, "time.IsoTime"),
+            Temporal::Timestamp(Unit::Millis) => (Type::Int64, "time.Timestamp"),
+            Temporal::Timestamp(Unit::Micros) => (Type::Int64, "time.MicroTimestamp"),
+            Temporal::Timestamp(Unit::Nanos) => (Type::Int64, "time.NanoTimestamp"),
+            Temporal::Timestamp(Unit::Iso) => (Type::String, "time.IsoTimestamp"),
+            Temporal::ZonedTime => (Type::String, "time.ZonedTime"),
+            Temporal::ZonedTimestamp(_) => (Type::String, "time.ZonedTimestamp"),
+            Temporal::IntervalMicros => (Type::Int64, "time.MicroDuration"),
+            Temporal::IntervalText => (Type::String, "time.Interval"),
+        };
+        semantic(kind, name)
+    }
+
+    /// PostgreSQL's text for the start of 1970, or for no time.
+    pub(super) fn zero(self) -> &'static str {
+        match self {
+            Temporal::Date(_) => "1970-01-01",
+            Temporal::Time(_) | Temporal::ZonedTime => "00:00:00",
+            Temporal::Timestamp(_) | Temporal::ZonedTimestamp(_) => "1970-01-01 00:00:00",
+            Temporal::IntervalMicros | Temporal::IntervalText => "PT0S",
+        }
+    }
+
+    pub(super) fn decode(self, text: &str) -> Option<Value> {
+        if text.ends_with("infinity") {
+            return self.infinity(text);
+        }
+        Some(match self {
+            Temporal::Date(unit) => {
+                let date = Date::parse(text)?.0;
+                match unit {
+                    Unit::Iso => (date.iso() + "Z").into(),
+                    Unit::Connect => Value::Date(date.days().try_into().ok()?),
+                    _ => Value::Int32(date.days().try_into().ok()?),
+                }
+            }
+            Temporal::Time(unit) => {
+                let us = time(text)?.0;
+                match unit {
+                    Unit::Millis => Value::Int32((us / 1000) as i32),
+                    Unit::Micros => Value::Int64(us),
+                    Unit::Nanos => Value::Int64(us * 1000),
+                    Unit::Connect => Value::Time((us / 1000) as i32),
+                    Unit::Iso => iso_time(String::new(), us % DAY_US, 0),
+                }
+            }
+            Temporal::Timestamp(unit) => timestamp(text, unit, 0)?,
+            // The session's time zone is UTC.
+            Temporal::ZonedTimestamp(digits) => timestamp(text, Unit::Iso, digits)?,
+            Temporal::ZonedTime => match time(text)? {
+                (DAY_US, 0) => iso_time(String::new(), DAY_US, 0),
+                (us, offset) => iso_time(String::new(), (us - offset).rem_euclid(DAY_US), 0),
+            },
+            Temporal::IntervalMicros => {
+                let [years, months, days, hours, minutes, seconds] = interval(text)?;
+                let days = (years * 12.0 + months) * (365.25 / 12.0) + days;
+                Value::Int64(((((days * 24.0 + hours) * 60.0 + minutes) * 60.0 + seconds) * 1e6) as i64)
+            }
+            Temporal::IntervalText => {
+                let [years, months, days, hours, minutes, seconds] = interval(text)?;
+                format!("P{years}Y{months}M{days}DT{hours}H{minutes}M{seconds}S").into()
+            }
+        })
+    }
+
+    fn infinity(self, text: &str) -> Option<Value> {
+        let side = usize::from(text.starts_with('-'));
+        Some(match self {
+            Temporal::Date(Unit::Iso) | Temporal::Timestamp(Unit::Iso) | Temporal::ZonedTimestamp(_) => text.into(),
+            Temporal::Date(Unit::Connect) => Value::Date(INFINITY_DAYS[side]),
+            Temporal::Date(_) => Value::Int32(INFINITY_DAYS[side]),
+            Temporal::Timestamp(Unit::Connect) => Value::Timestamp(INFINITY_MS[side]),
+            Temporal::Timestamp(Unit::Millis) => Value::Int64(INFINITY_MS[side]),
+            Temporal::Timestamp(_) | Temporal::IntervalMicros => Value::Int64([i64::MAX, i64::MIN][side]),
+            _ => return None,
+        })
+    }
+}
+
+/// A day of the proleptic Gregorian calendar, in which 1 BC is the year 0.
+struct Date {
+    year: i64,
+    month: i64,
+    day: i64,
+}
+
+impl Date {
+    /// Also returns the text between the date and the era.
+    fn parse(text: &str) -> Option<(Date, &str)> {
+        let before_christ = text.strip_suffix(" BC");
+        let (year, rest) = number(before_christ.unwrap_or(text))?;
+        let (month, rest) = number(rest.strip_prefix('-')?)?;
+        let (day, rest) = number(rest.strip_prefix('-')?)?;
+        Some((Date { year: if before_christ.is_some() { 1 - year } else { year }, month, day }, rest))
+    }
+
+    /// Days since 1970. Counting years from March puts the leap day last.
+    fn days(&self) -> i64 {
+        let year = self.year - i64::from(self.month <= 2);
+        let day_of_year = (153 * ((self.month + 9) % 12) + 2) / 5 + self.day - 1;
+        year * 365 + year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400) + day_of_year - 719_468
+    }
+
+    /// The text has capacity for a time to follow.
+    fn iso(&self) -> String {
+        let mut text = String::with_capacity(32);
+        if (0..=9999).contains(&self.year) {
+            push_digits(&mut text, self.year, 4);
+        } else {
+            let _ = write!(text, "{:+05}", self.year);
+        }
+        for part in [self.month, self.day] {
+            text.push('-');
+            push_digits(&mut text, part, 2);
+        }
+        text
+    }
+}
+
+fn timestamp(text: &str, unit: Unit, digits: usize) -> Option<Value> {
+    let (date, rest) = Date::parse(text)?;
+    let us = time(rest.strip_prefix(' ')?)?.0;
+    let ms = || date.days().checked_mul(DAY_US / 1000)?.checked_add(us / 1000);
+    let micros = || date.days().checked_mul(DAY_US)?.checked_add(us);
+    Some(match unit {
+        Unit::Millis => Value::Int64(ms()?),
+        Unit::Micros => Value::Int64(micros()?),
+        Unit::Nanos => Value::Int64(micros()?.checked_mul(1000)?),
+        Unit::Connect => Value::Timestamp(ms()?),
+        Unit::Iso => iso_time(date.iso() + "T", us, digits),
+    })
+}
+
+/// The number of up to seven digits at the start of `text`, and the rest.
+fn number(text: &str) -> Option<(i64, &str)> {
+    let (digits, rest) = text.split_at(text.bytes().take(7).take_while(u8::is_ascii_digit).count());
+    (!digits.is_empty()).then(|| (digits.bytes().fold(0, |sum, digit| sum * 10 + i64::from(digit - b'0')), rest))
+}
+
+/// `HH[:MM[:SS]]` as microseconds, and the rest.
+fn clock(mut text: &str) -> Option<(i64, &str)> {
+    let mut seconds = 0;
+    for weight in [3600, 60, 1] {
+        let (part, rest) = number(text).filter(|(part, _)| *part < 100)?;
+        seconds += part * weight;
+        text = rest.strip_prefix(':').unwrap_or(rest);
+        if text.len() == rest.len() {
+            break;
+        }
+    }
+    Some((seconds * SECOND_US, text))
+}
+
+/// The time of day and the offset from UTC, in microseconds.
+fn time(text: &str) -> Option<(i64, i64)> {
+    let (mut us, mut rest) = clock(text)?;
+    if let Some(fraction) = rest.strip_prefix('.') {
+        let (digits, after) = number(fraction)?;
+        us += digits * 10_i64.pow(6_u32.checked_sub((fraction.len() - after.len()) as u32)?);
+        rest = after;
+    }
+    match rest.split_at_checked(1) {
+        Some(("-", offset)) => Some((us, -clock(offset)?.0)),
+        Some((_, offset)) => Some((us, clock(offset)?.0)),
+        None => Some((us, 0)),
+    }
+}
+
+/// Appends a time in UTC with `digits` digits after the point. With 0, it writes as many as the time needs.
+fn iso_time(mut text: String, us: i64, mut digits: usize) -> Value {
+    let (seconds, fraction) = (us / SECOND_US, us % SECOND_US);
+    push_digits(&mut text, seconds / 3600, 2);
+    for part in [seconds / 60 % 60, seconds % 60] {
+        text.push(':');
+        push_digits(&mut text, part, 2);
+    }
+    if digits == 0 {
+        digits = (0..6).find(|digits| fraction % 10_i64.pow(6 - *digits as u32) == 0).unwrap_or(6);
+    }
+    if digits > 0 {
+        text.push('.');
+        push_digits(&mut text, fraction, 6);
+        text.truncate(text.len() - (6 - digits));
+    }
+    (text + "Z").into()
+}
+
+fn push_digits(text: &mut String, mut number: i64, width: usize) {
+    let mut digits = [b'0'; 6];
+    for digit in digits[..width].iter_mut().rev() {
+        *digit += (number % 10) as u8;
+        number /= 10;
+    }
+    text.extend(digits[..width].iter().map(|digit| char::from(*digit)));
+}
+
+/// Years, months, days, hours, minutes and seconds.
+fn interval(text: &str) -> Option<[f64; 6]> {
+    let (mut parts, mut in_time) = ([0.0; 6], false);
+    for item in text.strip_prefix('P')?.split_inclusive(|letter: char| letter.is_ascii_uppercase()) {
+        let (amount, unit) = item.split_at_checked(item.len() - 1)?;
+        match unit {
+            "T" => in_time = true,
+            _ if in_time => parts[3 + "HMS".find(unit)?] = amount.parse().ok()?,
+            _ => parts["YMD".find(unit)?] = amount.parse().ok()?,
+        }
+    }
+    Some(parts)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn edges_of_the_calendar_and_the_clock() {
+        let cases: [(Temporal, &str, Value); 11] = [
+            (Temporal::Date(Unit::Micros), "0001-12-31 BC", (-719_163).into()),
+            (Temporal::Date(Unit::Iso), "0002-01-01 BC", "-0001-01-01Z".into()),
+            (Temporal::Timestamp(Unit::Millis), "1969-12-31 23:59:59.999", (-1_i64).into()),
+            (Temporal::Timestamp(Unit::Iso), "12345-01-02 03:04:05.6", "+12345-01-02T03:04:05.6Z".into()),
+            (Temporal::Timestamp(Unit::Micros), "-infinity", i64::MIN.into()),
+            (Temporal::ZonedTimestamp(3), "0001-01-01 00:00:00+00 BC", "0000-01-01T00:00:00.000Z".into()),
+            (Temporal::Time(Unit::Micros), "24:00:00", DAY_US.into()),
+            (Temporal::ZonedTime, "00:10:00.25+05:30", "18:40:00.25Z".into()),
+            (Temporal::ZonedTime, "23:00:00-02", "01:00:00Z".into()),
+            (Temporal::IntervalText, "P-1Y-2MT3M-4.5S", "P-1Y-2M0DT0H3M-4.5S".into()),
+            (Temporal::IntervalMicros, "P1M", 2_629_800_000_000_i64.into()),
+        ];
+        for (temporal, text, expected) in cases {
+            assert_eq!(temporal.decode(text), Some(expected), "{text}");
+        }
+        assert_eq!(Temporal::Timestamp(Unit::Nanos).decode("2300-01-01 00:00:00"), None);
+    }
+}
