@@ -8,7 +8,7 @@ use tokio_postgres::types::{FromSqlOwned, ToSql};
 use tokio_postgres::{Client, Row};
 
 use super::connection::{Endpoint, describe, identifier};
-use super::pgoutput::{Relation, RelationColumn};
+use super::pgoutput::{Cell, Relation, RelationColumn};
 use super::types::SqlType;
 use super::wire::SESSION;
 
@@ -83,6 +83,32 @@ pub(super) struct Column {
     pub default: Option<String>,
     /// Whether the old row of an update or delete contains it.
     pub is_identity: bool,
+}
+
+impl Column {
+    /// Whether its schema describes the value of a new row.
+    pub(super) fn allows(&self, cell: &Cell) -> bool {
+        match (cell, &self.sql) {
+            (Cell::Null, _) => self.is_optional,
+            (Cell::Text(text), SqlType::Enum(labels)) => labels.iter().any(|label| **label == **text),
+            _ => true,
+        }
+    }
+
+    /// Makes it allow `cell`. `current` is its type in the catalog, where a label may have been renamed since.
+    pub(super) fn widen(&mut self, current: SqlType, cell: &Cell) {
+        self.is_optional |= *cell == Cell::Null;
+        let SqlType::Enum(labels) = &mut self.sql else { return };
+        let earlier = match current {
+            SqlType::Enum(current) => std::mem::replace(labels, current),
+            _ => Vec::new(),
+        };
+        for label in earlier.into_iter().chain(cell.text().map(str::to_owned)) {
+            if !labels.contains(&label) {
+                labels.push(label);
+            }
+        }
+    }
 }
 
 /// All that the schemas of a table depend on.

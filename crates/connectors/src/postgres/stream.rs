@@ -16,7 +16,6 @@ use super::pgoutput::{Cell, Change, Event, Relation};
 use super::replication::{Feed, Item};
 use super::slot;
 use super::table::Table;
-use super::types::SqlType;
 
 /// The pause after the socket was empty. It turns many small reads and batches into a few large ones.
 const LINGER: Duration = Duration::from_millis(2);
@@ -70,7 +69,11 @@ impl<'a> Stream<'a> {
     /// Streams until the end of the backlog, or until an error if there is no backlog.
     pub(super) async fn run(mut self) -> Result<()> {
         let settings = self.capture.settings.clone();
-        slot::find_released(&self.capture.catalog, settings.slot()).await?;
+        let slot = slot::find_released(&self.capture.catalog, settings.slot()).await?;
+        // The server would start at the slot without an error. The restarted task reports what was missed.
+        if slot.is_some_and(|slot| slot.confirmed > Some(self.offset.resume)) {
+            return Err(Error::failed(format!("another client has advanced the replication slot {}", settings.slot())));
+        }
         let mut feed = Feed::open(&settings, self.offset.resume, self.capture.stored.clone()).await?;
         let tick = settings.heartbeat_interval().unwrap_or(Duration::MAX).min(IDLE_OFFSET_INTERVAL);
         loop {
@@ -247,27 +250,13 @@ impl<'a> Stream<'a> {
     /// Widens a table's schema for a new row with a null in a column that is required by now, or a new enum label.
     async fn fit(&mut self, oid: u32, cells: &[Cell]) -> Result<()> {
         let Some(Some((relation, table))) = self.tables.get(&oid) else { return Ok(()) };
-        if table.definition.columns.iter().zip(cells).all(|(column, cell)| match (cell, &column.sql) {
-            (Cell::Null, _) => column.is_optional,
-            (Cell::Text(text), SqlType::Enum(labels)) => labels.iter().any(|label| **label == **text),
-            _ => true,
-        }) {
+        if table.definition.columns.iter().zip(cells).all(|(column, cell)| column.allows(cell)) {
             return Ok(());
         }
         let (relation, mut definition) = (relation.clone(), table.definition.clone());
         let current = self.capture.catalog.definition(&relation).await?;
         for ((column, current), cell) in definition.columns.iter_mut().zip(current.columns).zip(cells) {
-            column.is_optional |= *cell == Cell::Null;
-            if let (SqlType::Enum(labels), SqlType::Enum(now)) = (&mut column.sql, current.sql) {
-                // A label may have been renamed after the change.
-                for label in std::mem::replace(labels, now).into_iter().chain(cell.text().map(str::to_owned)) {
-                    if !labels.contains(&label) {
-                        labels.push(label);
-                    }
-                }
-            } else if let (SqlType::Enum(labels), Some(label)) = (&mut column.sql, cell.text()) {
-                labels.extend((!labels.iter().any(|known| known == label)).then(|| label.to_owned()));
-            }
+            column.widen(current.sql, cell);
         }
         self.define(relation, definition)
     }

@@ -1,0 +1,96 @@
+//! Validation, publications, snapshot modes and TLS.
+
+use super::{Fixture, lines};
+
+const ONE_ROW: &str = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)";
+
+#[tokio::test]
+async fn publication_that_would_break_updates_is_not_created() {
+    let sql = "CREATE TABLE keyed (id int PRIMARY KEY); CREATE TABLE bare (id int);
+        CREATE TABLE parted (id int) PARTITION BY LIST (id); CREATE TABLE part PARTITION OF parted DEFAULT";
+    let Some(mut fixture) = Fixture::new(sql, &[("table.include.list", "public.keyed,public.parted")]).await else {
+        return;
+    };
+    let error = fixture.start().await.unwrap_err().message;
+    assert!(error.contains(": public.bare, public.part. ") && error.contains("REPLICA IDENTITY FULL"), "{error}");
+    fixture.set(&[("publication.autocreate.mode", "filtered")]);
+    assert!(fixture.start().await.unwrap_err().message.contains(": public.part. "));
+    assert_eq!(fixture.db.rows("SELECT count(*) FROM pg_publication").await, ["0"]);
+    fixture.set(&[("table.include.list", "public.keyed")]);
+    fixture.stream().await;
+    fixture.db.execute("DELETE FROM bare; DELETE FROM parted").await;
+}
+
+#[tokio::test]
+async fn invalid_settings_name_their_key() {
+    let Some(mut fixture) = Fixture::new("", &[]).await else { return };
+    let cases = [
+        ("signal.data.collection", "public.signals", "`signal.data.collection`: this setting"),
+        ("plugin.name", "decoderbufs", "`plugin.name`"),
+        ("slot.name", "a'b", "`slot.name`"),
+        ("table.include.list", "(", "`table.include.list`"),
+        ("column.mask.with.x.chars", "a", "`column.mask.with.x.chars`"),
+        ("database.password", "wrong", "password authentication failed"),
+        ("publication.autocreate.mode", "disabled", "does not exist"),
+    ];
+    for (key, value, expected) in cases {
+        fixture.set(&[(key, value)]);
+        let error = fixture.start().await.unwrap_err();
+        assert!(error.message.contains(expected), "{error}");
+        fixture.config.pop();
+    }
+}
+
+#[tokio::test]
+async fn trial_and_initial_only_create_no_slot_or_publication() {
+    let Some(mut fixture) = Fixture::new(ONE_ROW, &[]).await else { return };
+    fixture.start_trial().await;
+    assert_eq!(lines(&fixture.poll().await.unwrap().records), ["r {id=1} null {id=1}"]);
+    fixture.set(&[("snapshot.mode", "initial_only")]);
+    fixture.start().await.unwrap();
+    assert_eq!(lines(&fixture.next().await), ["r {id=1} null {id=1}"]);
+    assert_eq!(fixture.slot("slot_name").await, "");
+    assert_eq!(fixture.db.rows("SELECT count(*) FROM pg_publication").await, ["0"]);
+}
+
+#[tokio::test]
+async fn always_streams_the_backlog_before_a_snapshot_with_the_users_query() {
+    let Some(mut fixture) = Fixture::new(ONE_ROW, &[("snapshot.mode", "no_data")]).await else { return };
+    fixture.stream().await;
+    fixture.crash().await;
+    fixture.db.execute("INSERT INTO t VALUES (2)").await;
+    fixture.set(&[
+        ("snapshot.mode", "always"),
+        ("snapshot.select.statement.overrides", "public.t"),
+        ("snapshot.select.statement.overrides.public.t", "SELECT * FROM t WHERE id < 2;"),
+        ("slot.drop.on.stop", "true"),
+    ]);
+    fixture.start().await.unwrap();
+    assert_eq!(lines(&fixture.take(2).await), ["c {id=2} null {id=2}", "r {id=1} null {id=1}"]);
+    fixture.drain().await;
+    fixture.task.take().unwrap().stop().await;
+    assert_eq!(fixture.slot("slot_name").await, "");
+}
+
+#[tokio::test]
+async fn sslmode_decides_what_is_verified() {
+    let Some(mut fixture) = Fixture::new("", &[("snapshot.mode", "initial_only")]).await else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let other = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap().cert.pem();
+    std::fs::write(directory.path().join("own"), fixture.db.certificate).unwrap();
+    std::fs::write(directory.path().join("other"), other).unwrap();
+    let cases = [
+        ("disable", "127.0.0.1", "other", true),
+        ("prefer", "127.0.0.1", "other", true),
+        ("require", "127.0.0.1", "other", false),
+        ("verify-ca", "127.0.0.1", "own", true),
+        ("verify-full", "127.0.0.1", "own", false),
+        ("verify-full", "localhost", "own", true),
+    ];
+    for (mode, host, roots, connects) in cases {
+        let roots = directory.path().join(roots).display().to_string();
+        fixture.set(&[("database.sslmode", mode), ("database.hostname", host), ("database.sslrootcert", &roots)]);
+        let outcome = fixture.start().await;
+        assert_eq!(outcome.is_ok(), connects, "{mode} {host}: {outcome:?}");
+    }
+}
