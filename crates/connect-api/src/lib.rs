@@ -6,8 +6,10 @@
 
 mod config;
 mod connector;
+mod date_pattern;
 mod decimal;
 mod error;
+pub mod json;
 mod pattern;
 mod record;
 mod schema;
@@ -21,6 +23,7 @@ pub use async_trait::async_trait;
 pub use bytes::Bytes;
 pub use config::{Config, ConfigError, Importance, Key, KeyType, Properties};
 pub use connector::{Connector, ConnectorContext, ConnectorType, Description, FileAccess, Task, TaskContext, TaskHost};
+pub use date_pattern::DatePattern;
 pub use decimal::Decimal;
 pub use error::{Error, ErrorKind, Result};
 pub use pattern::Pattern;

@@ -1,0 +1,34 @@
+//! Connect's data as JSON, in the format of Apache's `JsonConverter`.
+//!
+//! The writer appends to a buffer and the parser builds [`Value`](crate::Value)s directly, without a tree in between.
+//! Parsed strings share the input's buffer unless they contain escapes. All errors are of the kind
+//! [`Data`](crate::ErrorKind::Data).
+
+mod read;
+mod scan;
+mod schema;
+#[cfg(test)]
+mod tests;
+mod write;
+
+pub use read::{items, members, parse, parse_payload};
+pub use schema::{parse_schema, write_schema};
+pub use write::{write_payload, write_string};
+
+/// The deepest nesting of arrays and objects that the parser accepts.
+pub const MAX_DEPTH: usize = 128;
+
+/// The settings of `JsonConverter` that affect payloads. The default is Apache's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Options {
+    /// Writes decimals as numbers instead of base64 (`decimal.format=NUMERIC`). The parser accepts both.
+    pub numeric_decimals: bool,
+    /// Replaces a null by its schema's default (`replace.null.with.default`).
+    pub replace_null_with_default: bool,
+}
+
+impl Default for Options {
+    fn default() -> Options {
+        Options { numeric_decimals: false, replace_null_with_default: true }
+    }
+}

@@ -1,0 +1,288 @@
+//! Parses payloads, with or without a schema.
+
+use std::collections::HashMap;
+
+use base64::Engine;
+use bytes::Bytes;
+
+use super::Options;
+use super::scan::{Scanner, utf8};
+use crate::{Decimal, Error, Logical, Result, Schema, Struct, Text, Type, Value};
+
+/// The most values of one payload that come from its schema: missing fields and the contents of defaults. Without a
+/// limit, a small array of empty objects could expand to gigabytes.
+const MAX_IMPLIED_VALUES: usize = 1 << 20;
+/// Objects with at most this many members are checked for duplicate names without a hash table.
+const SMALL_OBJECT: usize = 24;
+
+/// Parses JSON without a schema.
+///
+/// Objects become maps that keep the order of their keys; of duplicate keys, the last value counts. Integers become
+/// int64, or decimals if they are too large. Other numbers become float64.
+pub fn parse(input: &Bytes) -> Result<Value> {
+    parse_payload(input, None, Options::default())
+}
+
+/// Parses JSON without an envelope as a value of `schema`. It fails if a value has another type or is out of range.
+/// Members that a struct's schema lacks are ignored.
+pub fn parse_payload(input: &Bytes, schema: Option<&Schema>, options: Options) -> Result<Value> {
+    let text = utf8(input)?;
+    let mut reader = Reader { scanner: Scanner::new(&text), options, implied_values: 0 };
+    let value = reader.item(schema)?;
+    reader.scanner.finish()?;
+    Ok(value)
+}
+
+/// Splits a JSON object into the names and the JSON text of its members. It returns `None` for other valid JSON.
+pub fn members(input: &Bytes) -> Result<Option<Vec<(Text, Bytes)>>> {
+    split(input, b'{', b'}')
+}
+
+/// Splits a JSON array into the JSON text of its items. It returns `None` for other valid JSON.
+pub fn items(input: &Bytes) -> Result<Option<Vec<Bytes>>> {
+    Ok(split(input, b'[', b']')?.map(|parts| parts.into_iter().map(|(_, item)| item).collect()))
+}
+
+fn split(input: &Bytes, open: u8, close: u8) -> Result<Option<Vec<(Text, Bytes)>>> {
+    let text = utf8(input)?;
+    let mut scanner = Scanner::new(&text);
+    if scanner.peek() != Some(open) {
+        scanner.skip()?;
+        return scanner.finish().map(|()| None);
+    }
+    let (mut parts, mut more) = (Vec::new(), scanner.open(close)?);
+    while more {
+        let name = if open == b'{' { scanner.name().map(|name| scanner.share(name))? } else { Text::new() };
+        parts.push((name, input.slice_ref(scanner.skip()?.as_bytes())));
+        more = scanner.more(close)?;
+    }
+    scanner.finish().map(|()| Some(parts))
+}
+
+struct Reader<'a> {
+    scanner: Scanner<'a>,
+    options: Options,
+    implied_values: usize,
+}
+
+impl Reader<'_> {
+    fn untyped(&mut self) -> Result<Value> {
+        match self.scanner.peek() {
+            Some(b'"') => self.string(),
+            Some(b'{') => self.object(None),
+            Some(b'[') => self.array(None),
+            Some(b't') => self.scanner.word("true").map(|()| true.into()),
+            Some(b'f') => self.scanner.word("false").map(|()| false.into()),
+            Some(b'n') => self.scanner.word("null").map(|()| Value::Null),
+            _ => match self.scanner.number()? {
+                (text, true) => text.parse().map(Value::Int64).or_else(|_| text.parse().map(Value::Decimal)),
+                (text, false) => self.float(text).map(Value::Float64),
+            },
+        }
+    }
+
+    fn typed(&mut self, schema: &Schema) -> Result<Value> {
+        let first = self.scanner.peek();
+        match (&schema.kind, first) {
+            (_, Some(b'n')) => self.scanner.word("null").and_then(|()| self.null(schema)),
+            (Type::String, Some(b'"')) => self.string(),
+            (Type::Boolean, Some(b't' | b'f')) => self.untyped(),
+            (Type::Struct(_), Some(b'{')) => self.structure(schema),
+            (Type::Array(item), Some(b'[')) => self.array(Some(item)),
+            (Type::Map(key, value), Some(b'{')) if key.kind == Type::String => self.object(Some(value)),
+            (Type::Map(key, value), Some(b'[')) if key.kind != Type::String => self.pairs(key, value),
+            (Type::Bytes, Some(b'"')) => self.bytes(schema),
+            // Jackson writes the floats that JSON lacks as strings.
+            (Type::Float32 | Type::Float64, Some(b'"')) => match &*self.scanner.string()? {
+                text @ ("NaN" | "Infinity" | "-Infinity") => self.number(schema, text),
+                _ => Err(mismatch(schema, first)),
+            },
+            (_, Some(b'-' | b'0'..=b'9')) => {
+                let (text, _) = self.scanner.number()?;
+                self.number(schema, text)
+            }
+            _ => self.scanner.skip().and_then(|_| Err(mismatch(schema, first))),
+        }
+    }
+
+    fn item(&mut self, schema: Option<&Schema>) -> Result<Value> {
+        match schema {
+            Some(schema) => self.typed(schema),
+            None => self.untyped(),
+        }
+    }
+
+    fn string(&mut self) -> Result<Value> {
+        let string = self.scanner.string()?;
+        Ok(Value::String(self.scanner.share(string)))
+    }
+
+    fn float<F: std::str::FromStr>(&self, text: &str) -> Result<F> {
+        text.parse().map_err(|_| self.scanner.expected("a number"))
+    }
+
+    fn number(&self, schema: &Schema, text: &str) -> Result<Value> {
+        let value = match (&schema.kind, schema.logical()) {
+            (_, Some(Logical::Decimal(scale))) => {
+                let decimal: Decimal = text.parse()?;
+                // Like Apache, keep the digits that the schema's scale cannot hold.
+                Some(Value::Decimal(decimal.with_scale(scale).unwrap_or(decimal)))
+            }
+            (_, Some(Logical::Date)) => integer(text).map(Value::Date),
+            (_, Some(Logical::Time)) => integer(text).map(Value::Time),
+            (_, Some(Logical::Timestamp)) => integer(text).map(Value::Timestamp),
+            (Type::Int8, _) => integer(text).map(Value::Int8),
+            (Type::Int16, _) => integer(text).map(Value::Int16),
+            (Type::Int32, _) => integer(text).map(Value::Int32),
+            (Type::Int64, _) => integer(text).map(Value::Int64),
+            (Type::Float32, _) => Some(Value::Float32(self.float(text)?)),
+            (Type::Float64, _) => Some(Value::Float64(self.float(text)?)),
+            _ => return Err(mismatch(schema, None)),
+        };
+        value.ok_or_else(|| Error::data(format!("the number does not fit the schema's type {}", schema.kind.name())))
+    }
+
+    fn bytes(&mut self, schema: &Schema) -> Result<Value> {
+        let bytes = base64::engine::general_purpose::STANDARD.decode(&*self.scanner.string()?);
+        let bytes = Bytes::from(bytes.map_err(|_| Error::data("the string is not valid base64"))?);
+        match schema.logical() {
+            Some(Logical::Decimal(scale)) => Decimal::from_bytes(bytes, scale).map(Value::Decimal),
+            _ => Ok(Value::Bytes(bytes)),
+        }
+    }
+
+    /// The value of a null or of a missing field.
+    fn null(&mut self, schema: &Schema) -> Result<Value> {
+        match &schema.default {
+            Some(default) if self.options.replace_null_with_default => {
+                self.imply(count_values(default))?;
+                Ok(default.clone())
+            }
+            _ if schema.optional => Ok(Value::Null),
+            _ => Err(Error::data("the value is null or missing, but its schema is required and has no default")),
+        }
+    }
+
+    fn imply(&mut self, count: usize) -> Result<()> {
+        self.implied_values += count;
+        if self.implied_values > MAX_IMPLIED_VALUES {
+            return Err(Error::data(format!("the payload has over {MAX_IMPLIED_VALUES} missing fields and defaults")));
+        }
+        Ok(())
+    }
+
+    fn array(&mut self, schema: Option<&Schema>) -> Result<Value> {
+        let (mut items, mut more) = (Vec::new(), self.scanner.open(b']')?);
+        while more {
+            items.push(self.item(schema)?);
+            more = self.scanner.more(b']')?;
+        }
+        Ok(Value::Array(items))
+    }
+
+    fn object(&mut self, schema: Option<&Schema>) -> Result<Value> {
+        let mut more = self.scanner.open(b'}')?;
+        let mut entries = Vec::with_capacity(if more { 8 } else { 0 });
+        while more {
+            let name = self.scanner.name()?;
+            entries.push((Value::String(self.scanner.share(name)), self.item(schema)?));
+            more = self.scanner.more(b'}')?;
+        }
+        let is_repeated = |index: usize| entries[..index].iter().any(|it| it.0.as_str() == entries[index].0.as_str());
+        let may_repeat = entries.len() > SMALL_OBJECT || (1..entries.len()).any(is_repeated);
+        Ok(Value::Map(if may_repeat { without_duplicates(entries) } else { entries }))
+    }
+
+    fn pairs(&mut self, key_schema: &Schema, value_schema: &Schema) -> Result<Value> {
+        let invalid = || Error::data("a map whose keys are not strings must be an array of [key, value] pairs");
+        let require = |found: bool| if found { Ok(()) } else { Err(invalid()) };
+        let (mut entries, mut more) = (Vec::new(), self.scanner.open(b']')?);
+        while more {
+            require(self.scanner.peek() == Some(b'[') && self.scanner.open(b']')?)?;
+            let key = self.typed(key_schema)?;
+            require(self.scanner.more(b']')?)?;
+            entries.push((key, self.typed(value_schema)?));
+            require(!self.scanner.more(b']')?)?;
+            more = self.scanner.more(b']')?;
+        }
+        Ok(Value::Map(entries))
+    }
+
+    fn structure(&mut self, schema: &Schema) -> Result<Value> {
+        let fields = schema.fields();
+        let in_field = |index: usize, error: Error| error.context(format_args!("field `{}`", fields[index].name));
+        let mut values = Vec::with_capacity(fields.len());
+        // Members usually come in the schema's order. The others wait here.
+        let mut displaced = Vec::new();
+        let mut more = self.scanner.open(b'}')?;
+        while more {
+            let name = self.scanner.name()?;
+            let is_next = displaced.is_empty() && fields.get(values.len()).is_some_and(|field| *field.name == *name);
+            match if is_next { Some(values.len()) } else { schema.field_index(&name) } {
+                Some(index) => {
+                    let value = self.typed(&fields[index].schema).map_err(|error| in_field(index, error))?;
+                    if is_next { values.push(value) } else { displaced.push((index, value)) }
+                }
+                None => drop(self.scanner.skip()?),
+            }
+            more = self.scanner.more(b'}')?;
+        }
+        let in_order = values.len();
+        self.imply((fields.len() - in_order).saturating_sub(displaced.len()))?;
+        values.resize(fields.len(), Value::Null);
+        displaced.into_iter().for_each(|(index, value)| values[index] = value);
+        for (index, value) in values.iter_mut().enumerate().skip(in_order).filter(|(_, value)| value.is_null()) {
+            *value = self.null(&fields[index].schema).map_err(|error| in_field(index, error))?;
+        }
+        Ok(Value::Struct(Struct::new(schema.clone(), values)))
+    }
+}
+
+/// A whole number in the range of `T`. It may be written as `1.0` or `1e3`.
+fn integer<T: TryFrom<i64>>(text: &str) -> Option<T> {
+    // Up to here, a double holds each integer exactly.
+    const EXACT: f64 = (1u64 << 53) as f64;
+    let from_float = || text.parse::<f64>().ok().filter(|it| it.fract() == 0.0 && it.abs() < EXACT).map(|it| it as i64);
+    text.parse().ok().or_else(from_float)?.try_into().ok()
+}
+
+#[cold]
+fn mismatch(schema: &Schema, first: Option<u8>) -> Error {
+    let found = match first {
+        Some(b'"') => "a string",
+        Some(b'{') => "an object",
+        Some(b'[') => "an array",
+        Some(b't' | b'f') => "a boolean",
+        _ => "a number",
+    };
+    Error::data(format!("the schema has the type {}, but the JSON has {found}", schema.kind.name()))
+}
+
+fn count_values(value: &Value) -> usize {
+    1 + match value {
+        Value::Array(values) | Value::Struct(Struct { values, .. }) => values.iter().map(count_values).sum(),
+        Value::Map(entries) => entries.iter().map(|(key, value)| count_values(key) + count_values(value)).sum(),
+        _ => 0,
+    }
+}
+
+/// Keeps each name at its first position, with its last value.
+fn without_duplicates(entries: Vec<(Value, Value)>) -> Vec<(Value, Value)> {
+    let mut first = HashMap::with_capacity(entries.len());
+    let positions = entries.iter().map(|(key, _)| {
+        let next = first.len();
+        *first.entry(key.as_str()).or_insert(next)
+    });
+    let positions: Vec<usize> = positions.collect();
+    if first.len() == entries.len() {
+        return entries;
+    }
+    let mut unique = Vec::new();
+    for (position, entry) in positions.into_iter().zip(entries) {
+        match unique.get_mut(position) {
+            Some(earlier) => *earlier = entry,
+            None => unique.push(entry),
+        }
+    }
+    unique
+}

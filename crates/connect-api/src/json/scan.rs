@@ -1,0 +1,225 @@
+//! The tokens of JSON text.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+
+use super::MAX_DEPTH;
+use crate::{Error, Result, Text};
+
+/// A position in JSON text.
+pub(super) struct Scanner<'a> {
+    input: &'a Text,
+    text: &'a str,
+    position: usize,
+    depth: usize,
+}
+
+/// The input as text, in the same buffer and without a byte order mark.
+pub(super) fn utf8(input: &Bytes) -> Result<Text> {
+    let start = if input.starts_with(b"\xEF\xBB\xBF") { 3 } else { 0 };
+    Text::try_from(input.slice(start..)).map_err(|error| Error::data(format!("invalid JSON: {error}")))
+}
+
+impl<'a> Scanner<'a> {
+    pub(super) fn new(input: &'a Text) -> Scanner<'a> {
+        Scanner { input, text: input, position: 0, depth: 0 }
+    }
+
+    /// A syntax error. It does not quote the input, which may be confidential.
+    #[cold]
+    pub(super) fn expected(&self, what: &str) -> Error {
+        Error::data(format!("invalid JSON: expected {what} at byte {}", self.position))
+    }
+
+    fn byte(&self) -> Option<u8> {
+        self.text.as_bytes().get(self.position).copied()
+    }
+
+    /// Skips white space and returns the next byte.
+    #[inline]
+    pub(super) fn peek(&mut self) -> Option<u8> {
+        while let Some(b' ' | b'\n' | b'\r' | b'\t') = self.byte() {
+            self.position += 1;
+        }
+        self.byte()
+    }
+
+    #[inline]
+    fn take(&mut self, byte: u8) -> bool {
+        let found = self.peek() == Some(byte);
+        self.position += usize::from(found);
+        found
+    }
+
+    pub(super) fn finish(&mut self) -> Result<()> {
+        self.peek().map_or(Ok(()), |_| Err(self.expected("the end of the input")))
+    }
+
+    /// Consumes `true`, `false` or `null`.
+    pub(super) fn word(&mut self, word: &str) -> Result<()> {
+        if !self.text.as_bytes()[self.position..].starts_with(word.as_bytes()) {
+            return Err(self.expected("a value"));
+        }
+        self.position += word.len();
+        Ok(())
+    }
+
+    /// Consumes the bracket that `peek` has returned, and returns whether an item follows before `close`.
+    pub(super) fn open(&mut self, close: u8) -> Result<bool> {
+        if self.depth == MAX_DEPTH {
+            return Err(Error::data(format!("the JSON is nested more than {MAX_DEPTH} levels deep")));
+        }
+        self.position += 1;
+        let has_items = !self.take(close);
+        self.depth += usize::from(has_items);
+        Ok(has_items)
+    }
+
+    /// Consumes a comma or `close`, and returns whether another item follows.
+    #[inline]
+    pub(super) fn more(&mut self, close: u8) -> Result<bool> {
+        if self.take(b',') {
+            return Ok(true);
+        }
+        if !self.take(close) {
+            return Err(self.expected("a comma or a closing bracket"));
+        }
+        self.depth -= 1;
+        Ok(false)
+    }
+
+    /// Consumes the name of a member and its colon.
+    pub(super) fn name(&mut self) -> Result<Cow<'a, str>> {
+        let name = self.string()?;
+        if self.take(b':') { Ok(name) } else { Err(self.expected("a colon")) }
+    }
+
+    /// A string of this scanner as shared text.
+    pub(super) fn share(&self, string: Cow<'a, str>) -> Text {
+        match string {
+            Cow::Borrowed(part) => self.input.slice_ref(part),
+            Cow::Owned(string) => string.into(),
+        }
+    }
+
+    pub(super) fn string(&mut self) -> Result<Cow<'a, str>> {
+        if !self.take(b'"') {
+            return Err(self.expected("a string"));
+        }
+        let mut string = Cow::Borrowed(self.plain_run());
+        loop {
+            match self.byte() {
+                Some(b'"') => {
+                    self.position += 1;
+                    return Ok(string);
+                }
+                Some(b'\\') => {
+                    let string = string.to_mut();
+                    string.push(self.escape()?);
+                    string.push_str(self.plain_run());
+                }
+                _ => return Err(self.expected("the end of a string")),
+            }
+        }
+    }
+
+    /// Consumes text up to a quote, a backslash or a control character. It checks eight bytes at a time.
+    #[inline]
+    fn plain_run(&mut self) -> &'a str {
+        const ONES: u64 = u64::MAX / 255;
+        let below = |word: u64, limit: u8| word.wrapping_sub(ONES * u64::from(limit)) & !word & (ONES * 0x80);
+        let equal = |word: u64, byte: u8| below(word ^ (ONES * u64::from(byte)), 1);
+        let start = self.position;
+        while let Some(chunk) = self.text.as_bytes()[self.position..].first_chunk() {
+            let word = u64::from_le_bytes(*chunk);
+            let stops = below(word, 0x20) | equal(word, b'"') | equal(word, b'\\');
+            if stops != 0 {
+                self.position += stops.trailing_zeros() as usize / 8;
+                return &self.text[start..self.position];
+            }
+            self.position += 8;
+        }
+        while self.byte().is_some_and(|byte| byte >= 0x20 && byte != b'"' && byte != b'\\') {
+            self.position += 1;
+        }
+        &self.text[start..self.position]
+    }
+
+    /// Consumes an escape. A surrogate without its partner becomes U+FFFD, because UTF-8 cannot hold it.
+    fn escape(&mut self) -> Result<char> {
+        if let Some(first) = self.code_unit(self.position) {
+            let units = std::iter::once(first).chain(self.code_unit(self.position + 6));
+            let letter = char::decode_utf16(units).next().and_then(Result::ok).unwrap_or(char::REPLACEMENT_CHARACTER);
+            self.position += 6 * letter.len_utf16();
+            return Ok(letter);
+        }
+        let letter = match self.text.as_bytes().get(self.position + 1) {
+            Some(byte @ (b'"' | b'\\' | b'/')) => char::from(*byte),
+            Some(b'n') => '\n',
+            Some(b'r') => '\r',
+            Some(b't') => '\t',
+            Some(b'b') => '\u{8}',
+            Some(b'f') => '\u{c}',
+            _ => return Err(self.expected("a valid escape")),
+        };
+        self.position += 2;
+        Ok(letter)
+    }
+
+    /// The value of a `\uXXXX` at `position`.
+    fn code_unit(&self, position: usize) -> Option<u16> {
+        let digits = self.text.get(position..position + 6)?.strip_prefix("\\u")?;
+        u16::from_str_radix(digits, 16).ok().filter(|_| !digits.starts_with('+'))
+    }
+
+    /// Consumes a number, and returns its text and whether it is written as an integer. Like Apache's converter, it
+    /// accepts leading zeros.
+    pub(super) fn number(&mut self) -> Result<(&'a str, bool)> {
+        let start = self.position;
+        self.position += usize::from(self.byte() == Some(b'-'));
+        self.digits()?;
+        let integer_end = self.position;
+        if self.byte() == Some(b'.') {
+            self.position += 1;
+            self.digits()?;
+        }
+        if let Some(b'e' | b'E') = self.byte() {
+            self.position += 1;
+            self.position += usize::from(matches!(self.byte(), Some(b'+' | b'-')));
+            self.digits()?;
+        }
+        Ok((&self.text[start..self.position], self.position == integer_end))
+    }
+
+    fn digits(&mut self) -> Result<()> {
+        let count = self.text.as_bytes()[self.position..].iter().take_while(|byte| byte.is_ascii_digit()).count();
+        self.position += count;
+        if count == 0 { Err(self.expected("a value")) } else { Ok(()) }
+    }
+
+    /// Checks and consumes a value, and returns its text.
+    pub(super) fn skip(&mut self) -> Result<&'a str> {
+        let first = self.peek();
+        let start = self.position;
+        match first {
+            Some(b'"') => drop(self.string()?),
+            Some(b't') => self.word("true")?,
+            Some(b'f') => self.word("false")?,
+            Some(b'n') => self.word("null")?,
+            Some(open @ (b'[' | b'{')) => {
+                let close = if open == b'[' { b']' } else { b'}' };
+                let mut more = self.open(close)?;
+                while more {
+                    if open == b'{' {
+                        self.name()?;
+                    }
+                    self.skip()?;
+                    more = self.more(close)?;
+                }
+            }
+            _ => drop(self.number()?),
+        }
+        Ok(&self.text[start..self.position])
+    }
+}

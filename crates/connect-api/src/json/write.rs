@@ -1,0 +1,214 @@
+//! Writes payloads with the same bytes as Jackson, which Apache's `JsonConverter` uses.
+
+use std::fmt::{Display, LowerExp};
+
+use base64::Engine;
+
+use super::Options;
+use crate::{Decimal, Error, Logical, Result, Schema, Struct, Type, Value, java_float};
+
+/// Appends `value` as JSON, without an envelope. It fails if the value does not match the schema, and may then have
+/// appended a part.
+///
+/// Without a schema, a decimal is written as a number, and a date or a time as its number of days or milliseconds.
+pub fn write_payload(out: &mut Vec<u8>, schema: Option<&Schema>, value: &Value, options: Options) -> Result<()> {
+    match (value, schema.map(|schema| &schema.kind)) {
+        (Value::Null, _) => return write_null(out, schema, options),
+        (Value::String(text), None | Some(Type::String)) => write_string(out, text),
+        (Value::Int8(number), None | Some(Type::Int8)) => write_integer(out, (*number).into()),
+        (Value::Int16(number), None | Some(Type::Int16)) => write_integer(out, (*number).into()),
+        (Value::Int32(number) | Value::Date(number) | Value::Time(number), None | Some(Type::Int32)) => {
+            write_integer(out, (*number).into());
+        }
+        (Value::Int64(number) | Value::Timestamp(number), None | Some(Type::Int64)) => write_integer(out, *number),
+        (Value::Float32(number), None | Some(Type::Float32)) => {
+            write_float(out, *number, |out| serde_json::to_writer(out, number));
+        }
+        (Value::Float64(number), None | Some(Type::Float64)) => {
+            write_float(out, *number, |out| serde_json::to_writer(out, number));
+        }
+        (Value::Boolean(flag), None | Some(Type::Boolean)) => {
+            out.extend_from_slice(if *flag { b"true" } else { b"false" });
+        }
+        (Value::Bytes(bytes), None | Some(Type::Bytes)) => write_base64(out, bytes),
+        (Value::Decimal(decimal), None | Some(Type::Bytes)) => match schema.map(Schema::logical) {
+            Some(Some(Logical::Decimal(scale))) if !options.numeric_decimals => {
+                write_base64(out, decimal.with_scale(scale)?.unscaled());
+            }
+            _ => write_decimal(out, decimal),
+        },
+        (Value::Array(items), None) => return write_array(out, None, items, options),
+        (Value::Array(items), Some(Type::Array(item))) => return write_array(out, Some(item), items, options),
+        (Value::Map(entries), None) => return write_map(out, None, entries, options),
+        (Value::Map(entries), Some(Type::Map(key, value))) => {
+            return write_map(out, Some((key, value)), entries, options);
+        }
+        (Value::Struct(row), None | Some(Type::Struct(_))) => {
+            return write_struct(out, schema.unwrap_or(&row.schema), row, options);
+        }
+        (_, Some(kind)) => {
+            let (expected, found) = (kind.name(), value.type_name());
+            return Err(Error::data(format!("the schema has the type {expected}, but the value is {found}")));
+        }
+    }
+    Ok(())
+}
+
+/// Appends a JSON string. Like Jackson, it escapes characters above U+FFFF as surrogate pairs.
+pub fn write_string(out: &mut Vec<u8>, text: &str) {
+    let needs_escape = |byte: &u8| (*byte < 0x20) | (*byte == b'"') | (*byte == b'\\') | (*byte >= 0xF0);
+    out.reserve(text.len() + 2);
+    out.push(b'"');
+    let mut rest = text;
+    // A fold has no early exit, so the compiler checks many bytes at once.
+    if text.as_bytes().iter().fold(false, |found, byte| found | needs_escape(byte)) {
+        while let Some(position) = rest.as_bytes().iter().position(needs_escape) {
+            out.extend_from_slice(&rest.as_bytes()[..position]);
+            let mut letters = rest[position..].chars();
+            letters.next().into_iter().for_each(|letter| write_escape(out, letter));
+            rest = letters.as_str();
+        }
+    }
+    out.extend_from_slice(rest.as_bytes());
+    out.push(b'"');
+}
+
+fn write_escape(out: &mut Vec<u8>, letter: char) {
+    let short = match letter {
+        '"' | '\\' => letter as u8,
+        '\n' => b'n',
+        '\r' => b'r',
+        '\t' => b't',
+        '\u{8}' => b'b',
+        '\u{c}' => b'f',
+        _ => {
+            for unit in letter.encode_utf16(&mut [0; 2]) {
+                out.extend_from_slice(b"\\u");
+                out.extend([12, 8, 4, 0].map(|shift| b"0123456789ABCDEF"[usize::from(*unit >> shift) & 15]));
+            }
+            return;
+        }
+    };
+    out.extend_from_slice(&[b'\\', short]);
+}
+
+fn write_null(out: &mut Vec<u8>, schema: Option<&Schema>, options: Options) -> Result<()> {
+    if let Some(schema) = schema {
+        match &schema.default {
+            Some(default) if options.replace_null_with_default && !default.is_null() => {
+                return write_payload(out, Some(schema), default, options);
+            }
+            _ if schema.optional => {}
+            _ => return Err(Error::data("the value is null, but its schema is required and has no default")),
+        }
+    }
+    out.extend_from_slice(b"null");
+    Ok(())
+}
+
+pub(super) fn write_integer(out: &mut Vec<u8>, number: i64) {
+    out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
+}
+
+/// `write_plain` is a faster printer, which agrees with Java in the range where Java uses no exponent.
+fn write_float<F: Copy + Display + LowerExp + Into<f64>>(
+    out: &mut Vec<u8>,
+    number: F,
+    write_plain: impl FnOnce(&mut Vec<u8>) -> serde_json::Result<()>,
+) {
+    let wide: f64 = number.into();
+    if !wide.is_finite() {
+        write_string(out, &java_float(number));
+    } else if !((1e-3..1e7).contains(&wide.abs()) && write_plain(out).is_ok()) {
+        out.extend_from_slice(java_float(number).as_bytes());
+    }
+}
+
+fn write_base64(out: &mut Vec<u8>, bytes: &[u8]) {
+    out.push(b'"');
+    let start = out.len();
+    out.resize(start + bytes.len().div_ceil(3) * 4, 0);
+    let written = base64::engine::general_purpose::STANDARD.encode_slice(bytes, &mut out[start..]);
+    debug_assert_eq!(written, Ok(out.len() - start));
+    out.push(b'"');
+}
+
+/// Writes Java's `BigDecimal.toString()`, which has an exponent if the scale is negative or the number is tiny.
+fn write_decimal(out: &mut Vec<u8>, decimal: &Decimal) {
+    let unscaled = num_bigint::BigInt::from_signed_bytes_be(decimal.unscaled()).to_string();
+    let (sign, digits) = unscaled.split_at(usize::from(unscaled.starts_with('-')));
+    let exponent = digits.len() as i64 - 1 - i64::from(decimal.scale());
+    let text = match digits.split_at(1) {
+        _ if decimal.scale() >= 0 && exponent >= -6 => decimal.to_string(),
+        (first, "") => format!("{sign}{first}E{exponent:+}"),
+        (first, rest) => format!("{sign}{first}.{rest}E{exponent:+}"),
+    };
+    out.extend_from_slice(text.as_bytes());
+}
+
+/// Writes a comma before each item but the first.
+pub(super) fn separate(out: &mut Vec<u8>, index: usize) {
+    if index > 0 {
+        out.push(b',');
+    }
+}
+
+fn write_array(out: &mut Vec<u8>, schema: Option<&Schema>, items: &[Value], options: Options) -> Result<()> {
+    out.push(b'[');
+    for (index, item) in items.iter().enumerate() {
+        separate(out, index);
+        write_payload(out, schema, item, options)?;
+    }
+    out.push(b']');
+    Ok(())
+}
+
+/// Writes an object if the keys are strings, and otherwise an array of pairs.
+fn write_map(
+    out: &mut Vec<u8>,
+    schemas: Option<(&Schema, &Schema)>,
+    entries: &[(Value, Value)],
+    options: Options,
+) -> Result<()> {
+    let (key_schema, value_schema) = schemas.unzip();
+    let is_object = match key_schema {
+        Some(schema) => matches!(schema.kind, Type::String),
+        None => entries.iter().all(|(key, _)| key.as_str().is_some()),
+    };
+    out.push(if is_object { b'{' } else { b'[' });
+    for (index, (key, value)) in entries.iter().enumerate() {
+        separate(out, index);
+        if !is_object {
+            out.push(b'[');
+        }
+        match key {
+            Value::Null if is_object => write_string(out, "null"),
+            _ => write_payload(out, key_schema, key, options)?,
+        }
+        out.push(if is_object { b':' } else { b',' });
+        write_payload(out, value_schema, value, options)?;
+        if !is_object {
+            out.push(b']');
+        }
+    }
+    out.push(if is_object { b'}' } else { b']' });
+    Ok(())
+}
+
+fn write_struct(out: &mut Vec<u8>, schema: &Schema, row: &Struct, options: Options) -> Result<()> {
+    let fields = schema.fields();
+    let has_same_names = || row.schema.fields().iter().map(|it| &it.name).eq(fields.iter().map(|it| &it.name));
+    if row.values.len() != fields.len() || !(row.schema.is(schema) || has_same_names()) {
+        return Err(Error::data("a struct has other fields than its schema"));
+    }
+    out.push(b'{');
+    for (index, (field, value)) in fields.iter().zip(&row.values).enumerate() {
+        separate(out, index);
+        write_string(out, &field.name);
+        out.push(b':');
+        write_payload(out, Some(&field.schema), value, options)
+            .map_err(|error| error.context(format_args!("field `{}`", field.name)))?;
+    }
+    out.push(b'}');
+    Ok(())
+}
