@@ -1,5 +1,6 @@
 //! The built-in connectors. Each module uses only `connect-api`, as a custom connector would.
 
+mod file;
 mod net;
 mod postgres;
 
@@ -9,5 +10,5 @@ use connect_api::Connector;
 
 /// All connectors of this build.
 pub fn all() -> Vec<Arc<dyn Connector>> {
-    vec![Arc::new(postgres::PostgresConnector)]
+    vec![Arc::new(file::FileSource), Arc::new(file::FileSink), Arc::new(postgres::PostgresConnector)]
 }

@@ -1,0 +1,144 @@
+//! The bytes of the file source: a file that may be missing, truncated or replaced, or standard input.
+
+use std::io::{ErrorKind, Read, SeekFrom};
+use std::os::unix::fs::MetadataExt;
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::BytesMut;
+use connect_api::{FileAccess, Result};
+use tokio::fs::File;
+use tokio::io::{AsyncReadExt, AsyncSeekExt};
+use tokio::sync::mpsc;
+
+use super::{FILE, failed, not_regular};
+
+/// The size of a new read buffer.
+const READ_BYTES: usize = 256 << 10;
+/// How long the source waits before it looks for new data again.
+pub(super) const IDLE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The outcome of a read.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Progress {
+    /// The buffer has more bytes.
+    Data,
+    /// There is nothing new.
+    Idle,
+    /// The file does not exist yet.
+    Missing,
+    /// Standard input is closed.
+    Ended,
+    /// The file is shorter than the position. The next read starts at its beginning.
+    Truncated,
+    /// The old file is read to its end, and its name now belongs to another. The next read starts at that one's beginning.
+    Replaced,
+}
+
+/// A file that is followed by its name.
+pub(super) struct Follower {
+    name: String,
+    files: Arc<dyn FileAccess>,
+    file: Option<File>,
+    /// The position of the next read.
+    position: u64,
+}
+
+impl Follower {
+    pub(super) fn new(name: &str, files: Arc<dyn FileAccess>, position: u64) -> Follower {
+        Follower { name: name.to_owned(), files, file: None, position }
+    }
+
+    pub(super) async fn read(&mut self, buffer: &mut BytesMut) -> Result<Progress> {
+        if self.file.is_none() {
+            self.file = self.open().await?;
+        }
+        if self.file.is_none() {
+            return Ok(Progress::Missing);
+        }
+        if self.read_more(buffer).await? {
+            return Ok(Progress::Data);
+        }
+        let progress = self.check().await?;
+        // The writer may have added to the old file between the read and its replacement.
+        if progress == Progress::Replaced && self.read_more(buffer).await? {
+            return Ok(Progress::Data);
+        }
+        if progress != Progress::Idle {
+            (self.file, self.position) = (None, 0);
+        }
+        Ok(progress)
+    }
+
+    async fn open(&self) -> Result<Option<File>> {
+        let path = self.files.resolve(FILE, &self.name)?;
+        match tokio::fs::metadata(&path).await {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            Ok(metadata) if !metadata.is_file() => return Err(not_regular(&self.name).into()),
+            _ => {}
+        }
+        let mut file = File::open(&path).await.map_err(|error| failed("open", &path, error))?;
+        file.seek(SeekFrom::Start(self.position)).await.map_err(|error| failed("seek in", &path, error))?;
+        Ok(Some(file))
+    }
+
+    async fn read_more(&mut self, buffer: &mut BytesMut) -> Result<bool> {
+        let Some(file) = &mut self.file else { return Ok(false) };
+        if buffer.capacity() - buffer.len() < READ_BYTES / 4 {
+            buffer.reserve(READ_BYTES);
+        }
+        let count = file.read_buf(buffer).await.map_err(|error| failed("read", &self.name, error))?;
+        self.position += count as u64;
+        Ok(count > 0)
+    }
+
+    /// Finds out why a read returned nothing.
+    async fn check(&self) -> Result<Progress> {
+        let Some(file) = &self.file else { return Ok(Progress::Idle) };
+        let open = file.metadata().await.map_err(|error| failed("inspect", &self.name, error))?;
+        if open.len() < self.position {
+            return Ok(Progress::Truncated);
+        }
+        // While the new file is empty, the writer may still use the old one.
+        let named = tokio::fs::metadata(self.files.resolve(FILE, &self.name)?).await;
+        let is_replaced =
+            named.is_ok_and(|named| named.len() > 0 && (named.dev(), named.ino()) != (open.dev(), open.ino()));
+        Ok(if is_replaced { Progress::Replaced } else { Progress::Idle })
+    }
+}
+
+/// The chunks of standard input. One thread reads it for the life of the process, because a read cannot be cancelled.
+static STDIN: LazyLock<Mutex<mpsc::Receiver<std::io::Result<Vec<u8>>>>> = LazyLock::new(|| {
+    let (sender, receiver) = mpsc::channel(1);
+    let on_failure = sender.clone();
+    let read = move || {
+        let mut chunk = vec![0; READ_BYTES];
+        loop {
+            let result = match std::io::stdin().read(&mut chunk) {
+                Ok(0) => break,
+                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+                result => result.map(|count| chunk[..count].to_vec()),
+            };
+            if sender.blocking_send(result).is_err() {
+                break;
+            }
+        }
+    };
+    if let Err(error) = std::thread::Builder::new().name("stdin".into()).spawn(read) {
+        on_failure.try_send(Err(error)).ok();
+    }
+    Mutex::new(receiver)
+});
+
+/// Reads standard input, and waits for at most [`IDLE_INTERVAL`].
+pub(super) async fn read_stdin(buffer: &mut BytesMut) -> Result<Progress> {
+    let next = std::future::poll_fn(|context| STDIN.lock().unwrap_or_else(PoisonError::into_inner).poll_recv(context));
+    Ok(match tokio::time::timeout(IDLE_INTERVAL, next).await {
+        Ok(Some(chunk)) => {
+            buffer.extend_from_slice(&chunk.map_err(|error| failed("read", "standard input", error))?);
+            Progress::Data
+        }
+        Ok(None) => Progress::Ended,
+        Err(_) => Progress::Idle,
+    })
+}

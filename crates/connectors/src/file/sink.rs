@@ -1,0 +1,121 @@
+//! `FileStreamSinkConnector`: appends each value as a line, and fsyncs before its offset is committed.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use connect_api::{
+    ConfigError, Connector, ConnectorContext, ConnectorType, Description, Error, Importance, Key, KeyType, Result,
+    SinkOffsets, SinkRecord, SinkTask, Task, TaskContext, Value, async_trait,
+};
+
+use super::{FILE, failed};
+
+pub(crate) struct FileSink;
+
+#[async_trait]
+impl Connector for FileSink {
+    fn description(&self) -> Description {
+        let doc = "The file to append to. Without one, the sink writes to standard output.";
+        let keys = vec![Key::new(FILE, KeyType::String, doc).importance(Importance::High)];
+        Description::new("org.apache.kafka.connect.file.FileStreamSinkConnector", &["file-sink"], keys)
+    }
+
+    fn connector_type(&self) -> ConnectorType {
+        ConnectorType::Sink
+    }
+
+    async fn validate(&self, context: &ConnectorContext) -> Vec<ConfigError> {
+        super::validate(context).await
+    }
+
+    async fn start(&self, context: TaskContext) -> Result<Task> {
+        let mut sink = Appender { path: "standard output".into(), file: None, lines: Vec::new(), is_dirty: false };
+        if let Some(error) = super::validate(&context.connector).await.pop() {
+            return Err(error.into());
+        }
+        if let Some(name) = context.connector.config.get(FILE).filter(|_| !context.is_trial) {
+            sink.path = context.connector.files.resolve(FILE, name)?;
+            let path = sink.path.clone();
+            sink.file = Some(Arc::new(sink.run("open", move || open(&path)).await?));
+        }
+        Ok(Task::Sink(Box::new(sink)))
+    }
+}
+
+#[allow(clippy::disallowed_methods, reason = "tasks that share a file need one append per batch, which tokio splits")]
+fn open(path: &Path) -> io::Result<File> {
+    let mut file = File::options().create(true).append(true).read(true).open(path)?;
+    // A crash can leave half a line. Its record is delivered again, and must start on a line of its own.
+    let mut last = [b'\n'];
+    if let Some(position) = file.metadata()?.len().checked_sub(1) {
+        file.read_exact_at(&mut last, position)?;
+    }
+    if last != [b'\n'] {
+        file.write_all(b"\n")?;
+    }
+    // The name of a new file is durable only after an fsync of its directory.
+    if let Some(directory) = path.parent().filter(|it| !it.as_os_str().is_empty()) {
+        File::open(directory)?.sync_all()?;
+    }
+    Ok(file)
+}
+
+struct Appender {
+    path: PathBuf,
+    /// `None` for standard output.
+    file: Option<Arc<File>>,
+    /// A buffer that all batches use.
+    lines: Vec<u8>,
+    /// Whether lines were written since the last fsync.
+    is_dirty: bool,
+}
+
+impl Appender {
+    async fn run<T: Send + 'static>(
+        &self,
+        action: &str,
+        work: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let result = tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| Err(io::Error::other(error)));
+        result.map_err(|error| failed(action, &self.path, error))
+    }
+}
+
+#[async_trait]
+impl SinkTask for Appender {
+    async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
+        if records.is_empty() {
+            return Ok(());
+        }
+        let (mut lines, file) = (std::mem::take(&mut self.lines), self.file.clone());
+        lines.clear();
+        for record in records {
+            match &record.record.value.value {
+                Value::String(text) => lines.extend_from_slice(text.as_bytes()),
+                value => write!(lines, "{value}").map_err(Error::failed)?,
+            }
+            lines.push(b'\n');
+        }
+        self.is_dirty = true;
+        let write = move || {
+            match file {
+                Some(file) => (&*file).write_all(&lines)?,
+                None => io::stdout().write_all(&lines)?,
+            }
+            Ok(lines)
+        };
+        self.lines = self.run("write to", write).await?;
+        Ok(())
+    }
+
+    async fn flush(&mut self, consumed: SinkOffsets) -> Result<SinkOffsets> {
+        if let Some(file) = self.file.clone().filter(|_| self.is_dirty) {
+            self.run("fsync", move || file.sync_data()).await?;
+            self.is_dirty = false;
+        }
+        Ok(consumed)
+    }
+}

@@ -1,0 +1,220 @@
+//! `FileStreamSourceConnector`: sends each finished line as a string. The lines share the read buffer.
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use connect_api::{
+    Config, ConfigError, Connector, ConnectorContext, ConnectorType, Data, Description, Error, Importance, Key,
+    KeyType, Record, Result, Schema, SourceBatch, SourceOffset, SourcePartition, SourceTask, Task, TaskContext,
+    TaskHost, Text, Type, async_trait,
+};
+use serde_json::json;
+
+use super::FILE;
+use super::input::{Follower, IDLE_INTERVAL, Progress, read_stdin};
+
+const MAX_LINE: &str = "max.line.bytes";
+
+pub(crate) struct FileSource;
+
+#[async_trait]
+impl Connector for FileSource {
+    fn description(&self) -> Description {
+        let positive = 1..=i32::MAX.into();
+        let keys = vec![
+            Key::new(FILE, KeyType::String, "The file to read. Without one, the source reads standard input.")
+                .importance(Importance::High),
+            Key::new("topic", KeyType::String, "The topic for the lines.").required(),
+            Key::new("batch.size", KeyType::Int, "The most lines in a batch.").within(positive.clone()).default("2000"),
+            Key::new(MAX_LINE, KeyType::Int, "A longer line stops the task.").within(positive).default("16777216"),
+        ];
+        Description::new("org.apache.kafka.connect.file.FileStreamSourceConnector", &["file-source"], keys)
+    }
+
+    fn connector_type(&self) -> ConnectorType {
+        ConnectorType::Source
+    }
+
+    async fn validate(&self, context: &ConnectorContext) -> Vec<ConfigError> {
+        super::validate(context).await
+    }
+
+    fn supports_exactly_once(&self, config: &Config) -> bool {
+        config.get(FILE).is_some()
+    }
+
+    fn check_offset(&self, config: &Config, partition: &SourcePartition, offset: Option<&SourceOffset>) -> Result<()> {
+        match offset {
+            _ if config.get(FILE).is_none() => Err(Error::data("standard input has no offsets")),
+            None => Ok(()),
+            Some(_) if !partition.contains_key("filename") => Err(Error::data("the partition needs a `filename`")),
+            Some(offset) => position_of(offset).map(drop),
+        }
+    }
+
+    async fn start(&self, context: TaskContext) -> Result<Task> {
+        let ConnectorContext { config, files, .. } = &context.connector;
+        let (mut file, mut position) = (None, 0);
+        if let Some(name) = config.get(FILE) {
+            let partition = SourcePartition::from_iter([("filename".to_owned(), name.into())]);
+            position = context.host.offset(&partition).await?.as_ref().map_or(Ok(0), position_of)?;
+            file = Some((Follower::new(name, files.clone(), position), partition));
+        }
+        Ok(Task::Source(Box::new(Lines {
+            name: config.get(FILE).unwrap_or("standard input").to_owned(),
+            file,
+            topic: config.text("topic").into(),
+            schema: Schema::of(Type::String),
+            batch_size: config.count("batch.size"),
+            max_line_bytes: config.count(MAX_LINE),
+            buffer: BytesMut::new(),
+            scanned: 0,
+            position,
+            invalid_lines: 0,
+            is_missing: false,
+            host: context.host,
+        })))
+    }
+}
+
+fn position_of(offset: &SourceOffset) -> Result<u64> {
+    let position = offset.get("position").and_then(|it| it.as_i64()?.try_into().ok());
+    position.ok_or_else(|| Error::fatal("the offset needs a `position` that is a whole number of bytes, from 0"))
+}
+
+struct Lines {
+    name: String,
+    /// The file and its source partition, unless the task reads standard input.
+    file: Option<(Follower, SourcePartition)>,
+    topic: Text,
+    schema: Schema,
+    batch_size: usize,
+    max_line_bytes: usize,
+    /// The bytes after the last line that was returned.
+    buffer: BytesMut,
+    /// How many bytes of the buffer are known to have no line end.
+    scanned: usize,
+    /// The position of the buffer in the file.
+    position: u64,
+    invalid_lines: u64,
+    is_missing: bool,
+    host: Arc<dyn TaskHost>,
+}
+
+impl Lines {
+    /// The length of the first line without and with its end, which is `\n`, `\r\n` or `\r`.
+    fn first_line(&mut self) -> Option<(usize, usize)> {
+        let unscanned = &self.buffer[self.scanned..];
+        self.scanned += memchr::memchr2(b'\n', b'\r', unscanned).unwrap_or(unscanned.len());
+        match self.buffer[self.scanned..] {
+            [] | [b'\r'] => None,
+            [b'\r', b'\n', ..] => Some((self.scanned, self.scanned + 2)),
+            _ => Some((self.scanned, self.scanned + 1)),
+        }
+    }
+
+    fn take_line(&mut self, length: usize, with_end: usize, timestamp_ms: i64) -> Record {
+        let mut line = self.buffer.split_to(with_end).freeze();
+        line.truncate(length);
+        let text = Text::try_from(line.clone()).unwrap_or_else(|_| self.repair(&line));
+        self.position += with_end as u64;
+        self.scanned = 0;
+        let record = Record::new(self.topic.clone(), Data::new(self.schema.clone(), text));
+        Record { timestamp_ms: Some(timestamp_ms), ..record }
+    }
+
+    #[cold]
+    fn repair(&mut self, line: &Bytes) -> Text {
+        self.invalid_lines += 1;
+        if self.invalid_lines.is_power_of_two() {
+            let (file, position, lines) = (&self.name, self.position, self.invalid_lines);
+            tracing::warn!(file, position, lines, "a line is not valid UTF-8; its invalid bytes become U+FFFD");
+        }
+        self.host.set_detail("invalid_utf8_lines", self.invalid_lines.into());
+        String::from_utf8_lossy(line).into_owned().into()
+    }
+
+    /// Takes the finished lines of the buffer. A line that is too long fails only after those before it are sent.
+    fn take_lines(&mut self) -> Result<Vec<Record>> {
+        let (mut records, now) = (Vec::new(), now_ms());
+        while records.len() < self.batch_size
+            && let Some((length, with_end)) = self.first_line().filter(|(length, _)| *length <= self.max_line_bytes)
+        {
+            if records.is_empty() {
+                records.reserve(self.batch_size.min(self.buffer.len() / with_end.max(32) + 1));
+            }
+            records.push(self.take_line(length, with_end, now));
+        }
+        if records.is_empty() && self.scanned > self.max_line_bytes {
+            let (name, position, limit) = (&self.name, self.position, self.max_line_bytes);
+            return Err(Error::fatal(format!(
+                "the line at byte {position} of {name} is longer than {limit} bytes; raise `{MAX_LINE}`, or stop the \
+                 connector and set its offset to a later position"
+            )));
+        }
+        Ok(records)
+    }
+
+    /// Takes a last line that will never be finished.
+    fn take_rest(&mut self) -> Vec<Record> {
+        let (length, with_end) = (self.scanned, self.buffer.len());
+        (with_end > 0).then(|| self.take_line(length, with_end, now_ms())).into_iter().collect()
+    }
+
+    fn batch(&self, records: Vec<Record>) -> SourceBatch {
+        let offset = || Some(SourceOffset::from_iter([("position".to_owned(), self.position.into())]));
+        let offsets = self.file.iter().map(|(_, partition)| (partition.clone(), offset())).collect();
+        SourceBatch { records, offsets, ..SourceBatch::default() }
+    }
+
+    /// Continues at the beginning of the file.
+    fn restart(&mut self, event: &str) -> SourceBatch {
+        let records = self.take_rest();
+        let (file, position) = (&self.name, std::mem::take(&mut self.position));
+        tracing::warn!(file, position, "the file was {event}; reading it from its beginning");
+        self.host.set_detail(event, json!({ "position": position, "timestamp_ms": now_ms() }));
+        self.batch(records)
+    }
+
+    fn set_missing(&mut self, is_missing: bool) {
+        if std::mem::replace(&mut self.is_missing, is_missing) != is_missing {
+            self.host.set_detail("waiting_for_file", is_missing.then_some(&*self.name).into());
+            if is_missing {
+                tracing::warn!(file = self.name, "the file does not exist; waiting for it");
+            }
+        }
+    }
+}
+
+fn now_ms() -> i64 {
+    jiff::Timestamp::now().as_millisecond()
+}
+
+#[async_trait]
+impl SourceTask for Lines {
+    async fn poll(&mut self) -> Result<SourceBatch> {
+        loop {
+            let records = self.take_lines()?;
+            if !records.is_empty() {
+                return Ok(self.batch(records));
+            }
+            let progress = match &mut self.file {
+                Some((follower, _)) => follower.read(&mut self.buffer).await?,
+                None => read_stdin(&mut self.buffer).await?,
+            };
+            self.set_missing(progress == Progress::Missing);
+            match progress {
+                Progress::Data => continue,
+                Progress::Truncated => return Ok(self.restart("truncated")),
+                Progress::Replaced => return Ok(self.restart("replaced")),
+                Progress::Ended if !self.buffer.is_empty() => {
+                    return Ok(SourceBatch { records: self.take_rest(), ..SourceBatch::default() });
+                }
+                Progress::Idle | Progress::Missing | Progress::Ended => {}
+            }
+            if tokio::time::timeout(IDLE_INTERVAL, self.host.interrupted()).await.is_ok() {
+                return Ok(SourceBatch::default());
+            }
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! Tests of the file connectors on temporary files.
+#![allow(clippy::disallowed_methods, reason = "the tests prepare real files")]
+
+use std::fs;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use connect_api::testing::TestHost;
+use connect_api::{
+    ConsumerRecord, Data, ErrorKind, Record, SinkOffsets, SinkRecord, SourceTask, Task, TopicPartition, Value,
+};
+
+use vltava_client::TimestampType;
+
+use super::{FileSink, FileSource};
+
+fn setup() -> (tempfile::TempDir, PathBuf, Arc<TestHost>) {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("lines.txt");
+    (directory, path, Arc::default())
+}
+
+fn append(path: &Path, bytes: &[u8]) {
+    fs::File::options().create(true).append(true).open(path).unwrap().write_all(bytes).unwrap();
+}
+
+async fn source(host: &Arc<TestHost>, path: &Path) -> Box<dyn SourceTask> {
+    let config = [("file", path.to_str().unwrap()), ("topic", "t"), ("batch.size", "3"), ("max.line.bytes", "10")];
+    let Ok(Task::Source(task)) = host.start(&FileSource, &config).await else { panic!("the source did not start") };
+    task
+}
+
+async fn poll(host: &TestHost, task: &mut Box<dyn SourceTask>) -> Vec<String> {
+    let batch = task.poll().await.unwrap();
+    host.store(&batch);
+    batch.records.iter().map(|record| record.value.value.to_string()).collect()
+}
+
+#[tokio::test]
+async fn source_sends_finished_lines_and_resumes_at_its_offset() {
+    let (_directory, path, host) = setup();
+    append(&path, b"a\n\nb\r\nc\rd\xff\ne\r");
+    let mut task = source(&host, &path).await;
+    assert_eq!(poll(&host, &mut task).await, ["a", "", "b"]);
+    assert_eq!(poll(&host, &mut task).await, ["c", "d\u{fffd}"]);
+    assert_eq!(host.stored().details["invalid_utf8_lines"], 1);
+    assert_eq!(host.stored().offsets[0].1["position"], 11);
+    append(&path, b"\nf\nunfinished");
+    assert_eq!(poll(&host, &mut task).await, ["e", "f"]);
+    append(&path, b"\n");
+    assert_eq!(poll(&host, &mut source(&host, &path).await).await, ["unfinished"]);
+}
+
+#[tokio::test]
+async fn source_waits_for_its_file_and_reports_truncation_and_replacement() {
+    let (directory, path, host) = setup();
+    let mut task = source(&host, &path).await;
+    let create = async {
+        while !host.stored().details.contains_key("waiting_for_file") {
+            tokio::task::yield_now().await;
+        }
+        append(&path, b"first\n");
+    };
+    assert_eq!(tokio::join!(poll(&host, &mut task), create).0, ["first"]);
+    fs::write(&path, "b\n").unwrap();
+    assert!(poll(&host, &mut task).await.is_empty());
+    assert_eq!(host.stored().details["truncated"]["position"], 6);
+    assert_eq!(poll(&host, &mut task).await, ["b"]);
+    append(&path, b"c\nrest");
+    fs::rename(&path, directory.path().join("old.txt")).unwrap();
+    append(&path, b"new file\n");
+    for line in ["c", "rest", "new file"] {
+        assert_eq!(poll(&host, &mut task).await, [line]);
+    }
+    assert_eq!(host.stored().offsets[0].1["position"], 9);
+}
+
+#[tokio::test]
+async fn long_line_stops_the_source_after_the_lines_before_it() {
+    for long in ["01234567890", "01234567890\n"] {
+        let (_directory, path, host) = setup();
+        append(&path, format!("a\n{long}").as_bytes());
+        let mut task = source(&host, &path).await;
+        assert_eq!(poll(&host, &mut task).await, ["a"]);
+        let error = task.poll().await.unwrap_err();
+        assert!(error.kind == ErrorKind::Fatal && error.message.contains("at byte 2"), "{error}");
+    }
+}
+
+fn sink_record(value: Value) -> SinkRecord {
+    let origin = ConsumerRecord {
+        partition: TopicPartition::new("t", 0),
+        offset: 0,
+        timestamp_ms: 0,
+        timestamp_type: TimestampType::CreateTime,
+        leader_epoch: None,
+        key: None,
+        value: None,
+        headers: Vec::new(),
+    };
+    SinkRecord { record: Record::new("t".into(), Data::schemaless(value)), origin }
+}
+
+#[tokio::test]
+async fn sink_appends_after_half_a_line_and_rejects_a_directory() {
+    let (directory, path, host) = setup();
+    append(&path, b"half");
+    let Ok(Task::Sink(mut task)) = host.start(&FileSink, &[("file", path.to_str().unwrap())]).await else {
+        panic!("the sink did not start")
+    };
+    task.put(&["a".into(), Value::Null].map(sink_record)).await.unwrap();
+    task.put(&[sink_record(Value::Map(vec![("k".into(), 1.into())]))]).await.unwrap();
+    task.flush(SinkOffsets::new()).await.unwrap();
+    assert_eq!(fs::read_to_string(&path).unwrap(), "half\na\nnull\n{k=1}\n");
+    let error = host.start(&FileSink, &[("file", directory.path().to_str().unwrap())]).await.err().unwrap();
+    assert!(error.message.contains("not a regular file"), "{error}");
+}
