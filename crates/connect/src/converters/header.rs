@@ -1,0 +1,297 @@
+//! `SimpleHeaderConverter`: writes values as text, and guesses their types when it reads (Kafka's `Values`).
+
+use std::fmt::{self, Display, Formatter};
+use std::io::Write;
+
+use bytes::Bytes;
+use connect_api::{
+    Config, Converter, Data, Decimal, Encoded, Error, Logical, RawHeader, Result, Role, Schema, Step, Text, Type, Value,
+};
+use jiff::Timestamp;
+
+use crate::plugins::Built;
+
+pub(crate) const DAY_MS: i64 = 86_400_000;
+/// Text with a deeper nesting of arrays and maps stays a string.
+const MAX_DEPTH: usize = 32;
+/// Text with a longer number or a larger exponent stays a string.
+const MAX_DIGITS: usize = 400;
+
+pub(super) fn new(_config: &Config, _role: Role) -> Built<dyn Converter> {
+    Ok(Box::new(SimpleHeaderConverter))
+}
+
+struct SimpleHeaderConverter;
+
+impl Converter for SimpleHeaderConverter {
+    fn encode<'a>(
+        &mut self,
+        _topic: &str,
+        data: &'a Data,
+        out: &mut Vec<u8>,
+        _headers: &mut Vec<RawHeader>,
+    ) -> Result<Step<Encoded<'a>>> {
+        Ok(Step::Done(match &data.value {
+            Value::Null => Encoded::Null,
+            Value::String(text) => Encoded::Borrowed(text.as_bytes()),
+            value => write!(out, "{}", AsText(value)).map(|()| Encoded::Written).map_err(Error::data)?,
+        }))
+    }
+
+    fn decode(&mut self, _topic: &str, bytes: Option<&Bytes>, _headers: &[RawHeader]) -> Result<Step<Data>> {
+        let read = |bytes: &Bytes| match Text::try_from(bytes.clone()) {
+            Ok(text) => guess(text),
+            Err(_) => Data::new(Schema::of(Type::Bytes), bytes.clone()),
+        };
+        Ok(Step::Done(bytes.map_or(Data::NULL, read)))
+    }
+}
+
+/// Prints a value as Kafka's `Values.convertToString` does.
+pub(crate) struct AsText<'a>(pub(crate) &'a Value);
+
+/// Prints an item of an array, a map or a struct, where strings have quotes.
+struct AsItem<'a>(&'a Value);
+
+impl Display for AsText<'_> {
+    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
+        let mut list = |open, items: Vec<String>, close| write!(out, "{open}{}{close}", items.join(","));
+        let entry = |key: &Value, value: &Value| format!("{}:{}", AsItem(key), AsItem(value));
+        match self.0 {
+            Value::Array(items) => list('[', items.iter().map(|item| AsItem(item).to_string()).collect(), ']'),
+            Value::Map(entries) => list('{', entries.iter().map(|(key, value)| entry(key, value)).collect(), '}'),
+            Value::Struct(row) => {
+                let fields = row.schema.fields().iter().zip(&row.values);
+                list('{', fields.map(|(field, value)| entry(&field.name.clone().into(), value)).collect(), '}')
+            }
+            Value::Date(days) => write_time(out, i64::from(*days) * DAY_MS),
+            Value::Time(ms) => write_time(out, (*ms).into()),
+            Value::Timestamp(ms) => write_time(out, *ms),
+            value => value.fmt(out),
+        }
+    }
+}
+
+impl Display for AsItem<'_> {
+    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            Value::String(text) => write!(out, "\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"")),
+            Value::Bytes(_) => write!(out, "\"{}\"", self.0),
+            value => AsText(value).fmt(out),
+        }
+    }
+}
+
+/// Kafka chooses the format by the number, not by the type.
+fn write_time(out: &mut Formatter<'_>, ms: i64) -> fmt::Result {
+    let format = match ms {
+        0..DAY_MS => "%H:%M:%S%.3fZ",
+        _ if ms % DAY_MS == 0 => "%Y-%m-%d",
+        _ => "%Y-%m-%dT%H:%M:%S%.3fZ",
+    };
+    match Timestamp::from_millisecond(ms) {
+        Ok(time) => time.strftime(format).fmt(out),
+        Err(_) => ms.fmt(out),
+    }
+}
+
+/// The boolean, number, time, array or map that the whole of `text` spells, or else the text itself.
+pub(crate) fn guess(text: Text) -> Data {
+    let mut parser = Parser { rest: &text };
+    let value = parser.value(0).filter(|_| parser.rest.trim_start().is_empty());
+    let mut value = value.unwrap_or(Value::String(text));
+    Data { schema: infer_schema(&mut value), value }
+}
+
+struct Parser<'a> {
+    rest: &'a str,
+}
+
+impl Parser<'_> {
+    fn take(&mut self, token: &str) -> bool {
+        self.rest = self.rest.trim_start();
+        self.rest.strip_prefix(token).map(|rest| self.rest = rest).is_some()
+    }
+
+    fn value(&mut self, depth: usize) -> Option<Value> {
+        if depth > MAX_DEPTH {
+            return None;
+        }
+        if self.take("[") {
+            return self.list("]", |parser| parser.value(depth + 1)).map(Value::Array);
+        }
+        if self.take("{") {
+            let entry = |parser: &mut Self| {
+                let key = parser.value(depth + 1).filter(|key| !key.is_null() && parser.take(":"))?;
+                Some((key, parser.value(depth + 1)?))
+            };
+            return self.list("}", entry).map(Value::Map);
+        }
+        if depth > 0 && self.take("\"") {
+            return self.quoted();
+        }
+        let mut words = [("null", Value::Null), ("true", true.into()), ("false", false.into())].into_iter();
+        words
+            .find_map(|(word, value)| self.take(word).then_some(value))
+            .or_else(|| self.time())
+            .or_else(|| self.number())
+    }
+
+    fn list<T>(&mut self, close: &str, item: impl Fn(&mut Self) -> Option<T>) -> Option<Vec<T>> {
+        let mut items = Vec::new();
+        while !self.take(close) {
+            if !items.is_empty() && !self.take(",") {
+                return None;
+            }
+            items.push(item(self)?);
+        }
+        Some(items)
+    }
+
+    fn quoted(&mut self) -> Option<Value> {
+        let (mut text, mut letters) = (String::new(), self.rest.chars());
+        loop {
+            match letters.next()? {
+                '"' => break,
+                '\\' if letters.as_str().starts_with(['"', '\\']) => text.extend(letters.next()),
+                letter => text.push(letter),
+            }
+        }
+        self.rest = letters.as_str();
+        let mut content = Parser { rest: &text };
+        Some(content.time().filter(|_| content.rest.is_empty()).unwrap_or_else(|| text.into()))
+    }
+
+    fn time(&mut self) -> Option<Value> {
+        let mut read = |shape: &str, before: &str, after: &str| {
+            let (text, rest) = self.rest.split_at_checked(shape.len())?;
+            let fits = |(byte, expected): (u8, u8)| byte == expected || (expected == b'0' && byte.is_ascii_digit());
+            text.bytes().zip(shape.bytes()).all(fits).then_some(())?;
+            let time: Timestamp = format!("{before}{text}{after}").parse().ok()?;
+            self.rest = rest;
+            Some(time.as_millisecond())
+        };
+        read("0000-00-00T00:00:00.000Z", "", "")
+            .map(Value::Timestamp)
+            .or_else(|| read("0000-00-00", "", "T00:00:00Z").map(|ms| Value::Date((ms / DAY_MS) as i32)))
+            .or_else(|| read("00:00:00.000Z", "1970-01-01T", "").map(|ms| Value::Time(ms as i32)))
+    }
+
+    /// Reads a number as the smallest type that prints the same digits.
+    fn number(&mut self) -> Option<Value> {
+        let length = self.rest.bytes().take_while(|byte| byte.is_ascii_digit() || b"+-.eE".contains(byte)).count();
+        let (text, rest) = self.rest.split_at(length);
+        self.rest = rest;
+        if length == 0 || length > MAX_DIGITS || text.starts_with(['.', 'e', 'E']) {
+            return None;
+        }
+        if let Ok(integer) = text.parse() {
+            return Some(smallest_integer(integer));
+        }
+        let decimal = text.parse().ok().filter(|it: &Decimal| it.scale().unsigned_abs() as usize <= MAX_DIGITS)?;
+        if let Some(integer) = decimal.with_scale(0).ok().and_then(|whole| whole.to_string().parse().ok()) {
+            return Some(smallest_integer(integer));
+        }
+        let (single, double): (f32, f64) = (text.parse().ok()?, text.parse().ok()?);
+        Some(match decimal.scale() != 0 && double.is_finite() {
+            true if single.to_string() == double.to_string() => Value::Float32(single),
+            true => Value::Float64(double),
+            false => Value::Decimal(decimal),
+        })
+    }
+}
+
+fn smallest_integer(number: i64) -> Value {
+    let narrow = number.try_into().map(Value::Int8).or_else(|_| number.try_into().map(Value::Int16));
+    narrow.or_else(|_| number.try_into().map(Value::Int32)).unwrap_or(Value::Int64(number))
+}
+
+/// The schema of a guessed value. A collection has one only if its items have a common type, to which it widens them.
+fn infer_schema(value: &mut Value) -> Option<Schema> {
+    Some(Schema::of(match value {
+        Value::Null => return None,
+        Value::Int8(_) => Type::Int8,
+        Value::Int16(_) => Type::Int16,
+        Value::Int32(_) => Type::Int32,
+        Value::Int64(_) => Type::Int64,
+        Value::Float32(_) => Type::Float32,
+        Value::Float64(_) => Type::Float64,
+        Value::Boolean(_) => Type::Boolean,
+        Value::String(_) => Type::String,
+        Value::Bytes(_) => Type::Bytes,
+        Value::Array(items) => Type::Array(common_schema(items.iter_mut().collect())?),
+        Value::Map(entries) => {
+            let (keys, values) = entries.iter_mut().map(|(key, value)| (key, value)).unzip();
+            Type::Map(common_schema(keys)?, common_schema(values)?)
+        }
+        Value::Struct(row) => return Some(row.schema.clone()),
+        Value::Decimal(decimal) => return Some(Schema::of_logical(Logical::Decimal(decimal.scale()))),
+        Value::Date(_) => return Some(Schema::of_logical(Logical::Date)),
+        Value::Time(_) => return Some(Schema::of_logical(Logical::Time)),
+        Value::Timestamp(_) => return Some(Schema::of_logical(Logical::Timestamp)),
+    }))
+}
+
+fn common_schema(mut items: Vec<&mut Value>) -> Option<Schema> {
+    const NUMBERS: [&str; 6] = ["int8", "int16", "int32", "int64", "float32", "float64"];
+    let has_null = items.iter().any(|item| item.is_null());
+    items.retain(|item| !item.is_null());
+    let rank = |item: &&mut Value| NUMBERS.iter().position(|name| *name == item.type_name());
+    if let Some(widest) = items.iter().try_fold(0, |widest, item| Some(rank(item)?.max(widest))) {
+        for item in &mut items {
+            let (integer, text) = (item.as_i64().unwrap_or_default(), item.to_string());
+            **item = match widest {
+                0 => Value::Int8(integer as i8),
+                1 => Value::Int16(integer as i16),
+                2 => Value::Int32(integer as i32),
+                3 => Value::Int64(integer),
+                4 => Value::Float32(text.parse().ok()?),
+                _ => Value::Float64(text.parse().ok()?),
+            };
+        }
+    }
+    let mut schemas = items.into_iter().map(infer_schema);
+    let first = schemas.next()??;
+    schemas.all(|schema| schema.as_ref() == Some(&first)).then(|| first.with_optional(has_null))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::converters::testing::Harness;
+
+    #[test]
+    fn types_are_guessed_and_written_back() {
+        let mut converter = Harness::new("SimpleHeaderConverter", &[]);
+        let deep = "[".repeat(1000) + &"]".repeat(1000);
+        let cases = [
+            ("int8", vec!["-1"]),
+            ("int32", vec!["40000"]),
+            ("float32", vec!["1.5"]),
+            ("float64", vec!["3.141592653589793"]),
+            ("decimal", vec!["123456789012345678901234567890"]),
+            ("boolean", vec!["true"]),
+            ("date", vec!["2024-02-29", "1969-12-31"]),
+            ("time", vec!["01:02:03.004Z"]),
+            ("timestamp", vec!["2024-02-29T01:02:03.000Z"]),
+            ("array", vec!["[]", r#"[1,"a\"\\",null,2024-02-29]"#]),
+            ("map", vec![r#"{"a":[1.5],"b":[]}"#]),
+            ("string", vec!["", "1,2", "10.0.0.1", "true}", "\"a\"", "[1,]", "[a]", "2023-02-29", "1e99999", &deep]),
+        ];
+        for (kind, texts) in cases {
+            for text in texts {
+                let data = converter.decode(text).unwrap();
+                assert_eq!((data.value.type_name(), &*converter.text(&data)), (kind, text));
+            }
+        }
+        assert_eq!(converter.decode("null"), Ok(Data::NULL));
+        assert_eq!(converter.decode(b"\xff").unwrap().value, Bytes::from_static(b"\xff").into());
+    }
+
+    #[test]
+    fn items_are_widened_to_a_common_type() {
+        let schema = Schema::of(Type::Array(Schema::of(Type::Int16)));
+        assert_eq!(guess("[1, 300]".into()), Data::new(schema, Value::Array(vec![1i16.into(), 300i16.into()])));
+        assert_eq!(guess(r#"[1,"a"]"#.into()).schema, None);
+    }
+}

@@ -1,0 +1,171 @@
+//! `Cast`: converts fields or a whole value to other primitive types, by Java's rules.
+
+use std::mem::take;
+
+use connect_api::{
+    Config, ConfigError, Error, Field, Key, KeyType, Record, Result, Schema, Text, Transform, Type, Value, Verdict,
+};
+
+use super::fields::{self, Fields, REPLACE_NULL, Side};
+use crate::converters::header::AsText;
+use crate::plugins::Built;
+use crate::schema_cache::SchemaCache;
+
+const TARGETS: [Type; 8] =
+    [Type::Int8, Type::Int16, Type::Int32, Type::Int64, Type::Float32, Type::Float64, Type::Boolean, Type::String];
+
+pub(super) fn keys() -> Vec<Key> {
+    let doc = "A list of `field:type`, or one type for the whole value. The types are int8, int16, int32, int64, \
+               float32, float64, boolean and string.";
+    vec![Key::new("spec", KeyType::List, doc).required(), fields::replace_null_key()]
+}
+
+pub(super) fn new(config: &Config, side: Side) -> Built<dyn Transform> {
+    let invalid = |item: &str| ConfigError::new("spec", format!("`{item}` is invalid. {}", keys()[0].doc));
+    let target = |name: &str| TARGETS.into_iter().find(|kind| kind.name().eq_ignore_ascii_case(name.trim()));
+    let items = fields::some_names(config, "spec")?;
+    if let [item] = &items[..]
+        && let Some(target) = target(item)
+    {
+        return Ok(Box::new(CastWhole { side, target, schemas: SchemaCache::default() }));
+    }
+    let parse = |item: &str| item.split_once(':').and_then(|(name, kind)| Some((name.trim().into(), target(kind)?)));
+    let casts = items.iter().map(|item| parse(item).ok_or_else(|| invalid(item))).collect::<Result<_, _>>()?;
+    Ok(Box::new(CastFields { side, casts, replace_null: config.flag(REPLACE_NULL), plans: SchemaCache::default() }))
+}
+
+struct CastWhole {
+    side: Side,
+    target: Type,
+    schemas: SchemaCache<Schema>,
+}
+
+impl Transform for CastWhole {
+    fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
+        let data = self.side.of(record);
+        if data.value.is_null() {
+            return Ok(Verdict::Keep);
+        }
+        data.value = cast(take(&mut data.value), &self.target)?;
+        if let Some(schema) = &mut data.schema {
+            let derive = |old: &Schema| {
+                let new = cast_schema(old, &self.target)?;
+                // The name of a logical type does not fit the new type.
+                Ok(match old.logical() {
+                    Some(_) => new,
+                    None => {
+                        old.clone().with(|parts| (parts.kind, parts.default) = (new.kind.clone(), new.default.clone()))
+                    }
+                })
+            };
+            *schema = self.schemas.get(schema, derive)?.clone();
+        }
+        Ok(Verdict::Keep)
+    }
+}
+
+struct CastFields {
+    side: Side,
+    casts: Vec<(Text, Type)>,
+    replace_null: bool,
+    /// The new schema, and the positions of the fields to cast.
+    plans: SchemaCache<(Schema, Vec<usize>)>,
+}
+
+impl Transform for CastFields {
+    fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
+        fields::edit(self.side.of(record), |fields| match fields {
+            Fields::Map(entries) => {
+                self.casts.iter().try_for_each(|(name, kind)| cast_field(fields::entry(entries, name), name, kind))
+            }
+            Fields::Struct(row) => {
+                fields::fill_defaults(row, self.replace_null);
+                let (schema, positions) = self.plans.get(&row.schema, |schema| plan(schema, &self.casts))?;
+                row.schema = schema.clone();
+                positions.iter().try_for_each(|&index| {
+                    let Field { name, schema } = &schema.fields()[index];
+                    cast_field(&mut row.values[index], name, &schema.kind)
+                })
+            }
+        })?;
+        Ok(Verdict::Keep)
+    }
+}
+
+fn plan(schema: &Schema, casts: &[(Text, Type)]) -> Result<(Schema, Vec<usize>)> {
+    let (mut new, mut positions) = (schema.fields().to_vec(), Vec::new());
+    for (index, field) in new.iter_mut().enumerate() {
+        if let Some((_, target)) = casts.iter().rfind(|(name, _)| *name == field.name) {
+            field.schema = cast_schema(&field.schema, target)?;
+            positions.push(index);
+        }
+    }
+    Ok((fields::with_fields(schema, new)?.with_optional(schema.optional), positions))
+}
+
+fn cast_schema(schema: &Schema, target: &Type) -> Result<Schema> {
+    let default = schema.default.clone().map(|default| cast(default, target)).transpose()?;
+    Ok(Schema::of(target.clone()).with(|parts| (parts.optional, parts.default) = (schema.optional, default)))
+}
+
+fn cast_field(value: &mut Value, name: &str, target: &Type) -> Result<()> {
+    *value = cast(take(value), target).map_err(|error| error.context(format_args!("field `{name}`")))?;
+    Ok(())
+}
+
+pub(super) fn cast(value: Value, target: &Type) -> Result<Value> {
+    let result = match (&value, target) {
+        (Value::Null, _) | (Value::String(_), Type::String) => return Ok(value),
+        (Value::Array(_) | Value::Map(_) | Value::Struct(_), _) => None,
+        (_, Type::String) => Some(AsText(&value).to_string().into()),
+        (Value::String(text), _) => from_text(text, target),
+        (Value::Boolean(flag), _) => from_integer((*flag).into(), target),
+        (Value::Date(number) | Value::Time(number), _) => from_integer((*number).into(), target),
+        (Value::Timestamp(number), _) => from_integer(*number, target),
+        (Value::Float32(number), _) => from_float((*number).into(), target),
+        (Value::Float64(number), _) => from_float(*number, target),
+        (Value::Decimal(decimal), Type::Float32 | Type::Float64) => from_float(decimal.to_f64(), target),
+        (Value::Decimal(decimal), _) => {
+            let whole = decimal.to_string().split('.').next().and_then(|digits| digits.parse().ok());
+            whole.and_then(|whole| from_integer(whole, target))
+        }
+        _ => value.as_i64().and_then(|number| from_integer(number, target)),
+    };
+    result.ok_or_else(|| Error::data(format!("this {} cannot be cast to {}", value.type_name(), target.name())))
+}
+
+fn from_text(text: &str, target: &Type) -> Option<Value> {
+    match target {
+        Type::Int8 => text.parse().ok().map(Value::Int8),
+        Type::Int16 => text.parse().ok().map(Value::Int16),
+        Type::Int32 => text.parse().ok().map(Value::Int32),
+        Type::Int64 => text.parse().ok().map(Value::Int64),
+        Type::Float32 => text.trim().parse().ok().map(Value::Float32),
+        Type::Float64 => text.trim().parse().ok().map(Value::Float64),
+        Type::Boolean => Some(text.eq_ignore_ascii_case("true").into()),
+        _ => None,
+    }
+}
+
+/// A narrower integer keeps the low bits, as in Java.
+fn from_integer(number: i64, target: &Type) -> Option<Value> {
+    Some(match target {
+        Type::Int8 => Value::Int8(number as i8),
+        Type::Int16 => Value::Int16(number as i16),
+        Type::Int32 => Value::Int32(number as i32),
+        Type::Int64 => Value::Int64(number),
+        Type::Float32 => Value::Float32(number as f32),
+        Type::Float64 => Value::Float64(number as f64),
+        Type::Boolean => Value::Boolean(number != 0),
+        _ => return None,
+    })
+}
+
+fn from_float(number: f64, target: &Type) -> Option<Value> {
+    match target {
+        Type::Float32 => Some(Value::Float32(number as f32)),
+        Type::Float64 => Some(Value::Float64(number)),
+        Type::Int64 => Some(Value::Int64(number as i64)),
+        _ => from_integer((number as i32).into(), target),
+    }
+}

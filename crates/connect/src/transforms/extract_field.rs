@@ -1,0 +1,92 @@
+//! `ExtractField`: replaces a struct or a map by one of its fields.
+
+use std::mem::take;
+
+use connect_api::{Config, ConfigError, Key, KeyType, Record, Result, Transform, Value, Verdict};
+
+use super::fields::{self, REPLACE_NULL, Side};
+use crate::plugins::Built;
+
+const SYNTAX: &str = "field.syntax.version";
+
+pub(super) fn keys() -> Vec<Key> {
+    let doc = "With V2, `field` is a path with dots. Put backticks around a name that contains dots.";
+    vec![
+        Key::new("field", KeyType::String, "The field to extract.").required(),
+        Key::new(SYNTAX, KeyType::String, doc).one_of(&["V1", "V2"]).default("V1"),
+        fields::replace_null_key(),
+    ]
+}
+
+pub(super) fn new(config: &Config, side: Side) -> Built<dyn Transform> {
+    let field = config.text("field");
+    let path = if config.text(SYNTAX) == "V2" { parse_path(field) } else { Some(vec![field.to_owned()]) };
+    let path = path.ok_or_else(|| ConfigError::new("field", "a name that begins with a backtick must end with one"))?;
+    Ok(Box::new(ExtractField { side, path, replace_null: config.flag(REPLACE_NULL) }))
+}
+
+/// Splits at dots outside backticks. A backtick closes a name before a dot or at the end, unless a backslash precedes it.
+fn parse_path(text: &str) -> Option<Vec<String>> {
+    let (mut path, mut parts) = (Vec::new(), text.split('.'));
+    while let Some(part) = parts.next() {
+        let Some(mut part) = part.strip_prefix('`') else {
+            path.push(part.to_owned());
+            continue;
+        };
+        let mut name = String::new();
+        loop {
+            match (part.strip_suffix("\\`"), part.strip_suffix('`')) {
+                (Some(escaped), _) => name.extend([escaped, "`."]),
+                (None, Some(last)) => break path.push(name + last),
+                (None, None) => name.extend([part, "."]),
+            }
+            part = parts.next()?;
+        }
+    }
+    Some(path)
+}
+
+struct ExtractField {
+    side: Side,
+    path: Vec<String>,
+    replace_null: bool,
+}
+
+impl Transform for ExtractField {
+    fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
+        let data = self.side.of(record);
+        for name in &self.path {
+            data.value = match take(&mut data.value) {
+                Value::Null => {
+                    if let Some(schema) = &mut data.schema {
+                        *schema = schema.fields()[fields::index_of(schema, name)?].schema.clone();
+                    }
+                    Value::Null
+                }
+                Value::Struct(mut row) => {
+                    let index = fields::index_of(&row.schema, name)?;
+                    let schema = data.schema.insert(row.schema.fields()[index].schema.clone());
+                    let value = row.values.get_mut(index).map(take).unwrap_or_default();
+                    fields::or_default(value, schema, self.replace_null)
+                }
+                Value::Map(mut entries) if data.schema.is_none() => {
+                    fields::position(&entries, name).map(|index| entries.swap_remove(index).1).unwrap_or_default()
+                }
+                value => return Err(fields::no_fields(&value)),
+            };
+        }
+        Ok(Verdict::Keep)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backticks_quote_dots() {
+        assert_eq!(parse_path("a.`b.c`.d`e").unwrap(), ["a", "b.c", "d`e"]);
+        assert_eq!(parse_path(r"`a\`.b`.c").unwrap(), ["a`.b", "c"]);
+        assert_eq!(parse_path("a.`b.c"), None);
+    }
+}

@@ -1,0 +1,116 @@
+//! `Flatten`: replaces nested structs and maps by fields with joined names.
+
+use std::mem::take;
+
+use connect_api::{
+    Config, Error, Field, Key, KeyType, Record, Result, Schema, Struct, Text, Transform, Type, Value, Verdict,
+};
+
+use super::fields::{self, Entries, Fields, Side};
+use crate::plugins::Built;
+use crate::schema_cache::SchemaCache;
+
+/// The most bytes of joined names in one result. A long name above many fields would otherwise multiply a record's size.
+const MAX_NAME_BYTES: usize = 16 << 20;
+
+pub(super) fn keys() -> Vec<Key> {
+    vec![Key::new("delimiter", KeyType::String, "The text between the names of nested fields.").default(".")]
+}
+
+pub(super) fn new(config: &Config, side: Side) -> Built<dyn Transform> {
+    Ok(Box::new(Flatten { side, delimiter: config.text("delimiter").to_owned(), schemas: SchemaCache::default() }))
+}
+
+struct Flatten {
+    side: Side,
+    delimiter: String,
+    schemas: SchemaCache<Schema>,
+}
+
+impl Transform for Flatten {
+    fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
+        let mut joiner = Joiner { delimiter: &self.delimiter, name_bytes: 0 };
+        fields::edit(self.side.of(record), |fields| match fields {
+            Fields::Map(entries) if entries.iter().any(|(_, value)| matches!(value, Value::Map(_))) => {
+                joiner.flatten_map("", take(entries), entries)
+            }
+            Fields::Map(_) => Ok(()),
+            Fields::Struct(row) => {
+                let flat = self.schemas.get(&row.schema, |schema| {
+                    let mut flat = Vec::new();
+                    joiner.flatten_schema("", schema, schema.optional, schema.default.as_ref(), &mut flat)?;
+                    fields::with_fields(schema, flat)
+                })?;
+                let mut values = Vec::with_capacity(flat.fields().len());
+                flatten_values(&row.schema, Some(take(&mut row.values)), &mut values);
+                *row = Struct::new(flat.clone(), values);
+                Ok(())
+            }
+        })?;
+        Ok(Verdict::Keep)
+    }
+}
+
+struct Joiner<'a> {
+    delimiter: &'a str,
+    name_bytes: usize,
+}
+
+impl Joiner<'_> {
+    fn join(&mut self, prefix: &str, name: Text) -> Result<Text> {
+        if prefix.is_empty() {
+            return Ok(name);
+        }
+        self.name_bytes += prefix.len() + self.delimiter.len() + name.len();
+        if self.name_bytes > MAX_NAME_BYTES {
+            return Err(Error::data(format!("the flattened names would have more than {MAX_NAME_BYTES} bytes")));
+        }
+        Ok([prefix, self.delimiter, &name].concat().into())
+    }
+
+    fn flatten_map(&mut self, prefix: &str, entries: Entries, flat: &mut Entries) -> Result<()> {
+        for (key, value) in entries {
+            let name = self.join(prefix, if let Value::String(name) = key { name } else { key.to_string().into() })?;
+            match value {
+                Value::Map(nested) => self.flatten_map(&name, nested, flat)?,
+                value => flat.push((name.into(), value)),
+            }
+        }
+        Ok(())
+    }
+
+    /// A field inherits `optional` and `default` from the structs around it.
+    fn flatten_schema(
+        &mut self,
+        prefix: &str,
+        schema: &Schema,
+        optional: bool,
+        default: Option<&Value>,
+        flat: &mut Vec<Field>,
+    ) -> Result<()> {
+        for Field { name, schema } in schema.fields() {
+            let optional = optional || schema.optional;
+            let default = schema.default.as_ref().or_else(|| default?.get(name)).filter(|value| !value.is_null());
+            let name = self.join(prefix, name.clone())?;
+            if let Type::Struct(_) = schema.kind {
+                self.flatten_schema(&name, schema, optional, default, flat)?;
+            } else {
+                let leaf = schema.clone().with(|parts| (parts.optional, parts.default) = (optional, default.cloned()));
+                flat.push(Field::new(name, leaf));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Without `values`, the struct is null, and so are all its fields.
+fn flatten_values(schema: &Schema, values: Option<Vec<Value>>, flat: &mut Vec<Value>) {
+    let mut values = values.into_iter().flatten();
+    for Field { schema, .. } in schema.fields() {
+        match (values.next().map(|value| fields::or_default(value, schema, true)), &schema.kind) {
+            (Some(Value::Struct(row)), Type::Struct(_)) => flatten_values(schema, Some(row.values), flat),
+            (_, Type::Struct(_)) => flatten_values(schema, None, flat),
+            (value, _) => flat.push(value.unwrap_or_default()),
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! `InsertHeader`, `DropHeaders` and `HeaderFrom`.
+
+use connect_api::{Config, ConfigError, Data, Header, Key, KeyType, Record, Result, Text, Transform, Verdict};
+
+use super::fields::{self, Fields, Projection, REPLACE_NULL, Side};
+use crate::converters::header::guess;
+use crate::plugins::Built;
+use crate::schema_cache::SchemaCache;
+
+pub(super) fn insert_keys() -> Vec<Key> {
+    vec![
+        Key::new("header", KeyType::String, "The name of the header.").required(),
+        Key::new("value.literal", KeyType::String, "Its value. The type is guessed from the text.").required(),
+    ]
+}
+
+pub(super) fn new_insert(config: &Config) -> Built<dyn Transform> {
+    let header = Header { key: config.text("header").into(), data: guess(config.text("value.literal").into()) };
+    Ok(Box::new(InsertHeader(header)))
+}
+
+struct InsertHeader(Header);
+
+impl Transform for InsertHeader {
+    fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
+        record.headers.push(self.0.clone());
+        Ok(Verdict::Keep)
+    }
+}
+
+pub(super) fn drop_keys() -> Vec<Key> {
+    vec![Key::new("headers", KeyType::List, "The names of the headers to remove.").required()]
+}
+
+pub(super) fn new_drop(config: &Config) -> Built<dyn Transform> {
+    Ok(Box::new(DropHeaders(fields::some_names(config, "headers")?)))
+}
+
+struct DropHeaders(Vec<Text>);
+
+impl Transform for DropHeaders {
+    fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
+        record.headers.retain(|header| !self.0.contains(&header.key));
+        Ok(Verdict::Keep)
+    }
+}
+
+pub(super) fn from_keys() -> Vec<Key> {
+    vec![
+        Key::new("fields", KeyType::List, "The fields that become headers.").required(),
+        Key::new("headers", KeyType::List, "The names of the headers, in the order of `fields`.").required(),
+        Key::new("operation", KeyType::String, "Whether to move or copy the fields.")
+            .one_of(&["move", "copy"])
+            .required(),
+        fields::replace_null_key(),
+    ]
+}
+
+pub(super) fn new_from(config: &Config, side: Side) -> Built<dyn Transform> {
+    let (fields, headers) = (fields::some_names(config, "fields")?, fields::names(config, "headers"));
+    if fields.len() != headers.len() {
+        return Err(ConfigError::new("headers", "the list must have as many names as `fields`"));
+    }
+    let (moves, replace_null) = (config.text("operation") == "move", config.flag(REPLACE_NULL));
+    Ok(Box::new(HeaderFrom { side, fields, headers, moves, replace_null, remainders: SchemaCache::default() }))
+}
+
+struct HeaderFrom {
+    side: Side,
+    fields: Vec<Text>,
+    headers: Vec<Text>,
+    moves: bool,
+    replace_null: bool,
+    remainders: SchemaCache<Projection>,
+}
+
+impl HeaderFrom {
+    fn read(&self, fields: &Fields<'_>, name: &str) -> Result<Data> {
+        Ok(match fields {
+            Fields::Map(entries) => Data::schemaless(fields::position(entries, name).map(|at| entries[at].1.clone())),
+            Fields::Struct(row) => {
+                let index = fields::index_of(&row.schema, name)?;
+                let schema = &row.schema.fields()[index].schema;
+                Data::new(schema.clone(), fields::or_default(row.values[index].clone(), schema, self.replace_null))
+            }
+        })
+    }
+
+    fn remove(&mut self, fields: Fields<'_>) -> Result<()> {
+        let is_moved = |name: &str| self.fields.iter().any(|field| **field == *name);
+        match fields {
+            Fields::Map(entries) => entries.retain(|(key, _)| !key.as_str().is_some_and(is_moved)),
+            Fields::Struct(row) => {
+                fields::fill_defaults(row, self.replace_null);
+                let derive = |schema: &_| Projection::new(schema, |it| (!is_moved(&it.name)).then(|| it.name.clone()));
+                self.remainders.get(&row.schema, derive)?.apply(row);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Transform for HeaderFrom {
+    fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
+        let mut headers = std::mem::take(&mut record.headers);
+        fields::edit(self.side.of(record), |fields| {
+            for (name, key) in self.fields.iter().zip(&self.headers) {
+                headers.push(Header { key: key.clone(), data: self.read(&fields, name)? });
+            }
+            if self.moves { self.remove(fields) } else { Ok(()) }
+        })?;
+        record.headers = headers;
+        Ok(Verdict::Keep)
+    }
+}

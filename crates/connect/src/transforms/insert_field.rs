@@ -1,0 +1,100 @@
+//! `InsertField`: adds fields with a record's metadata or with a fixed value.
+
+use connect_api::{
+    Config, ConfigError, Error, Field, Key, KeyType, Logical, Record, Result, Schema, Text, Transform, Type, Value,
+    Verdict,
+};
+
+use super::fields::{self, Fields, REPLACE_NULL, Side};
+use crate::plugins::Built;
+use crate::schema_cache::SchemaCache;
+
+/// What a new field holds.
+#[derive(Clone, Copy, PartialEq)]
+enum Source {
+    Topic,
+    Partition,
+    Offset,
+    Timestamp,
+    Static,
+}
+
+/// In the order of the new fields.
+const SOURCES: [(&str, Source, &str); 5] = [
+    ("topic.field", Source::Topic, "the topic"),
+    ("partition.field", Source::Partition, "the partition"),
+    ("offset.field", Source::Offset, "the offset, in sinks only"),
+    ("timestamp.field", Source::Timestamp, "the timestamp"),
+    ("static.field", Source::Static, "`static.value`"),
+];
+
+pub(super) fn keys() -> Vec<Key> {
+    let doc = |content| format!("The field for {content}. It is optional unless its name ends in `!`.");
+    let mut keys: Vec<Key> = SOURCES.map(|(key, _, content)| Key::new(key, KeyType::String, &doc(content))).into();
+    keys.extend([Key::new("static.value", KeyType::String, "The text in `static.field`."), fields::replace_null_key()]);
+    keys
+}
+
+pub(super) fn new(config: &Config, side: Side) -> Built<dyn Transform> {
+    let mut additions = Vec::new();
+    for (key, source, _) in SOURCES {
+        let Some(spec) = config.get(key) else { continue };
+        let schema = match source {
+            Source::Topic | Source::Static => Schema::of(Type::String),
+            Source::Partition => Schema::of(Type::Int32),
+            Source::Offset => Schema::of(Type::Int64),
+            Source::Timestamp => Schema::of_logical(Logical::Timestamp),
+        };
+        let name = spec.strip_suffix(['!', '?']).unwrap_or(spec);
+        additions.push((source, Field::new(name, schema.with_optional(!spec.ends_with('!')))));
+    }
+    if additions.is_empty() {
+        return Err(ConfigError::new("static.field", "no field is configured; set this key or another `*.field`"));
+    }
+    if config.get("static.field").is_some() && !config.properties().contains_key("static.value") {
+        return Err(ConfigError::new("static.value", "`static.field` requires this key"));
+    }
+    let (static_value, replace_null) = (config.text("static.value").into(), config.flag(REPLACE_NULL));
+    Ok(Box::new(InsertField { side, additions, static_value, replace_null, schemas: SchemaCache::default() }))
+}
+
+struct InsertField {
+    side: Side,
+    additions: Vec<(Source, Field)>,
+    static_value: Text,
+    replace_null: bool,
+    schemas: SchemaCache<Schema>,
+}
+
+impl Transform for InsertField {
+    fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
+        let Record { topic, partition, offset, timestamp_ms, key, value, .. } = record;
+        let content = |source, has_schema| match source {
+            Source::Topic => Ok(topic.clone().into()),
+            Source::Partition => Ok((*partition).into()),
+            Source::Offset => offset.map(Value::Int64).ok_or_else(|| Error::data("`offset.field` works only in sinks")),
+            Source::Timestamp if has_schema => Ok(timestamp_ms.map(Value::Timestamp).into()),
+            Source::Timestamp => Ok((*timestamp_ms).into()),
+            Source::Static => Ok(self.static_value.clone().into()),
+        };
+        fields::edit(if let Side::Key = self.side { key } else { value }, |fields| match fields {
+            Fields::Map(entries) => self.additions.iter().try_for_each(|(source, field)| {
+                match content(*source, false)? {
+                    Value::Null => {}
+                    value => *fields::entry(entries, &field.name) = value,
+                }
+                Ok(())
+            }),
+            Fields::Struct(row) => {
+                fields::fill_defaults(row, self.replace_null);
+                let derive = |schema: &Schema| {
+                    let added = self.additions.iter().map(|(_, field)| field);
+                    fields::with_fields(schema, schema.fields().iter().chain(added).cloned().collect())
+                };
+                row.schema = self.schemas.get(&row.schema, derive)?.clone();
+                self.additions.iter().try_for_each(|(source, _)| content(*source, true).map(|it| row.values.push(it)))
+            }
+        })?;
+        Ok(Verdict::Keep)
+    }
+}

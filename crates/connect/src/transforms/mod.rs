@@ -1,0 +1,77 @@
+//! The built-in transforms and predicates.
+//!
+//! To add a transform, write a file with `keys` and `new`, and add a row to [`TRANSFORMS`].
+
+mod cast;
+mod extract_field;
+mod fields;
+mod flatten;
+mod headers;
+mod hoist_field;
+mod insert_field;
+mod mask_field;
+mod new_record_state;
+mod predicates;
+mod replace_field;
+mod routers;
+mod set_schema_metadata;
+#[cfg(test)]
+mod tests;
+mod timestamp_converter;
+mod value_to_key;
+
+use connect_api::{Config, Description, Key, Transform};
+
+use self::Constructor::{KeyOrValue, Record};
+use self::fields::Side;
+use crate::plugins::{Built, Plugins};
+
+/// The package of the classes that the table names without one.
+const PACKAGE: &str = "org.apache.kafka.connect.transforms";
+
+#[derive(Clone, Copy)]
+enum Constructor {
+    /// The transform has one class.
+    Record(fn(&Config) -> Built<dyn Transform>),
+    /// The transform has the classes `NAME$Key` and `NAME$Value`.
+    KeyOrValue(fn(&Config, Side) -> Built<dyn Transform>),
+}
+
+type Keys = fn() -> Vec<Key>;
+
+const TRANSFORMS: &[(&str, Keys, Constructor)] = &[
+    ("Cast", cast::keys, KeyOrValue(cast::new)),
+    ("DropHeaders", headers::drop_keys, Record(headers::new_drop)),
+    ("ExtractField", extract_field::keys, KeyOrValue(extract_field::new)),
+    ("Filter", Vec::new, Record(predicates::new_filter)),
+    ("Flatten", flatten::keys, KeyOrValue(flatten::new)),
+    ("HeaderFrom", headers::from_keys, KeyOrValue(headers::new_from)),
+    ("HoistField", hoist_field::keys, KeyOrValue(hoist_field::new)),
+    ("InsertField", insert_field::keys, KeyOrValue(insert_field::new)),
+    ("InsertHeader", headers::insert_keys, Record(headers::new_insert)),
+    ("MaskField", mask_field::keys, KeyOrValue(mask_field::new)),
+    ("RegexRouter", routers::regex_keys, Record(routers::new_regex)),
+    ("ReplaceField", replace_field::keys, KeyOrValue(replace_field::new)),
+    ("SetSchemaMetadata", set_schema_metadata::keys, KeyOrValue(set_schema_metadata::new)),
+    ("TimestampConverter", timestamp_converter::keys, KeyOrValue(timestamp_converter::new)),
+    ("TimestampRouter", routers::timestamp_keys, Record(routers::new_timestamp)),
+    ("ValueToKey", value_to_key::keys, Record(value_to_key::new)),
+    ("io.debezium.transforms.ExtractNewRecordState", new_record_state::keys, Record(new_record_state::new)),
+];
+
+/// Adds the built-in transforms and predicates.
+pub(crate) fn register(plugins: &mut Plugins) {
+    for &(name, keys, constructor) in TRANSFORMS {
+        let class = if name.contains('.') { name.to_owned() } else { format!("{PACKAGE}.{name}") };
+        match constructor {
+            Record(new) => plugins.add_transform(Description::new(&class, &[], keys()), new),
+            KeyOrValue(new) => {
+                for (suffix, side) in [("Key", Side::Key), ("Value", Side::Value)] {
+                    let description = Description::new(&format!("{class}${suffix}"), &[], keys());
+                    plugins.add_transform(description, move |config| new(config, side));
+                }
+            }
+        }
+    }
+    predicates::register(plugins);
+}

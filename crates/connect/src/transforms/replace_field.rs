@@ -1,0 +1,90 @@
+//! `ReplaceField`: removes and renames fields.
+
+use connect_api::{Config, ConfigError, Key, KeyType, Record, Result, Schema, Text, Transform, Value, Verdict};
+
+use super::fields::{self, Entries, Fields, Projection, REPLACE_NULL, Side};
+use crate::plugins::Built;
+use crate::schema_cache::SchemaCache;
+
+pub(super) fn keys() -> Vec<Key> {
+    vec![
+        Key::new("exclude", KeyType::List, "The fields to remove, even if `include` has them.").alias("blacklist"),
+        Key::new("include", KeyType::List, "The only fields to keep.").alias("whitelist"),
+        Key::new("renames", KeyType::List, "A list of `old:new`."),
+        fields::replace_null_key(),
+    ]
+}
+
+pub(super) fn new(config: &Config, side: Side) -> Built<dyn Transform> {
+    let rename = |item: &str| match item.split(':').collect::<Vec<_>>()[..] {
+        [old, new] if !new.is_empty() => Ok((old.into(), new.into())),
+        _ => Err(ConfigError::new("renames", format!("`{item}` does not have the form old:new"))),
+    };
+    let renames = config.list("renames").into_iter().map(rename).collect::<Result<_, _>>()?;
+    let rules = Rules { exclude: fields::names(config, "exclude"), include: fields::names(config, "include"), renames };
+    Ok(Box::new(ReplaceField { side, rules, replace_null: config.flag(REPLACE_NULL), plans: SchemaCache::default() }))
+}
+
+struct Rules {
+    exclude: Vec<Text>,
+    include: Vec<Text>,
+    renames: Vec<(Text, Text)>,
+}
+
+impl Rules {
+    fn keeps(&self, name: &Text) -> bool {
+        !self.exclude.contains(name) && (self.include.is_empty() || self.include.contains(name))
+    }
+
+    fn new_name(&self, name: &Text) -> Option<&Text> {
+        self.renames.iter().rfind(|(old, _)| old == name).map(|(_, new)| new)
+    }
+
+    fn project(&self, schema: &Schema) -> Result<Projection> {
+        Projection::new(schema, |field| {
+            self.keeps(&field.name).then(|| self.new_name(&field.name).unwrap_or(&field.name).clone())
+        })
+    }
+
+    fn apply(&self, entries: &mut Entries) {
+        entries.retain_mut(|(key, _)| {
+            let Value::String(name) = key else { return self.include.is_empty() };
+            let stays = self.keeps(name);
+            if let Some(new) = self.new_name(name) {
+                *name = new.clone();
+            }
+            stays
+        });
+        // If a new name exists already, the later field counts.
+        for (_, new) in &self.renames {
+            while let Some(first) = fields::position(entries, new)
+                && fields::position(&entries[first + 1..], new).is_some()
+            {
+                entries.remove(first);
+            }
+        }
+    }
+}
+
+struct ReplaceField {
+    side: Side,
+    rules: Rules,
+    replace_null: bool,
+    plans: SchemaCache<Projection>,
+}
+
+impl Transform for ReplaceField {
+    fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
+        fields::edit(self.side.of(record), |fields| {
+            match fields {
+                Fields::Map(entries) => self.rules.apply(entries),
+                Fields::Struct(row) => {
+                    fields::fill_defaults(row, self.replace_null);
+                    self.plans.get(&row.schema, |schema| self.rules.project(schema))?.apply(row);
+                }
+            }
+            Ok(())
+        })?;
+        Ok(Verdict::Keep)
+    }
+}

@@ -1,0 +1,69 @@
+//! `SetSchemaMetadata`: sets the name and the version of a schema.
+
+use connect_api::{
+    Config, ConfigError, Error, Key, KeyType, Logical, Record, Result, Schema, Text, Transform, Value, Verdict,
+};
+
+use super::fields::{self, REPLACE_NULL, Side};
+use crate::plugins::Built;
+use crate::schema_cache::SchemaCache;
+
+pub(super) fn keys() -> Vec<Key> {
+    vec![
+        Key::new("schema.name", KeyType::String, "The new name."),
+        Key::new("schema.version", KeyType::Int, "The new version."),
+        fields::replace_null_key(),
+    ]
+}
+
+pub(super) fn new(config: &Config, side: Side) -> Built<dyn Transform> {
+    let name = config.get("schema.name").map(Text::from);
+    let version = config.integer("schema.version").and_then(|version| version.try_into().ok());
+    if name.is_none() && version.is_none() {
+        return Err(ConfigError::new("schema.name", "set this key, `schema.version` or both"));
+    }
+    let (replace_null, schemas) = (config.flag(REPLACE_NULL), SchemaCache::default());
+    Ok(Box::new(SetSchemaMetadata { side, name, version, replace_null, schemas }))
+}
+
+struct SetSchemaMetadata {
+    side: Side,
+    name: Option<Text>,
+    version: Option<i32>,
+    replace_null: bool,
+    schemas: SchemaCache<Schema>,
+}
+
+impl Transform for SetSchemaMetadata {
+    fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
+        let data = self.side.of(record);
+        let Some(schema) = &mut data.schema else {
+            let missing = || Error::data("the record has no schema; use a converter that provides one");
+            return if data.value.is_null() { Ok(Verdict::Keep) } else { Err(missing()) };
+        };
+        let derive = |old: &Schema| {
+            let (name, version) = (self.name.clone().or_else(|| old.name.clone()), self.version.or(old.version));
+            Ok(old.clone().with(|parts| (parts.name, parts.version) = (name, version)))
+        };
+        *schema = self.schemas.get(schema, derive)?.clone();
+        // The name decides whether a number is a date or a time.
+        match (&mut data.value, schema.logical()) {
+            (Value::Struct(row), _) => {
+                fields::fill_defaults(row, self.replace_null);
+                row.schema = schema.clone();
+            }
+            (Value::Int32(it) | Value::Date(it) | Value::Time(it), logical) => {
+                data.value = match logical {
+                    Some(Logical::Date) => Value::Date(*it),
+                    Some(Logical::Time) => Value::Time(*it),
+                    _ => Value::Int32(*it),
+                }
+            }
+            (Value::Int64(it), Some(Logical::Timestamp)) => data.value = Value::Timestamp(*it),
+            (Value::Timestamp(it), None) => data.value = Value::Int64(*it),
+            (Value::Decimal(it), None) => data.value = Value::Bytes(it.unscaled().clone()),
+            _ => {}
+        }
+        Ok(Verdict::Keep)
+    }
+}
