@@ -1,0 +1,184 @@
+//! Confines connectors to the directories that the operator allows.
+
+#![allow(clippy::disallowed_methods, reason = "connectors use the real file system, so the checks must use it too")]
+
+use std::io::ErrorKind;
+use std::path::{Component, Path, PathBuf};
+
+use connect_api::{ConfigError, FileAccess, Properties};
+
+/// The worker's key that lists the allowed directories.
+pub(crate) const ALLOWED_KEY: &str = "vltava.allowed.directories";
+/// The number of symbolic links that one path may go through, as on Linux.
+const MAX_LINKS: usize = 40;
+/// Files that hold keys, by the end of their names. Only the keys of TLS and SASL settings may name them.
+const KEY_STORE_EXTENSIONS: [&str; 7] = ["jks", "p12", "pfx", "keystore", "truststore", "key", "keytab"];
+
+/// The files that connectors may use.
+#[derive(Debug)]
+pub(crate) struct AllowedFiles {
+    allowed: Vec<PathBuf>,
+    denied: Vec<PathBuf>,
+}
+
+impl AllowedFiles {
+    /// The rules of a worker with these properties, which were read from `properties_file`. `denied` has further files
+    /// and directories, such as those of the broker in the same process.
+    pub fn new(properties: &Properties, properties_file: Option<&Path>, denied: &[PathBuf]) -> AllowedFiles {
+        let allowed = match properties.get(ALLOWED_KEY) {
+            Some(list) => list.split(',').map(str::trim).filter(|item| !item.is_empty()).map(PathBuf::from).collect(),
+            None => default_directories(properties_file),
+        };
+        let mut denied: Vec<PathBuf> =
+            denied.iter().map(PathBuf::as_path).chain(properties_file).map(Into::into).collect();
+        denied.extend(properties.iter().filter_map(|(key, value)| named_file(key, value)).map(PathBuf::from));
+        if let Some(offsets) = properties.get("offset.storage.file.filename") {
+            denied.extend(["", ".tmp"].map(|suffix| PathBuf::from(format!("{}{suffix}", offsets.trim()))));
+        }
+        denied.extend(std::env::current_exe());
+        AllowedFiles { allowed, denied }
+    }
+}
+
+/// The working directory and that of the properties file. The root, where services often start, is left out.
+fn default_directories(properties_file: Option<&Path>) -> Vec<PathBuf> {
+    let beside = properties_file.and_then(|file| Some(std::path::absolute(file).ok()?.parent()?.to_owned()));
+    let mut directories: Vec<PathBuf> = std::env::current_dir().into_iter().chain(beside).collect();
+    directories.retain(|directory| directory.parent().is_some());
+    directories.dedup();
+    directories
+}
+
+/// The file that a client's or a listener's key names, such as a key store or a token file.
+pub(crate) fn named_file<'a>(key: &str, value: &'a str) -> Option<&'a str> {
+    let value = value.trim();
+    let file = if key.ends_with(".location") || key.ends_with(".file") {
+        value
+    } else if key.ends_with(".url") && value.get(..5)?.eq_ignore_ascii_case("file:") {
+        value[5..].strip_prefix("//").unwrap_or(&value[5..])
+    } else {
+        return None;
+    };
+    (is_security_key(key) && !file.is_empty()).then_some(file)
+}
+
+fn is_security_key(key: &str) -> bool {
+    key.contains("ssl") || key.contains("sasl.")
+}
+
+impl FileAccess for AllowedFiles {
+    fn resolve(&self, key: &str, path: &str) -> Result<PathBuf, ConfigError> {
+        let error = |problem: String| ConfigError::new(key, format!("cannot use {path}: {problem}"));
+        let real = real_path(Path::new(path)).map_err(|cause| error(cause.to_string()))?;
+        let is_within = |base: &PathBuf| real_path(base).is_ok_and(|base| real.starts_with(base));
+        if !self.allowed.iter().any(is_within) {
+            let allowed: Vec<String> = self.allowed.iter().map(|directory| directory.display().to_string()).collect();
+            return Err(error(format!(
+                "it is outside the directories that connectors may use ({}); add its directory to `{ALLOWED_KEY}` in \
+                 the worker's properties",
+                if allowed.is_empty() { "none".to_owned() } else { allowed.join(", ") }
+            )));
+        }
+        if self.denied.iter().any(|denied| is_within(denied) || is_same_file(denied, &real))
+            || (is_key_store(&real) && !is_security_key(key))
+        {
+            return Err(error(
+                "connectors may not use a worker's or a broker's configuration, keys or data".to_owned(),
+            ));
+        }
+        let is_log_directory = |directory: &Path| directory.join("meta.properties").exists();
+        if real.ancestors().any(is_log_directory) || real.ends_with("meta.properties") {
+            return Err(error("it belongs to a broker's log directory; use another directory".to_owned()));
+        }
+        Ok(real)
+    }
+}
+
+fn is_key_store(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| KEY_STORE_EXTENSIONS.iter().any(|it| extension.eq_ignore_ascii_case(it)))
+}
+
+/// Detects hard links, and other spellings on a file system that ignores case.
+fn is_same_file(one: &Path, other: &Path) -> bool {
+    use std::os::unix::fs::MetadataExt;
+    let identity = |path: &Path| std::fs::metadata(path).ok().map(|metadata| (metadata.dev(), metadata.ino()));
+    identity(one).is_some_and(|one| Some(one) == identity(other))
+}
+
+/// The absolute path without `..` and symbolic links. Unlike `canonicalize`, it allows missing files and dangling links.
+fn real_path(path: &Path) -> std::io::Result<PathBuf> {
+    let mut real = PathBuf::new();
+    follow(&mut real, &std::path::absolute(path)?, &mut 0)?;
+    Ok(real)
+}
+
+fn follow(real: &mut PathBuf, path: &Path, links: &mut usize) -> std::io::Result<()> {
+    for component in path.components() {
+        match component {
+            Component::CurDir => {}
+            Component::ParentDir => drop(real.pop()),
+            Component::RootDir | Component::Prefix(_) => real.push(component),
+            Component::Normal(name) => {
+                real.push(name);
+                match std::fs::symlink_metadata(&real) {
+                    Ok(metadata) if metadata.is_symlink() => {
+                        *links += 1;
+                        if *links > MAX_LINKS {
+                            return Err(std::io::Error::other("it has too many levels of symbolic links"));
+                        }
+                        let target = std::fs::read_link(&real)?;
+                        real.pop();
+                        follow(real, &target, links)?;
+                    }
+                    Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+                    _ => {}
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn only_ordinary_files_within_allowed_directories_resolve() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path().canonicalize().unwrap();
+        let at = |path: &str| root.join(path);
+        for directory in ["allowed/data/orders-0", "outside"] {
+            std::fs::create_dir_all(at(directory)).unwrap();
+        }
+        for file in ["allowed/data/meta.properties", "allowed/worker.properties"] {
+            std::fs::write(at(file), "").unwrap();
+        }
+        std::fs::hard_link(at("allowed/worker.properties"), at("allowed/hard")).unwrap();
+        for (target, link) in [("../outside", "out"), ("../outside/new", "dangling"), ("loop", "loop"), ("a", "b")] {
+            symlink(target, at("allowed").join(link)).unwrap();
+        }
+        let properties =
+            [("producer.ssl.keystore.location", "allowed/id.pem"), ("offset.storage.file.filename", "allowed/o")];
+        let properties = properties.map(|(key, file)| (key.to_owned(), at(file).display().to_string())).into();
+        let files = AllowedFiles::new(&properties, Some(&at("allowed/worker.properties")), &[at("allowed/broker")]);
+        let resolve = |path: &str| files.resolve("file", at("allowed").join(path).to_str().unwrap());
+
+        assert_eq!(resolve("new/../b").unwrap(), at("allowed/a"));
+        for (problem, paths) in [
+            ("outside the directories", &["../outside/x", "../allowed2", "out/x", "dangling", "missing/../out/x"][..]),
+            (
+                "configuration, keys or data",
+                &["worker.properties", "hard", "id.pem", "o", "o.tmp", "broker/x", "a.P12"],
+            ),
+            ("log directory", &["data/orders-0/0.log", "data/new", "meta.properties"]),
+            ("too many levels", &["loop"]),
+        ] {
+            for path in paths {
+                assert!(resolve(path).unwrap_err().message.contains(problem), "{path}");
+            }
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! GET, PATCH and DELETE `/connectors/NAME/offsets`.
+
+use std::collections::BTreeMap;
+
+use connect_api::{CommittedOffset, Config, ConnectorType, Error, Properties, SourcePartition, TopicPartition};
+use serde_json::{Value, json};
+use vltava_client::{Admin, AdminError, ErrorCode};
+
+use super::{Change, ConnectorOffsets, OffsetsError};
+use crate::stores::log::admin_error;
+use crate::tasks::{TaskEnvironment, catch_panic, find_connector};
+
+type Result<T> = std::result::Result<T, OffsetsError>;
+
+fn invalid(message: impl ToString) -> OffsetsError {
+    OffsetsError::Invalid(message.to_string())
+}
+
+fn is_sink(environment: &TaskEnvironment, properties: &Properties) -> Result<bool> {
+    let connector = find_connector(&environment.plugins, properties).map_err(invalid)?;
+    Ok(connector.connector_type() == ConnectorType::Sink)
+}
+
+/// The connector's offsets.
+pub(crate) async fn list(environment: &TaskEnvironment, name: &str, properties: &Properties) -> Result<Value> {
+    let mut offsets = Vec::new();
+    if is_sink(environment, properties)? {
+        let group = Group::of(environment, name, properties)?;
+        let listed = group.admin.list_group_offsets(&group.id, None).await;
+        for (partition, committed) in ignore_missing(listed).map_err(|error| group.error(&error))? {
+            if let Some(committed) = committed.map_err(|error| group.error(&error))? {
+                let partition = json!({ "kafka_topic": *partition.topic, "kafka_partition": partition.partition });
+                offsets.push(json!({ "partition": partition, "offset": { "kafka_offset": committed.offset } }));
+            }
+        }
+    } else {
+        for (partition, offset) in source_offsets(environment, name, properties).await?.all() {
+            offsets.push(json!({ "partition": partition, "offset": offset? }));
+        }
+    }
+    Ok(json!({ "offsets": offsets }))
+}
+
+/// Sets or removes the offsets that the request's body names.
+pub(crate) async fn alter(
+    environment: &TaskEnvironment,
+    name: &str,
+    properties: &Properties,
+    body: &Value,
+) -> Result<Value> {
+    let changes = changes(body)?;
+    if is_sink(environment, properties)? {
+        let changes = changes.iter().map(sink_change).collect::<Result<_>>()?;
+        Group::of(environment, name, properties)?.alter(changes).await?;
+    } else {
+        check_source_changes(environment, properties, &changes).await?;
+        let offsets = source_offsets(environment, name, properties).await?;
+        offsets.write(&changes).await?;
+        offsets.refresh().await?;
+    }
+    Ok(json!({ "message": "The offsets for this connector have been altered successfully" }))
+}
+
+/// Removes all of the connector's offsets.
+pub(crate) async fn reset(environment: &TaskEnvironment, name: &str, properties: &Properties) -> Result<Value> {
+    if is_sink(environment, properties)? {
+        let group = Group::of(environment, name, properties)?;
+        for outcome in group.admin.delete_groups([&group.id]).await.into_values() {
+            ignore_missing(outcome).map_err(|error| group.error(&error))?;
+        }
+    } else {
+        let offsets = source_offsets(environment, name, properties).await?;
+        let changes: Vec<Change> = offsets.all().into_iter().map(|(partition, _)| (partition, None)).collect();
+        offsets.write(&changes).await?;
+        offsets.refresh().await?;
+    }
+    Ok(json!({ "message": "The offsets for this connector have been reset successfully" }))
+}
+
+async fn source_offsets(
+    environment: &TaskEnvironment,
+    name: &str,
+    properties: &Properties,
+) -> Result<ConnectorOffsets> {
+    let offsets = ConnectorOffsets::open(environment, name, properties).await?;
+    offsets.refresh().await?;
+    Ok(offsets)
+}
+
+fn changes(body: &Value) -> Result<Vec<Change>> {
+    let expected = r#"the body must be {"offsets":[{"partition":{…},"offset":{…}}]} with at least one entry"#;
+    let entries = body["offsets"].as_array().filter(|entries| !entries.is_empty()).ok_or_else(|| invalid(expected))?;
+    let flat = |value: &Value| -> Result<SourcePartition> {
+        let map = value.as_object().ok_or_else(|| invalid(expected))?;
+        match map.iter().find(|(_, value)| value.is_object() || value.is_array()) {
+            Some((name, _)) => Err(invalid(format!("`{name}` must be a string, a number, a boolean or null"))),
+            None => Ok(map.clone()),
+        }
+    };
+    let change = |entry: &Value| {
+        let offset = Some(&entry["offset"]).filter(|offset| !offset.is_null());
+        Ok((flat(&entry["partition"])?, offset.map(flat).transpose()?))
+    };
+    entries.iter().map(change).collect()
+}
+
+async fn check_source_changes(
+    environment: &TaskEnvironment,
+    properties: &Properties,
+    changes: &[Change],
+) -> Result<()> {
+    let connector = find_connector(&environment.plugins, properties).map_err(invalid)?;
+    let config = Config::parse(&connector.description().keys, properties).map_err(|errors| invalid(&errors[0]))?;
+    let check = |(partition, offset): &Change| connector.check_offset(&config, partition, offset.as_ref());
+    catch_panic(async { changes.iter().try_for_each(check) }).await.map_err(invalid)
+}
+
+fn sink_change((partition, offset): &Change) -> Result<(TopicPartition, Option<i64>)> {
+    let number = |map: &SourcePartition, name: &str, max: i64| {
+        let number = map.get(name).and_then(|value| value.as_i64().or_else(|| value.as_str()?.parse().ok()));
+        let problem = || invalid(format!("a sink's offsets need `{name}`, a whole number from 0 to {max}"));
+        number.filter(|number| (0..=max).contains(number)).ok_or_else(problem)
+    };
+    let topic = partition.get("kafka_topic").and_then(Value::as_str);
+    let topic = topic.ok_or_else(|| invalid("a sink's offsets need `kafka_topic`, a string"))?;
+    let partition = TopicPartition::new(topic, number(partition, "kafka_partition", i32::MAX.into())? as i32);
+    Ok((partition, offset.as_ref().map(|offset| number(offset, "kafka_offset", i64::MAX)).transpose()?))
+}
+
+fn ignore_missing<T: Default>(outcome: std::result::Result<T, AdminError>) -> std::result::Result<T, AdminError> {
+    match outcome {
+        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok(T::default()),
+        outcome => outcome,
+    }
+}
+
+/// The consumer group of a sink.
+struct Group {
+    admin: Admin,
+    id: String,
+}
+
+impl Group {
+    fn of(environment: &TaskEnvironment, name: &str, properties: &Properties) -> Result<Group> {
+        let settings = &environment.settings;
+        Ok(Group { admin: settings.admin(properties)?, id: settings.sink_group(name, properties) })
+    }
+
+    async fn alter(&self, changes: BTreeMap<TopicPartition, Option<i64>>) -> Result<()> {
+        let (mut set, mut removed, mut outcomes) = (Vec::new(), Vec::new(), Vec::new());
+        for (partition, offset) in changes {
+            match offset {
+                Some(offset) => set.push((partition, CommittedOffset::new(offset))),
+                None => removed.push(partition),
+            }
+        }
+        if !set.is_empty() {
+            outcomes.push(self.admin.alter_group_offsets(&self.id, set).await);
+        }
+        if !removed.is_empty() {
+            outcomes.push(ignore_missing(self.admin.delete_group_offsets(&self.id, removed).await));
+        }
+        for outcome in outcomes {
+            for (partition, outcome) in outcome.map_err(|error| self.error(&error))? {
+                match outcome {
+                    Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+                        return Err(invalid(format!("{partition} does not exist")));
+                    }
+                    outcome => outcome.map_err(|error| self.error(&error))?,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn error(&self, error: &AdminError) -> Error {
+        let active = [ErrorCode::NonEmptyGroup, ErrorCode::UnknownMemberId, ErrorCode::GroupSubscribedToTopic];
+        if error.code().is_some_and(|code| active.contains(&code)) {
+            return Error::retriable(format!(
+                "the group {} still has members; retry when its tasks have stopped",
+                self.id
+            ));
+        }
+        admin_error(error).context(format!("cannot access the offsets of the group {}", self.id))
+    }
+}

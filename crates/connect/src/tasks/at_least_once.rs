@@ -1,0 +1,147 @@
+//! At-least-once delivery: a source's offsets are stored after Kafka has acknowledged all earlier records.
+//!
+//! A task of its own waits for the acknowledgements in the order of the batches, so that the source keeps polling.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use connect_api::{ErrorKind, Result};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::control::until;
+use super::errors::BadRecord;
+use super::sender::{Sent, send_failure, without_restart};
+use super::source::{Notice, PendingOffsets, Shared, delivered};
+
+/// The limit on records that wait for their acknowledgement. The producer's `buffer.memory` limits their bytes.
+const MAX_RECORDS_IN_FLIGHT: usize = 32 * 1024;
+/// A batch counts as at least this many records, because it has offsets of its own.
+const MIN_BATCH_WEIGHT: usize = 16;
+/// The wait before a failed write of offsets is repeated.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+enum Job {
+    Batch(Sent, Option<OwnedSemaphorePermit>),
+    Flush(oneshot::Sender<()>),
+}
+
+/// The loop's side. Failures arrive as [`Notice::Failed`].
+pub(super) struct AtLeastOnce {
+    jobs: mpsc::UnboundedSender<Job>,
+    in_flight: Arc<Semaphore>,
+    metrics: Arc<crate::metrics::TaskMetrics>,
+    _acknowledger: AbortOnDropHandle<()>,
+}
+
+impl AtLeastOnce {
+    pub fn new(interval: Duration, shared: Shared) -> AtLeastOnce {
+        let (jobs, queue) = mpsc::unbounded_channel();
+        let metrics = shared.control.metrics.clone();
+        let acknowledger =
+            Acknowledger { shared, interval, offsets: PendingOffsets::default(), ticket: None, due: None };
+        let _acknowledger = AbortOnDropHandle::new(tokio::spawn(acknowledger.run(queue)));
+        AtLeastOnce { jobs, in_flight: Arc::new(Semaphore::new(MAX_RECORDS_IN_FLIGHT)), metrics, _acknowledger }
+    }
+
+    /// Takes the next batch. It waits while too many records are in flight.
+    pub async fn add(&self, sent: Sent) {
+        self.metrics.active.add(sent.count() as i64);
+        let weight = sent.deliveries.len().clamp(MIN_BATCH_WEIGHT, MAX_RECORDS_IN_FLIGHT);
+        let permit = self.in_flight.clone().acquire_many_owned(weight as u32).await.ok();
+        let _ = self.jobs.send(Job::Batch(sent, permit));
+    }
+
+    /// Waits until the offsets of all batches are stored, or that has failed.
+    pub async fn flush(&self) {
+        let (done, flushed) = oneshot::channel();
+        let _ = self.jobs.send(Job::Flush(done));
+        let _ = flushed.await;
+    }
+}
+
+struct Acknowledger {
+    shared: Shared,
+    interval: Duration,
+    /// The offsets and the last ticket of the batches that are delivered but not stored.
+    offsets: PendingOffsets,
+    ticket: Option<u64>,
+    due: Option<Instant>,
+}
+
+impl Acknowledger {
+    async fn run(mut self, mut jobs: mpsc::UnboundedReceiver<Job>) {
+        loop {
+            let (outcome, _flushed) = tokio::select! {
+                biased;
+                () = until(self.due) => (self.store().await, None),
+                job = jobs.recv() => match job {
+                    Some(Job::Batch(sent, _permit)) => (self.acknowledge(sent).await, None),
+                    Some(Job::Flush(done)) => (self.store().await, Some(done)),
+                    None => return,
+                },
+            };
+            if let Err(error) = outcome {
+                // The batches before the failed one are delivered. The first error is the one to report.
+                let _ = self.store().await;
+                return self.shared.notify(Notice::Failed(error));
+            }
+        }
+    }
+
+    async fn acknowledge(&mut self, sent: Sent) -> Result<()> {
+        let (count, mut written) = (sent.count(), 0);
+        let mut records = Vec::with_capacity(if sent.ticket.is_some() { sent.deliveries.len() } else { 0 });
+        for (index, delivery) in sent.deliveries.into_iter().enumerate() {
+            let mut position = None;
+            if let Some(delivery) = delivery {
+                match delivery.await {
+                    Ok(metadata) => (position, written) = (delivered(&metadata), written + 1),
+                    Err(error) => {
+                        let record = sent.originals.get(index).map_or(BadRecord::Sent, BadRecord::Polled);
+                        self.shared.errors.tolerate(send_failure(&error), record).await.map_err(without_restart)?;
+                    }
+                }
+            }
+            if sent.ticket.is_some() {
+                records.push(position);
+            }
+        }
+        self.shared.errors.flush().await?;
+        self.shared.control.metrics.written.add(written);
+        self.shared.control.metrics.active.add(-(count as i64));
+        self.offsets.add(sent.offsets);
+        if let Some(ticket) = sent.ticket {
+            self.ticket = Some(ticket);
+            self.shared.notify(Notice::Delivered(ticket, records));
+        }
+        if self.due.is_none() && (self.ticket.is_some() || !self.offsets.is_empty()) {
+            self.due = Some(Instant::now() + self.interval);
+        }
+        Ok(())
+    }
+
+    async fn store(&mut self) -> Result<()> {
+        let (changes, metrics) = (self.offsets.take(), &self.shared.control.metrics);
+        if !changes.is_empty() {
+            if let Err(error) = self.shared.offsets.store.write(&changes).await {
+                metrics.commit_failures.add(1);
+                self.offsets.add(changes);
+                if error.kind != ErrorKind::Retriable {
+                    return Err(error.context("cannot store the source offsets"));
+                }
+                self.shared.errors.warn(&error.message, "cannot store the source offsets; retrying");
+                self.due = Some(Instant::now() + RETRY_DELAY);
+                return Ok(());
+            }
+            self.shared.offsets.written();
+            metrics.commits.add(1);
+        }
+        self.due = None;
+        if let Some(ticket) = self.ticket.take() {
+            self.shared.notify(Notice::Stored(ticket));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,104 @@
+//! A task's link to the control plane: the target state that it follows and the status that it reports.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+
+use super::{Target, TaskOwner, TaskState, TaskStatus};
+use crate::metrics::TaskMetrics;
+
+/// The shortest time between two reports that change only details.
+const DETAILS_INTERVAL: Duration = Duration::from_secs(2);
+
+pub(super) struct Control {
+    pub owner: Arc<dyn TaskOwner>,
+    pub metrics: Arc<TaskMetrics>,
+    targets: watch::Receiver<Target>,
+    status: Mutex<TaskStatus>,
+    details_changed: Notify,
+}
+
+impl Control {
+    pub fn new(owner: Arc<dyn TaskOwner>, metrics: Arc<TaskMetrics>, targets: watch::Receiver<Target>) -> Control {
+        Control { owner, metrics, targets, status: Mutex::default(), details_changed: Notify::new() }
+    }
+
+    pub fn target(&self) -> Target {
+        *self.targets.borrow()
+    }
+
+    async fn wait_for(&self, condition: impl Fn(&Target) -> bool) -> Target {
+        self.targets.clone().wait_for(condition).await.map_or(Target::Stop, |target| *target)
+    }
+
+    /// Waits for a target other than `current`.
+    pub async fn changed(&self, current: Target) -> Target {
+        self.wait_for(|target| *target != current).await
+    }
+
+    /// Waits until the task is told to stop.
+    pub async fn stopped(&self) {
+        self.wait_for(|target| *target == Target::Stop).await;
+    }
+
+    /// Sleeps. Returns false as soon as the task is told to stop.
+    pub async fn sleep(&self, delay: Duration) -> bool {
+        tokio::time::timeout(delay, self.stopped()).await.is_err()
+    }
+
+    /// Changes the status, and reports it if it differs.
+    pub fn update(&self, change: impl FnOnce(&mut TaskStatus)) {
+        let mut status = self.status.lock();
+        let before = status.clone();
+        change(&mut status);
+        *self.metrics.state.lock() = status.state;
+        let changed = (*status != before).then(|| status.clone());
+        drop(status);
+        self.report(changed);
+    }
+
+    /// Reports a state other than FAILED.
+    pub fn set_state(&self, state: TaskState) {
+        self.update(|status| (status.state, status.trace, status.next_restart_ms) = (state, None, None));
+    }
+
+    fn report(&self, status: Option<TaskStatus>) {
+        if let Some(status) = status.filter(|_| self.target() != Target::Stop) {
+            self.owner.status_changed(status);
+        }
+    }
+
+    /// Sets a detail of the status. Null removes it.
+    pub fn set_detail(&self, name: &str, value: serde_json::Value) {
+        let value = value.as_str().map(|text| self.owner.scrub(text).into()).unwrap_or(value);
+        let details = &mut self.status.lock().details;
+        if *details.get(name).unwrap_or(&serde_json::Value::Null) != value {
+            match value {
+                serde_json::Value::Null => details.remove(name),
+                value => details.insert(name.to_owned(), value),
+            };
+            self.details_changed.notify_one();
+        }
+    }
+
+    /// Reports changed details, and never returns.
+    pub async fn report_details(&self) {
+        loop {
+            self.details_changed.notified().await;
+            let status = self.status.lock().clone();
+            self.report(Some(status).filter(|status| status.state != TaskState::Unassigned));
+            tokio::time::sleep(DETAILS_INTERVAL).await;
+        }
+    }
+}
+
+/// Waits until the deadline, or for ever if there is none.
+pub(super) async fn until(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep_until(deadline).await,
+        None => std::future::pending().await,
+    }
+}

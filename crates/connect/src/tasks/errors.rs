@@ -1,0 +1,344 @@
+//! What happens to a bad record: retries, `errors.tolerance`, the log and the dead letter queue.
+//!
+//! Only errors of the kind `Data` are tolerated. An outage that outlasts `errors.retry.timeout` fails the task, so that
+//! it does not discard good records.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use connect_api::{ConsumerRecord, Error, ErrorKind, Record, Result, Value};
+use observe::Seldom;
+use parking_lot::Mutex;
+use runtime::Clock;
+use tokio::time::Instant;
+use vltava_client::{Delivery, NewTopic, Producer, ProducerRecord, SendError};
+
+use super::control::Control;
+use super::host::Start;
+use super::pipeline::{Failure, to_json};
+use crate::stores::log::{create_topic, partition_count, send_error};
+
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(300);
+/// The longest wait before the worker repeats a task's `poll` or `put`.
+const MAX_CALL_RETRY_DELAY: Duration = Duration::from_secs(10);
+/// The bytes of a key or a value that `errors.log.include.messages` logs.
+const MAX_LOGGED_BYTES: usize = 1024;
+const QUEUE_PREFIX: &str = "errors.deadletterqueue.topic";
+const HEADER_PREFIX: &str = "__connect.errors.";
+
+/// The record that a failure is about, as it was before converters and transforms.
+#[derive(Clone, Copy)]
+pub(super) enum BadRecord<'a> {
+    Consumed(&'a ConsumerRecord),
+    /// A source's. It has been transformed unless [`ErrorHandler::needs_originals`] is true.
+    Polled(&'a Record),
+    /// A source's that was not kept.
+    Sent,
+}
+
+/// The attempts of one operation.
+#[derive(Default)]
+pub(super) struct Attempts {
+    count: u32,
+    since: Option<Instant>,
+}
+
+impl Attempts {
+    fn next_delay(&mut self, max: Duration) -> Duration {
+        self.count = self.count.saturating_add(1);
+        FIRST_RETRY_DELAY.saturating_mul(2u32.saturating_pow(self.count - 1)).min(max)
+    }
+}
+
+/// What to do with a record after a failure.
+#[derive(PartialEq, Eq)]
+pub(super) enum Remedy {
+    Retry,
+    Skip,
+}
+
+struct DeadLetterQueue {
+    topic: String,
+    producer: Producer,
+    has_context: bool,
+    unacknowledged: Mutex<Vec<Delivery>>,
+}
+
+/// Handles the failures of one task.
+pub(super) struct ErrorHandler {
+    connector: String,
+    task: u32,
+    class: Arc<str>,
+    control: Arc<Control>,
+    tolerates: bool,
+    /// `None` retries for ever.
+    retry_timeout: Option<Duration>,
+    max_retry_delay: Duration,
+    logs_all: bool,
+    logs_records: bool,
+    limited_log: Seldom,
+    clock: Clock,
+    queue: Option<DeadLetterQueue>,
+}
+
+impl ErrorHandler {
+    /// Creates the dead letter queue, if there is one. A source passes its `producer`, so that the queue is part of
+    /// its transactions.
+    pub async fn start(start: &Start, producer: Option<&Producer>) -> Result<Arc<ErrorHandler>> {
+        let config = &start.common;
+        let queue = match config.get("errors.deadletterqueue.topic.name") {
+            Some(topic) => Some(DeadLetterQueue::open(start, topic, producer).await?),
+            None => None,
+        };
+        let retry_timeout = config.integer("errors.retry.timeout").and_then(|ms| ms.try_into().ok());
+        Ok(Arc::new(ErrorHandler {
+            connector: start.spec.connector.clone(),
+            task: start.spec.task,
+            class: config.text("connector.class").into(),
+            control: start.control.clone(),
+            tolerates: config.text("errors.tolerance") == "all",
+            retry_timeout: retry_timeout.map(Duration::from_millis),
+            max_retry_delay: config.millis("errors.retry.delay.max.ms"),
+            logs_all: config.flag("errors.log.enable"),
+            logs_records: config.flag("errors.log.enable") && config.flag("errors.log.include.messages"),
+            limited_log: Seldom::new(),
+            clock: Clock::system(),
+            queue,
+        }))
+    }
+
+    pub fn connector_class(&self) -> Arc<str> {
+        self.class.clone()
+    }
+
+    /// Whether a source must copy each record before the transforms change it.
+    pub fn needs_originals(&self) -> bool {
+        self.reports_records() || self.retry_timeout != Some(Duration::ZERO)
+    }
+
+    /// Whether the content of a bad record is written anywhere.
+    pub fn reports_records(&self) -> bool {
+        self.logs_records || (self.tolerates && self.queue.is_some())
+    }
+
+    /// Waits for a retry, or tolerates the failure. An error fails the task.
+    pub async fn handle(&self, failure: Failure, record: BadRecord<'_>, attempts: &mut Attempts) -> Result<Remedy> {
+        let elapsed = attempts.since.get_or_insert_with(Instant::now).elapsed();
+        let left = self.retry_timeout.map_or(Duration::MAX, |timeout| timeout.saturating_sub(elapsed));
+        if failure.error.kind == ErrorKind::Retriable && !left.is_zero() {
+            self.control.metrics.failures.add(1);
+            self.control.metrics.retries.add(1);
+            self.warn(&failure.to_string(), "retrying a record");
+            if self.control.sleep(attempts.next_delay(self.max_retry_delay).min(left)).await {
+                return Ok(Remedy::Retry);
+            }
+        }
+        self.tolerate(failure, record).await.map(|()| Remedy::Skip)
+    }
+
+    /// Counts, logs and dead-letters a bad record. It returns an error unless `errors.tolerance` covers the failure.
+    pub async fn tolerate(&self, mut failure: Failure, record: BadRecord<'_>) -> Result<()> {
+        failure.error.message = self.control.owner.scrub(&failure.error.message);
+        let metrics = &self.control.metrics;
+        metrics.failures.add(1);
+        metrics.errors.add(1);
+        metrics.last_error_ms.set(self.clock.now_ms());
+        let message = match record {
+            BadRecord::Consumed(record) => format!("{} at offset {}: {failure}", record.partition, record.offset),
+            BadRecord::Polled(record) => format!("a record for the topic {}: {failure}", record.topic),
+            BadRecord::Sent => failure.to_string(),
+        };
+        if self.logs_all {
+            metrics.logged.add(1);
+            let content = self.logs_records.then(|| Letter::of(record));
+            let (key, value) = content.map(|letter| (excerpt(letter.key), excerpt(letter.value))).unzip();
+            tracing::error!(
+                connector = self.connector,
+                task = self.task,
+                error = message,
+                key,
+                value,
+                "a record failed"
+            );
+        }
+        match failure.error.kind {
+            ErrorKind::Data if self.tolerates => {}
+            ErrorKind::Data => {
+                return Err(Error::data(format!("{message}; `errors.tolerance=all` skips such records")));
+            }
+            kind => return Err(Error { kind, message }),
+        }
+        if !self.logs_all {
+            self.warn(&message, "skipping a record");
+        }
+        if let Some(queue) = &self.queue {
+            metrics.dead_letters.add(1);
+            self.dead_letter(queue, &failure, record).await.map_err(|error| self.queue_error(&error))?;
+        }
+        metrics.skipped.add(1);
+        self.control.set_detail("skipped_records", metrics.skipped.value().into());
+        Ok(())
+    }
+
+    /// Reports a retriable error of the task's own method, and returns the wait before the next call.
+    pub fn call_failed(&self, error: &Error, attempts: &mut Attempts) -> Duration {
+        self.control.metrics.retries.add(1);
+        self.warn(&error.message, "retrying");
+        self.control.set_detail("retrying", error.message.clone().into());
+        attempts.next_delay(self.max_retry_delay.min(MAX_CALL_RETRY_DELAY))
+    }
+
+    /// Reports that the method has succeeded.
+    pub fn call_succeeded(&self, attempts: &mut Attempts) {
+        if std::mem::take(attempts).count > 0 {
+            self.control.set_detail("retrying", serde_json::Value::Null);
+        }
+    }
+
+    /// Logs a warning, with a limit per minute.
+    pub fn warn(&self, error: &str, message: &str) {
+        self.limited_log.say(self.clock.monotonic(), |left_out| {
+            let error = self.control.owner.scrub(error);
+            tracing::warn!(connector = self.connector, task = self.task, error, left_out, "{message}");
+        });
+    }
+
+    /// Waits until the dead letter queue has all records that were skipped. This must precede each commit of offsets.
+    pub async fn flush(&self) -> Result<()> {
+        let Some(queue) = &self.queue else { return Ok(()) };
+        // They stay listed while this call waits, because a source may flush from two tasks at once.
+        loop {
+            let Some(delivery) = queue.unacknowledged.lock().last().cloned() else { return Ok(()) };
+            let _ = delivery.await;
+            let mut unacknowledged = queue.unacknowledged.lock();
+            let outcome = |delivery: &Delivery| {
+                futures_util::FutureExt::now_or_never(tokio::task::unconstrained(delivery.clone()))
+            };
+            unacknowledged.retain(|delivery| !matches!(outcome(delivery), Some(Ok(_))));
+            if let Some(error) = unacknowledged.iter().find_map(|delivery| outcome(delivery)?.err()) {
+                return Err(self.queue_error(&error));
+            }
+        }
+    }
+
+    fn queue_error(&self, error: &SendError) -> Error {
+        self.control.metrics.dead_letter_failures.add(1);
+        Error::failed(send_error(error).context("cannot write to the dead letter queue"))
+    }
+
+    async fn dead_letter(
+        &self,
+        queue: &DeadLetterQueue,
+        failure: &Failure,
+        bad: BadRecord<'_>,
+    ) -> Result<(), SendError> {
+        let letter = Letter::of(bad);
+        let context = self.context(failure, bad);
+        let context: Vec<_> = context.iter().map(|(name, text)| (name.as_str(), Some(text.as_bytes()))).collect();
+        let mut headers: Vec<_> = letter.headers.iter().map(|(name, value)| (&**name, value.as_deref())).collect();
+        headers.extend(context.iter().filter(|_| queue.has_context));
+        let empty = ProducerRecord { timestamp_ms: letter.timestamp_ms, ..ProducerRecord::to(&queue.topic) };
+        let whole =
+            ProducerRecord { key: letter.key.as_deref(), value: letter.value.as_deref(), headers: &headers, ..empty };
+        let delivery = match queue.producer.send(whole).await {
+            Err(error @ SendError::TooLarge { .. }) => {
+                self.control.metrics.dead_letter_failures.add(1);
+                self.warn(&error.to_string(), "the dead letter queue gets only the context of a record");
+                queue.producer.send(empty.headers(&context)).await?
+            }
+            outcome => outcome?,
+        };
+        queue.unacknowledged.lock().push(delivery);
+        Ok(())
+    }
+
+    /// The headers that `errors.deadletterqueue.context.headers.enable` adds.
+    fn context(&self, failure: &Failure, record: BadRecord<'_>) -> Vec<(String, String)> {
+        let mut context = match record {
+            BadRecord::Consumed(ConsumerRecord { partition, offset, .. }) => vec![
+                ("topic", partition.topic.to_string()),
+                ("partition", partition.partition.to_string()),
+                ("offset", offset.to_string()),
+            ],
+            BadRecord::Polled(record) => vec![("topic", record.topic.to_string())],
+            BadRecord::Sent => Vec::new(),
+        };
+        context.extend([
+            ("connector.name", self.connector.clone()),
+            ("task.id", self.task.to_string()),
+            ("stage", failure.stage.name().to_owned()),
+            ("class.name", failure.class.to_string()),
+            ("exception.class.name", "org.apache.kafka.connect.errors.DataException".to_owned()),
+            ("exception.message", failure.error.message.clone()),
+            ("exception.stacktrace", failure.to_string()),
+        ]);
+        context.into_iter().map(|(name, value)| (format!("{HEADER_PREFIX}{name}"), value)).collect()
+    }
+}
+
+impl DeadLetterQueue {
+    async fn open(start: &Start, topic: &str, producer: Option<&Producer>) -> Result<DeadLetterQueue> {
+        let settings = &start.environment.settings;
+        let admin = settings.admin(&start.spec.properties)?;
+        if partition_count(&admin, topic).await?.is_none() {
+            let key = format!("{QUEUE_PREFIX}.replication.factor");
+            // Without the key, the default of 3 is lowered to fit a small cluster.
+            let mut factor = start.common.integer(&key).unwrap_or(-1);
+            if !start.spec.properties.contains_key(&key) {
+                factor = admin.nodes().await.map_or(factor, |nodes| factor.min(nodes.len() as i64));
+            }
+            create_topic(&admin, NewTopic::new(topic, 1, factor as i16), QUEUE_PREFIX).await?;
+        }
+        let producer = match producer {
+            Some(producer) => producer.clone(),
+            None => {
+                Producer::new(settings.producer_config(&start.spec, "connector-dlq-producer")?).map_err(Error::fatal)?
+            }
+        };
+        let has_context = start.common.flag("errors.deadletterqueue.context.headers.enable");
+        Ok(DeadLetterQueue { topic: topic.to_owned(), producer, has_context, unacknowledged: Mutex::default() })
+    }
+}
+
+type Part<'a> = Option<Cow<'a, [u8]>>;
+
+/// A bad record as bytes. A source's strings and bytes stay as they are, and its other values become JSON.
+#[derive(Default)]
+struct Letter<'a> {
+    key: Part<'a>,
+    value: Part<'a>,
+    headers: Vec<(Cow<'a, str>, Part<'a>)>,
+    timestamp_ms: Option<i64>,
+}
+
+impl<'a> Letter<'a> {
+    fn of(record: BadRecord<'a>) -> Letter<'a> {
+        let raw = |bytes: &'a Option<bytes::Bytes>| bytes.as_deref().map(Cow::Borrowed);
+        let plain = |value: &'a Value| match value {
+            Value::Null => None,
+            Value::String(text) => Some(Cow::Borrowed(str::as_bytes(text))),
+            Value::Bytes(bytes) => Some(Cow::Borrowed(&bytes[..])),
+            value => Some(Cow::Owned(to_json(value).to_string().into_bytes())),
+        };
+        match record {
+            BadRecord::Consumed(record) => Letter {
+                key: raw(&record.key),
+                value: raw(&record.value),
+                headers: record.headers.iter().map(|it| (String::from_utf8_lossy(&it.key), raw(&it.value))).collect(),
+                timestamp_ms: Some(record.timestamp_ms).filter(|ms| *ms >= 0),
+            },
+            BadRecord::Polled(record) => Letter {
+                key: plain(&record.key.value),
+                value: plain(&record.value.value),
+                headers: record.headers.iter().map(|it| (Cow::Borrowed(&*it.key), plain(&it.data.value))).collect(),
+                timestamp_ms: record.timestamp_ms.filter(|ms| *ms >= 0),
+            },
+            BadRecord::Sent => Letter::default(),
+        }
+    }
+}
+
+fn excerpt(part: Part<'_>) -> String {
+    part.map_or("null".into(), |bytes| String::from_utf8_lossy(&bytes[..bytes.len().min(MAX_LOGGED_BYTES)]).into())
+}

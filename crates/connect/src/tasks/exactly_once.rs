@@ -1,0 +1,172 @@
+//! Exactly-once delivery (KIP-618): a source's records and their offsets are written in one transaction.
+
+use std::time::Duration;
+
+use connect_api::{Error, Result};
+use tokio::time::Instant;
+use vltava_client::{Acks, Delivery, Producer, ProducerConfig};
+
+use super::Client;
+use super::host::Start;
+use super::sender::Sent;
+use super::source::{Notice, PendingOffsets, Shared, delivered};
+use crate::stores::log::{transaction_error, write_entries};
+
+/// The records of one transaction whose offsets are kept for the task's `delivered`. It gets `None` for further ones.
+const MAX_TRACKED_RECORDS: usize = 128 * 1024;
+
+/// When a transaction ends: `transaction.boundary`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Boundary {
+    Poll,
+    Interval(Duration),
+    Connector,
+}
+
+impl Boundary {
+    fn of(start: &Start) -> Boundary {
+        const INTERVAL: &str = "transaction.boundary.interval.ms";
+        match start.common.text("transaction.boundary") {
+            "connector" => Boundary::Connector,
+            "interval" if start.common.get(INTERVAL).is_some() => Boundary::Interval(start.common.millis(INTERVAL)),
+            "interval" => Boundary::Interval(start.environment.settings.commit_interval),
+            _ => Boundary::Poll,
+        }
+    }
+}
+
+/// Makes the task's transactional producer, which fences the previous one.
+pub(super) async fn producer(start: &Start, mut config: ProducerConfig) -> Result<Producer> {
+    let (settings, spec, owner) = (&start.environment.settings, &start.spec, &start.control.owner);
+    config.transactional_id = Some(settings.transactional_id(&spec.connector, spec.task));
+    (config.idempotence, config.acks) = (true, Acks::All);
+    let has_timeout =
+        settings.client_properties(Client::Producer, &spec.properties).contains_key("transaction.timeout.ms");
+    if let (Boundary::Interval(interval), false) = (Boundary::of(start), has_timeout) {
+        config.transaction_timeout += interval;
+    }
+    let producer = Producer::new(config).map_err(Error::fatal)?;
+    owner.before_init_transactions().await?;
+    producer.init_transactions().await.map_err(|error| transaction_error(&error))?;
+    owner.after_init_transactions().await?;
+    Ok(producer)
+}
+
+/// An open transaction.
+struct Transaction {
+    began: Instant,
+    offsets: PendingOffsets,
+    /// The batches that have a ticket, each with the number of its records and their deliveries, if those are kept.
+    tickets: Vec<(u64, usize, Vec<Option<Delivery>>)>,
+    tracked: usize,
+    records: usize,
+}
+
+pub(super) struct ExactlyOnce {
+    producer: Producer,
+    boundary: Boundary,
+    shared: Shared,
+    open: Option<Transaction>,
+    /// A transaction has begun and is not known to have ended.
+    needs_abort: bool,
+}
+
+impl ExactlyOnce {
+    pub fn new(start: &Start, producer: Producer, shared: Shared) -> ExactlyOnce {
+        ExactlyOnce { producer, boundary: Boundary::of(start), shared, open: None, needs_abort: false }
+    }
+
+    /// Whether a transaction is open that only the connector may end.
+    pub fn waits_for_connector(&self) -> bool {
+        self.boundary == Boundary::Connector && self.open.is_some()
+    }
+
+    /// When the open transaction is due.
+    pub fn deadline(&self) -> Option<Instant> {
+        let Boundary::Interval(interval) = self.boundary else { return None };
+        Some(self.open.as_ref()?.began + interval)
+    }
+
+    /// Begins a transaction unless one is open.
+    pub fn begin(&mut self) -> Result<()> {
+        if self.open.is_none() {
+            self.producer.begin_transaction().map_err(|error| transaction_error(&error))?;
+            let (began, offsets) = (Instant::now(), PendingOffsets::default());
+            self.open = Some(Transaction { began, offsets, tickets: Vec::new(), tracked: 0, records: 0 });
+            self.needs_abort = true;
+        }
+        Ok(())
+    }
+
+    /// Adds a batch to the open transaction, and commits if that is due.
+    pub async fn add(&mut self, sent: Sent) -> Result<()> {
+        let Some(open) = &mut self.open else { return Ok(()) };
+        open.records += sent.count();
+        self.shared.control.metrics.active.set(open.records as i64);
+        open.offsets.add(sent.offsets);
+        if let Some(ticket) = sent.ticket {
+            let count = sent.deliveries.len();
+            open.tracked += count;
+            open.tickets.push((
+                ticket,
+                count,
+                if open.tracked <= MAX_TRACKED_RECORDS { sent.deliveries } else { Vec::new() },
+            ));
+        }
+        let is_due = match self.boundary {
+            Boundary::Poll => true,
+            Boundary::Interval(interval) => open.began.elapsed() >= interval,
+            // Offsets without records, such as a heartbeat's, must not leave a transaction open.
+            Boundary::Connector => sent.ends_transaction || open.records == 0,
+        };
+        if is_due { self.commit().await } else { self.shared.errors.flush().await }
+    }
+
+    /// Commits the open transaction, if there is one.
+    pub async fn commit(&mut self) -> Result<()> {
+        let Some(mut open) = self.open.take() else { return Ok(()) };
+        let metrics = self.shared.control.metrics.clone();
+        self.write_offsets_and_commit(&mut open).await.inspect_err(|_| metrics.commit_failures.add(1))?;
+        metrics.commits.add(1);
+        metrics.written.add(open.records as u64);
+        metrics.active.set(0);
+        let last = open.tickets.last().map(|(ticket, ..)| *ticket);
+        for (ticket, count, deliveries) in open.tickets {
+            let mut records = Vec::with_capacity(deliveries.len());
+            for delivery in deliveries {
+                records.push(match delivery {
+                    Some(delivery) => delivery.await.ok().as_ref().and_then(delivered),
+                    None => None,
+                });
+            }
+            self.shared.notify(match records.len() == count {
+                true => Notice::Delivered(ticket, records),
+                false => Notice::DeliveredUntracked(ticket, count),
+            });
+        }
+        last.into_iter().for_each(|ticket| self.shared.notify(Notice::Stored(ticket)));
+        Ok(())
+    }
+
+    async fn write_offsets_and_commit(&mut self, open: &mut Transaction) -> Result<()> {
+        let (changes, store) = (open.offsets.take(), &self.shared.offsets.store);
+        let unsupported = || Error::fatal("exactly-once sources need a distributed worker");
+        let (topic, entries) = store.records(&changes).ok_or_else(unsupported)?;
+        store.before_primary_write(&changes).await?;
+        write_entries(&self.producer, topic, &entries).await?;
+        self.producer.commit_transaction().await.map_err(|error| transaction_error(&error))?;
+        self.needs_abort = false;
+        self.shared.offsets.written();
+        store.after_primary_write(&changes).await;
+        self.shared.errors.flush().await
+    }
+
+    /// Aborts a transaction that has not ended, so that it does not block consumers until its timeout.
+    pub async fn abort(&mut self) {
+        if std::mem::take(&mut self.needs_abort)
+            && let Err(error) = self.producer.abort_transaction().await
+        {
+            self.shared.errors.warn(&error.to_string(), "cannot abort the transaction");
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! What a task is started with, and the worker's services for the plug-in.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use async_trait::async_trait;
+use connect_api::{
+    Config, Connector, ConnectorContext, Error, Result, SinkOffsets, SinkRecord, SourceOffset, SourcePartition, Task,
+    TaskContext, TaskHost,
+};
+use tokio::sync::{mpsc, oneshot, watch};
+
+use super::control::Control;
+use super::errors::{BadRecord, ErrorHandler};
+use super::pipeline::{Failure, Pipeline, Stage};
+use super::{TaskEnvironment, TaskSpec};
+use crate::offsets::ConnectorOffsets;
+
+/// A task that is about to start.
+pub(super) struct Start {
+    pub environment: Arc<TaskEnvironment>,
+    /// The task, with resolved properties.
+    pub spec: TaskSpec,
+    /// The values of the keys that all connectors have.
+    pub common: Config,
+    pub connector: Arc<dyn Connector>,
+    pub context: ConnectorContext,
+    pub control: Arc<Control>,
+}
+
+impl Start {
+    pub fn pipeline(&self) -> Result<Pipeline> {
+        Pipeline::new(&self.environment.settings, &self.environment.plugins, &self.spec.properties)
+            .map_err(super::keys::joined)
+    }
+
+    /// Starts the plug-in's task.
+    pub async fn task(&self, services: Services) -> Result<Task> {
+        let host = Arc::new(Host { control: self.control.clone(), services });
+        self.connector.start(TaskContext::new(self.context.clone(), self.spec.task, host)).await
+    }
+}
+
+/// A source's offsets, read on demand.
+pub(super) struct StoredOffsets {
+    pub store: ConnectorOffsets,
+    /// The store has been read to its end since the task last wrote to it.
+    is_current: AtomicBool,
+}
+
+impl StoredOffsets {
+    pub fn new(store: ConnectorOffsets) -> StoredOffsets {
+        StoredOffsets { store, is_current: AtomicBool::new(false) }
+    }
+
+    /// Makes the next lookup wait for what has been written.
+    pub fn written(&self) {
+        self.is_current.store(false, Ordering::Release);
+    }
+
+    async fn get(&self, partition: &SourcePartition) -> Result<Option<SourceOffset>> {
+        if !self.is_current.load(Ordering::Acquire) {
+            self.store.refresh().await?;
+            self.is_current.store(true, Ordering::Release);
+        }
+        self.store.get(partition)
+    }
+}
+
+/// A sink's request to commit offsets now.
+pub(super) type CommitRequest = (SinkOffsets, oneshot::Sender<Result<()>>);
+
+/// The services that depend on the task's direction.
+pub(super) enum Services {
+    Source { offsets: Arc<StoredOffsets>, interrupt: watch::Receiver<bool> },
+    Sink { errors: Arc<ErrorHandler>, commits: mpsc::Sender<CommitRequest> },
+}
+
+struct Host {
+    control: Arc<Control>,
+    services: Services,
+}
+
+#[async_trait]
+impl TaskHost for Host {
+    async fn offset(&self, partition: &SourcePartition) -> Result<Option<SourceOffset>> {
+        match &self.services {
+            Services::Source { offsets, .. } => offsets.get(partition).await,
+            Services::Sink { .. } => Err(Error::fatal("a sink has no source offsets")),
+        }
+    }
+
+    async fn interrupted(&self) {
+        match &self.services {
+            // An error means that the worker has dropped the task, which interrupts it too.
+            Services::Source { interrupt, .. } => drop(interrupt.clone().wait_for(|is_set| *is_set).await),
+            Services::Sink { .. } => self.control.stopped().await,
+        }
+    }
+
+    async fn reject(&self, record: &SinkRecord, error: Error) -> Result<()> {
+        let Services::Sink { errors, .. } = &self.services else { return Err(error) };
+        let failure = Failure { stage: Stage::Put, class: errors.connector_class(), error };
+        errors.tolerate(failure, BadRecord::Consumed(&record.origin)).await
+    }
+
+    async fn commit(&self, offsets: SinkOffsets) -> Result<()> {
+        let Services::Sink { errors, commits } = &self.services else {
+            return Err(Error::fatal("a source has no consumer group"));
+        };
+        errors.flush().await?;
+        let (done, outcome) = oneshot::channel();
+        let stopped = || Error::failed("the task has stopped");
+        commits.send((offsets, done)).await.map_err(|_| stopped())?;
+        outcome.await.map_err(|_| stopped())?
+    }
+
+    fn set_detail(&self, name: &str, value: serde_json::Value) {
+        self.control.set_detail(name, value);
+    }
+}

@@ -1,0 +1,326 @@
+//! The stages between a task and Kafka: its transforms with their predicates, and its converters.
+
+use std::fmt::{self, Display, Formatter};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use connect_api::{
+    Config, ConfigError, ConsumerRecord, Converter, Data, Encoded, Error, Header, Key, KeyType, Predicate, Properties,
+    RawHeader, Record, Role, Step, Text, Transform, Value, Verdict,
+};
+
+use super::TaskSettings;
+use crate::plugins::Plugins;
+
+const JSON_CONVERTER: &str = "org.apache.kafka.connect.json.JsonConverter";
+const HEADER_CONVERTER: &str = "org.apache.kafka.connect.storage.SimpleHeaderConverter";
+/// How often a converter may ask to fetch for one conversion.
+const MAX_FETCHES: usize = 32;
+/// A buffer that one large record has grown beyond this size is released.
+const MAX_KEPT_BUFFER_BYTES: usize = 256 * 1024;
+
+/// Where a record has failed.
+#[derive(Clone, Debug)]
+pub(crate) enum Stage {
+    Converter(Role),
+    /// The transform with this alias, or its predicate.
+    Transform(Arc<str>),
+    Produce,
+    Put,
+}
+
+impl Stage {
+    /// Apache's name, for the headers in a dead letter queue.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Stage::Converter(Role::Key) => "KEY_CONVERTER",
+            Stage::Converter(Role::Value) => "VALUE_CONVERTER",
+            Stage::Converter(Role::Header) => "HEADER_CONVERTER",
+            Stage::Transform(_) => "TRANSFORMATION",
+            Stage::Produce => "KAFKA_PRODUCE",
+            Stage::Put => "TASK_PUT",
+        }
+    }
+}
+
+/// The key that configures it.
+impl Display for Stage {
+    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Stage::Converter(role) => out.write_str(converter_key(*role)),
+            Stage::Transform(alias) => write!(out, "transforms.{alias}"),
+            Stage::Produce => out.write_str("the producer"),
+            Stage::Put => out.write_str("the sink"),
+        }
+    }
+}
+
+/// The failure of one record.
+#[derive(Clone, Debug)]
+pub(crate) struct Failure {
+    pub stage: Stage,
+    /// The class of the stage's plug-in.
+    pub class: Arc<str>,
+    pub error: Error,
+}
+
+impl Display for Failure {
+    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
+        write!(out, "{} failed: {}", self.stage, self.error)
+    }
+}
+
+fn converter_key(role: Role) -> &'static str {
+    match role {
+        Role::Key => "key.converter",
+        Role::Value => "value.converter",
+        Role::Header => "header.converter",
+    }
+}
+
+/// A converter with its output buffer.
+struct Codec {
+    converter: Box<dyn Converter>,
+    role: Role,
+    class: Arc<str>,
+    buffer: Vec<u8>,
+}
+
+impl Codec {
+    /// As in Apache's worker, a connector's `key.converter.*` applies only together with its `key.converter`.
+    fn new(
+        settings: &TaskSettings,
+        plugins: &Plugins,
+        role: Role,
+        connector: &Properties,
+    ) -> Result<Codec, Vec<ConfigError>> {
+        let key = converter_key(role);
+        let is_own = connector.get(key).is_some_and(|class| !class.trim().is_empty());
+        if !is_own && let Some(ignored) = connector.keys().find(|it| it.starts_with(&format!("{key}."))) {
+            let connector = connector.get("name");
+            tracing::warn!(connector, "`{ignored}` has no effect unless the connector also sets `{key}`");
+        }
+        let mut properties = if is_own { connector } else { &settings.worker }.clone();
+        let default = if role == Role::Header { HEADER_CONVERTER } else { JSON_CONVERTER };
+        let class = properties.entry(key.to_owned()).or_insert_with(|| default.to_owned()).trim().into();
+        Ok(Codec { converter: plugins.converter(key, role, &properties)?, role, class, buffer: Vec::new() })
+    }
+
+    #[cold]
+    fn failure(&self, error: Error) -> Failure {
+        Failure { stage: Stage::Converter(self.role), class: self.class.clone(), error }
+    }
+
+    async fn fetch(&mut self, fetches: &mut usize) -> Result<(), Failure> {
+        *fetches += 1;
+        if *fetches > MAX_FETCHES {
+            return Err(self.failure(Error::failed(format!("it is still incomplete after {MAX_FETCHES} lookups"))));
+        }
+        self.converter.fetch().await.map_err(|error| self.failure(error))
+    }
+
+    async fn encode<'a>(
+        &mut self,
+        topic: &str,
+        data: &'a Data,
+        headers: &mut Vec<RawHeader>,
+    ) -> Result<Encoded<'a>, Failure> {
+        if self.buffer.capacity() > MAX_KEPT_BUFFER_BYTES {
+            self.buffer = Vec::new();
+        }
+        let (mut fetches, header_count) = (0, headers.len());
+        loop {
+            self.buffer.clear();
+            match self.converter.encode(topic, data, &mut self.buffer, headers) {
+                Ok(Step::Done(encoded)) => return Ok(encoded),
+                Ok(Step::Fetch) => headers.truncate(header_count),
+                Err(error) => return Err(self.failure(error)),
+            }
+            self.fetch(&mut fetches).await?;
+        }
+    }
+
+    async fn decode(&mut self, record: &ConsumerRecord, bytes: Option<&Bytes>) -> Result<Data, Failure> {
+        let mut fetches = 0;
+        loop {
+            match self.converter.decode(&record.partition.topic, bytes, &record.headers) {
+                Ok(Step::Done(data)) => return Ok(data),
+                Ok(Step::Fetch) => {}
+                Err(error) => return Err(self.failure(error)),
+            }
+            self.fetch(&mut fetches).await?;
+        }
+    }
+
+    fn bytes<'a>(&'a self, encoded: Encoded<'a>) -> Option<&'a [u8]> {
+        match encoded {
+            Encoded::Null => None,
+            Encoded::Borrowed(bytes) => Some(bytes),
+            Encoded::Written => Some(&self.buffer),
+        }
+    }
+}
+
+/// A transform with its predicate.
+pub(crate) struct Transformer {
+    pub alias: Arc<str>,
+    class: Arc<str>,
+    transform: Box<dyn Transform>,
+    /// The predicate, and whether it is negated.
+    condition: Option<(Box<dyn Predicate>, bool)>,
+}
+
+impl Transformer {
+    fn new(plugins: &Plugins, alias: &str, config: &Config) -> Result<Transformer, Vec<ConfigError>> {
+        let (prefix, properties) = (format!("transforms.{alias}"), config.properties());
+        let transform = plugins.transform(&prefix, properties)?;
+        let (predicate_key, negate_key) = (format!("{prefix}.predicate"), format!("{prefix}.negate"));
+        let is_negated = Config::parse(&[Key::new(&negate_key, KeyType::Boolean, "")], properties)?.flag(&negate_key);
+        let condition = match config.text(&predicate_key).trim() {
+            "" if is_negated => {
+                return Err(vec![ConfigError::new(negate_key, format!("this needs `{predicate_key}`"))]);
+            }
+            "" => None,
+            name if config.list("predicates").contains(&name) => {
+                Some((plugins.predicate(&format!("predicates.{name}"), properties)?, is_negated))
+            }
+            name => {
+                return Err(vec![ConfigError::new(predicate_key, format!("`{name}` is not listed in `predicates`"))]);
+            }
+        };
+        let class = config.text(&format!("{prefix}.type")).trim().into();
+        Ok(Transformer { alias: alias.into(), class, transform, condition })
+    }
+
+    /// Transforms the record if the predicate selects it.
+    pub fn apply(&mut self, record: &mut Record) -> Result<Verdict, Failure> {
+        let is_selected = match &mut self.condition {
+            Some((predicate, is_negated)) => predicate.test(record).map(|matches| matches != *is_negated),
+            None => Ok(true),
+        };
+        let outcome = is_selected.and_then(|it| if it { self.transform.apply(record) } else { Ok(Verdict::Keep) });
+        outcome.map_err(|error| Failure {
+            stage: Stage::Transform(self.alias.clone()),
+            class: self.class.clone(),
+            error,
+        })
+    }
+}
+
+/// A record's key and value after [`Pipeline::encode`].
+pub(crate) struct EncodedRecord<'a>(Encoded<'a>, Encoded<'a>);
+
+/// The stages of one task.
+pub(crate) struct Pipeline {
+    pub transformers: Vec<Transformer>,
+    key: Codec,
+    value: Codec,
+    header: Codec,
+    /// The headers of the record that was encoded last.
+    headers: Vec<RawHeader>,
+    /// The topic of the record that was decoded last.
+    topic: Text,
+}
+
+impl Pipeline {
+    /// Makes the stages that a connector's resolved properties name, or returns all errors.
+    pub fn new(
+        settings: &TaskSettings,
+        plugins: &Plugins,
+        properties: &Properties,
+    ) -> Result<Pipeline, Vec<ConfigError>> {
+        let config = Config::parse(&[], properties)?;
+        let mut errors = Vec::new();
+        let codec = |role| Codec::new(settings, plugins, role, properties).map_err(|found| errors.extend(found));
+        let codecs = [Role::Key, Role::Value, Role::Header].map(codec);
+        for key in ["transforms", "predicates"] {
+            let aliases = config.list(key);
+            let repeated = aliases.iter().enumerate().find(|(index, alias)| aliases[..*index].contains(alias));
+            errors.extend(repeated.map(|(_, alias)| ConfigError::new(key, format!("`{alias}` is listed twice"))));
+        }
+        let mut transformers = Vec::new();
+        for alias in config.list("transforms") {
+            transformers.extend(Transformer::new(plugins, alias, &config).map_err(|found| errors.extend(found)));
+        }
+        for alias in config.list("predicates") {
+            errors.extend(plugins.predicate(&format!("predicates.{alias}"), properties).err().unwrap_or_default());
+        }
+        errors.sort_by(|one, other| one.key.cmp(&other.key));
+        errors.dedup();
+        match codecs {
+            [Ok(key), Ok(value), Ok(header)] if errors.is_empty() => {
+                Ok(Pipeline { transformers, key, value, header, headers: Vec::new(), topic: Text::default() })
+            }
+            _ => Err(errors),
+        }
+    }
+
+    /// Applies the transforms in order.
+    pub fn transform(&mut self, record: &mut Record) -> Result<Verdict, Failure> {
+        for transformer in &mut self.transformers {
+            if transformer.apply(record)? == Verdict::Drop {
+                return Ok(Verdict::Drop);
+            }
+        }
+        Ok(Verdict::Keep)
+    }
+
+    /// Encodes a record into buffers that the next call reuses. [`Pipeline::bytes`] returns them.
+    pub async fn encode<'a>(&mut self, record: &'a Record) -> Result<EncodedRecord<'a>, Failure> {
+        self.headers.clear();
+        for Header { key, data } in &record.headers {
+            let encoded = self.header.encode(&record.topic, data, &mut Vec::new()).await?;
+            let value = self.header.bytes(encoded).map(Bytes::copy_from_slice);
+            self.headers.push(RawHeader { key: key.clone().into_bytes(), value });
+        }
+        let key = self.key.encode(&record.topic, &record.key, &mut self.headers).await?;
+        let value = self.value.encode(&record.topic, &record.value, &mut self.headers).await?;
+        Ok(EncodedRecord(key, value))
+    }
+
+    /// The key, the value and the headers of the record that was encoded last.
+    pub fn bytes<'a>(&'a self, record: EncodedRecord<'a>) -> (Option<&'a [u8]>, Option<&'a [u8]>, &'a [RawHeader]) {
+        (self.key.bytes(record.0), self.value.bytes(record.1), &self.headers)
+    }
+
+    pub async fn decode(&mut self, origin: &ConsumerRecord) -> Result<Record, Failure> {
+        if *self.topic != *origin.partition.topic {
+            self.topic = Text::from(&*origin.partition.topic);
+        }
+        let key = self.key.decode(origin, origin.key.as_ref()).await?;
+        let value = self.value.decode(origin, origin.value.as_ref()).await?;
+        let mut headers = Vec::with_capacity(origin.headers.len());
+        for RawHeader { key, value } in &origin.headers {
+            let key = Text::try_from(key.clone()).unwrap_or_else(|_| String::from_utf8_lossy(key).as_ref().into());
+            headers.push(Header { key, data: self.header.decode(origin, value.as_ref()).await? });
+        }
+        Ok(Record {
+            topic: self.topic.clone(),
+            partition: Some(origin.partition.partition),
+            offset: Some(origin.offset),
+            timestamp_ms: Some(origin.timestamp_ms).filter(|ms| *ms >= 0),
+            key,
+            value,
+            headers,
+        })
+    }
+}
+
+/// A value as JSON for people to read. It needs no schema and cannot fail. Bytes are base64, and decimals are strings.
+pub(crate) fn to_json(value: &Value) -> serde_json::Value {
+    match value {
+        Value::Null => serde_json::Value::Null,
+        Value::Int8(_) | Value::Int16(_) | Value::Int32(_) | Value::Int64(_) => value.as_i64().into(),
+        Value::Float32(number) if number.is_finite() => (*number).into(),
+        Value::Float64(number) if number.is_finite() => (*number).into(),
+        Value::Boolean(flag) => (*flag).into(),
+        Value::Date(number) | Value::Time(number) => (*number).into(),
+        Value::Timestamp(ms) => (*ms).into(),
+        Value::Array(items) => items.iter().map(to_json).collect(),
+        Value::Map(entries) => entries.iter().map(|(key, value)| (key.to_string(), to_json(value))).collect(),
+        Value::Struct(row) => {
+            row.schema.fields().iter().zip(&row.values).map(|(field, value)| (&*field.name, to_json(value))).collect()
+        }
+        _ => value.to_string().into(),
+    }
+}

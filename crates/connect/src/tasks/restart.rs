@@ -1,0 +1,177 @@
+//! Starts a task, and starts it again with back-off when it fails. A panic in a plug-in is such a failure.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use connect_api::{Config, ConnectorContext, ConnectorType, Error, ErrorKind, Result};
+use futures_util::FutureExt;
+use runtime::Clock;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::control::Control;
+use super::host::Start;
+use super::keys::{check_overrides, common_keys, find_connector, joined};
+use super::{Target, TaskEnvironment, TaskOwner, TaskSpec, TaskState, sink, source};
+
+/// A task that has run for this long is healthy again: its next failure starts with the shortest back-off.
+const HEALTHY_AFTER: Duration = Duration::from_secs(300);
+
+/// When a failed task restarts.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RestartPolicy {
+    pub backoff: Duration,
+    pub max_backoff: Duration,
+    /// The limit on restarts in a row.
+    pub max_attempts: Option<u32>,
+}
+
+impl RestartPolicy {
+    /// The wait before the next restart, after `attempts` restarts in a row. `None` leaves the task failed.
+    fn delay(&self, error: &Error, attempts: u32) -> Option<Duration> {
+        let may_restart = error.kind != ErrorKind::Fatal && self.max_attempts.is_none_or(|max| attempts < max);
+        may_restart.then(|| self.backoff.saturating_mul(2u32.saturating_pow(attempts)).min(self.max_backoff))
+    }
+}
+
+/// Turns a panic of the future into an error of the kind `Failed`.
+pub(crate) async fn catch_panic<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
+    AssertUnwindSafe(future).catch_unwind().await.unwrap_or_else(|panic| {
+        let message = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+        Err(Error::failed(format!("the plug-in panicked: {}", message.unwrap_or("no message"))))
+    })
+}
+
+/// Runs a task until it is told to stop.
+pub(super) async fn supervise(
+    environment: Arc<TaskEnvironment>,
+    spec: Arc<TaskSpec>,
+    owner: Arc<dyn TaskOwner>,
+    targets: watch::Receiver<Target>,
+) {
+    let control = Arc::new(Control::new(owner, environment.metrics.task(&spec.connector, spec.task), targets));
+    tokio::select! {
+        () = run_with_restarts(&environment, &spec, &control) => {}
+        () = control.report_details() => {}
+    }
+}
+
+async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, control: &Arc<Control>) {
+    let (mut attempts, mut is_restart) = (0, false);
+    loop {
+        match control.target() {
+            Target::Stop => return,
+            Target::Pause => {
+                // A failed task keeps showing its failure.
+                if !is_restart {
+                    control.set_state(TaskState::Paused);
+                }
+                control.changed(Target::Pause).await;
+                continue;
+            }
+            Target::Run => {}
+        }
+        if is_restart {
+            control.metrics.restarts.add(1);
+            control.update(|status| status.restarts += 1);
+        }
+        let started = Instant::now();
+        let Err(error) = catch_panic(Box::pin(run_once(environment, spec, control, is_restart))).await else { return };
+        if started.elapsed() >= HEALTHY_AFTER {
+            attempts = 0;
+        }
+        let delay = environment.settings.restart.delay(&error, attempts);
+        report_failure(spec, control, &error, delay);
+        match delay {
+            Some(delay) => control.sleep(delay).await,
+            None => return control.stopped().await,
+        };
+        (attempts, is_restart) = (attempts.saturating_add(1), true);
+    }
+}
+
+fn report_failure(spec: &TaskSpec, control: &Control, error: &Error, delay: Option<Duration>) {
+    let TaskSpec { connector, task, .. } = spec;
+    let error = control.owner.scrub(&error.message);
+    match delay {
+        _ if control.target() == Target::Stop => {
+            tracing::warn!(connector, task, %error, "the task stopped with an error")
+        }
+        Some(delay) => tracing::error!(connector, task, %error, ?delay, "the task failed; it will be restarted"),
+        None => tracing::error!(connector, task, %error, "the task failed; remove the cause, then restart it"),
+    }
+    control.update(|status| {
+        (status.state, status.trace) = (TaskState::Failed, Some(error.clone()));
+        status.next_restart_ms = delay.map(|delay| Clock::system().now_ms() + delay.as_millis() as i64);
+        status.details.clear();
+        // This remains when the task runs again.
+        status.details.extend(delay.map(|_| ("last_failure".to_owned(), error.clone().into())));
+    });
+}
+
+/// Starts the task and runs it. `Ok` means that it was told to stop.
+async fn run_once(
+    environment: &Arc<TaskEnvironment>,
+    spec: &TaskSpec,
+    control: &Arc<Control>,
+    is_restart: bool,
+) -> Result<()> {
+    environment.metrics.task_startup_attempts.add(1);
+    let started = tokio::select! {
+        started = start(environment, spec, control, is_restart) => started,
+        () = control.stopped() => return Ok(()),
+    };
+    let running = started.inspect_err(|_| environment.metrics.task_startup_failures.add(1))?;
+    tracing::info!(connector = spec.connector, task = spec.task, "the task started");
+    control.set_state(TaskState::Running);
+    match running {
+        Running::Source(source) => source.run().await,
+        Running::Sink(sink) => sink.run().await,
+    }
+}
+
+enum Running {
+    Source(Box<source::Source>),
+    Sink(Box<sink::Sink>),
+}
+
+async fn start(
+    environment: &Arc<TaskEnvironment>,
+    spec: &TaskSpec,
+    control: &Arc<Control>,
+    is_restart: bool,
+) -> Result<Running> {
+    let spec = TaskSpec { properties: control.owner.resolve(&spec.properties).await?, ..spec.clone() };
+    let connector = find_connector(&environment.plugins, &spec.properties)?;
+    let direction = connector.connector_type();
+    *control.metrics.is_source.lock() = Some(direction == ConnectorType::Source);
+    let mut properties = spec.properties.clone();
+    properties.entry("name".to_owned()).or_insert_with(|| spec.connector.clone());
+    let common = Config::parse(&common_keys(direction), &properties).map_err(joined)?;
+    let config = Config::parse(&connector.description().keys, &properties).map_err(joined)?;
+    let errors = check_overrides(&environment.settings, &*environment.files, &properties);
+    if !errors.is_empty() {
+        return Err(joined(errors));
+    }
+    let context = ConnectorContext::new(&spec.connector, config, environment.files.clone());
+    let start = Start { environment: environment.clone(), spec, common, connector, context, control: control.clone() };
+    Ok(match direction {
+        ConnectorType::Source => Running::Source(Box::new(source::Source::start(start).await?)),
+        ConnectorType::Sink => Running::Sink(Box::new(sink::Sink::start(start, is_restart).await?)),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_back_off_doubles_up_to_its_limit_and_fatal_errors_have_none() {
+        let seconds = Duration::from_secs;
+        let policy = RestartPolicy { backoff: seconds(1), max_backoff: seconds(5), max_attempts: Some(100) };
+        let delays = [0, 1, 2, 3, 99, 100].map(|attempts| policy.delay(&Error::failed(""), attempts));
+        assert_eq!(delays, [Some(1), Some(2), Some(4), Some(5), Some(5), None].map(|delay| delay.map(seconds)));
+        assert_eq!(policy.delay(&Error::fatal(""), 0), None);
+    }
+}

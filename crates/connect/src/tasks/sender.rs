@@ -1,0 +1,154 @@
+//! Takes a source's records through the pipeline to the producer.
+
+use std::sync::Arc;
+
+use connect_api::{Error, ErrorKind, Record, Result, SourceBatch, Verdict};
+use runtime::Clock;
+use vltava_client::{Delivery, ErrorCode, Producer, ProducerRecord, SendError};
+
+use super::control::Control;
+use super::errors::{Attempts, BadRecord, ErrorHandler, Remedy};
+use super::host::Start;
+use super::pipeline::{Failure, Pipeline, Stage};
+use super::topics::{ActiveTopics, TopicCreator};
+use crate::offsets::Change;
+use crate::stores::log::send_error;
+
+/// A batch whose records are with the producer.
+pub(super) struct Sent {
+    /// One entry per record, which is `None` if the record was dropped.
+    pub deliveries: Vec<Option<Delivery>>,
+    /// The records as the task returned them, if they are needed to report one that the broker rejects.
+    pub originals: Vec<Record>,
+    pub offsets: Vec<Change>,
+    pub ticket: Option<u64>,
+    pub ends_transaction: bool,
+}
+
+impl Sent {
+    /// The number of records that the producer has taken.
+    pub fn count(&self) -> usize {
+        self.deliveries.iter().flatten().count()
+    }
+}
+
+pub(super) struct Sender {
+    producer: Producer,
+    pipeline: Pipeline,
+    errors: Arc<ErrorHandler>,
+    control: Arc<Control>,
+    active: ActiveTopics,
+    creator: Option<TopicCreator>,
+    is_transactional: bool,
+    clock: Clock,
+}
+
+impl Sender {
+    pub fn new(start: &Start, producer: Producer, errors: Arc<ErrorHandler>) -> Result<Sender> {
+        Ok(Sender {
+            producer,
+            pipeline: start.pipeline()?,
+            errors,
+            control: start.control.clone(),
+            active: ActiveTopics::new(start.control.owner.clone()),
+            creator: TopicCreator::new(start)?,
+            is_transactional: start.environment.settings.exactly_once,
+            clock: Clock::system(),
+        })
+    }
+
+    pub async fn send(&mut self, batch: SourceBatch) -> Result<Sent> {
+        let SourceBatch { records, offsets, ticket, ends_transaction } = batch;
+        self.control.metrics.read.add(records.len() as u64);
+        self.active.begin_batch();
+        let now_ms = self.clock.now_ms();
+        let mut originals = if self.errors.needs_originals() { records.clone() } else { Vec::new() };
+        let mut deliveries = Vec::with_capacity(records.len());
+        for (index, mut record) in records.into_iter().enumerate() {
+            let outcome = match self.send_record(&mut record, now_ms).await {
+                Ok(delivery) => Ok(delivery),
+                Err(failure) => Box::pin(self.recover(failure, originals.get(index).unwrap_or(&record), now_ms)).await,
+            };
+            match outcome {
+                Ok(delivery) => deliveries.push(delivery),
+                Err(error) if !self.is_transactional && deliveries.iter().any(Option::is_some) => {
+                    return Err(without_restart(error));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        if !self.errors.reports_records() {
+            originals = Vec::new();
+        }
+        Ok(Sent { deliveries, originals, offsets, ticket, ends_transaction })
+    }
+
+    #[cold]
+    async fn recover(&mut self, mut failure: Failure, original: &Record, now_ms: i64) -> Result<Option<Delivery>> {
+        let mut attempts = Attempts::default();
+        while self.errors.handle(failure, BadRecord::Polled(original), &mut attempts).await? == Remedy::Retry {
+            match self.send_record(&mut original.clone(), now_ms).await {
+                Ok(delivery) => return Ok(delivery),
+                Err(next) => failure = next,
+            }
+        }
+        Ok(None)
+    }
+
+    async fn send_record(&mut self, record: &mut Record, now_ms: i64) -> Result<Option<Delivery>, Failure> {
+        if self.pipeline.transform(record)? == Verdict::Drop {
+            return Ok(None);
+        }
+        let encoded = self.pipeline.encode(record).await?;
+        if self.active.note(&record.topic)
+            && let Some(creator) = &mut self.creator
+        {
+            Box::pin(creator.ensure(&record.topic)).await.map_err(produce_failure)?;
+        }
+        let (key, value, headers) = self.pipeline.bytes(encoded);
+        let headers: Vec<_> = headers
+            .iter()
+            .map(|header| (str::from_utf8(&header.key).unwrap_or_default(), header.value.as_deref()))
+            .collect();
+        let timestamp_ms = record.timestamp_ms.or(Some(now_ms));
+        let produced = ProducerRecord {
+            topic: &record.topic,
+            partition: record.partition,
+            timestamp_ms,
+            key,
+            value,
+            headers: &headers,
+        };
+        loop {
+            match self.producer.send(produced).await {
+                Ok(delivery) => return Ok(Some(delivery)),
+                Err(error @ SendError::BufferFull(_)) => self.errors.warn(&error.to_string(), "waiting for Kafka"),
+                Err(error) => return Err(send_failure(&error)),
+            }
+        }
+    }
+}
+
+fn produce_failure(error: Error) -> Failure {
+    Failure { stage: Stage::Produce, class: "org.apache.kafka.clients.producer.KafkaProducer".into(), error }
+}
+
+/// Classifies a failed send. It is an error of the kind `Data` only if the record itself is the cause.
+pub(super) fn send_failure(error: &SendError) -> Failure {
+    use ErrorCode::{InvalidRecord, InvalidTimestamp, InvalidTopicException, MessageTooLarge, RecordListTooLarge};
+    produce_failure(match error.code() {
+        Some(MessageTooLarge | RecordListTooLarge | InvalidRecord | InvalidTimestamp | InvalidTopicException) => {
+            Error::data(error)
+        }
+        Some(ErrorCode::UnknownTopicOrPartition) => Error::failed(format!(
+            "{error}; create the topic, or set `topic.creation.default.partitions` and \
+             `topic.creation.default.replication.factor`"
+        )),
+        _ => send_error(error),
+    })
+}
+
+/// A restart would meet the same bad record again, and write the records before it once more each time.
+pub(super) fn without_restart(error: Error) -> Error {
+    if error.kind == ErrorKind::Data { Error::fatal(error) } else { error }
+}

@@ -1,0 +1,246 @@
+//! The worker's keys that affect tasks, and the configuration of the tasks' clients.
+
+use std::time::Duration;
+
+use connect_api::{Config, ConfigError, Error, Key, KeyType, Properties, Result};
+use vltava_client::{Admin, AdminConfig, ConsumerConfig, KeyWarning, NewTopic, ProducerConfig};
+
+use super::TaskSpec;
+use super::restart::RestartPolicy;
+
+const MAX_MS: i64 = i32::MAX as i64;
+/// A task's `buffer.memory`, unless its `max.request.size` needs more.
+const BUFFER_BYTES: usize = 4 << 20;
+
+/// Large batches cost less CPU time per record. A source waits for an unavailable cluster without a time limit.
+const PRODUCER_DEFAULTS: [(&str, &str); 2] = [("batch.size", "131072"), ("delivery.timeout.ms", "2147483647")];
+const CONSUMER_DEFAULTS: [(&str, &str); 3] =
+    [("auto.offset.reset", "earliest"), ("fetch.max.bytes", "2097152"), ("max.poll.records", "1000")];
+/// The partitions of a killed worker move after the session timeout.
+const CLASSIC_GROUP_DEFAULTS: [(&str, &str); 2] = [("session.timeout.ms", "10000"), ("heartbeat.interval.ms", "2000")];
+/// The keys that the policy `Principal` lets a connector override.
+const PRINCIPAL_KEYS: [&str; 3] = ["security.protocol", "sasl.jaas.config", "sasl.mechanism"];
+const POLICY_KEY: &str = "connector.client.config.override.policy";
+
+/// A kind of Kafka client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Client {
+    Producer,
+    Consumer,
+    Admin,
+}
+
+impl Client {
+    pub(super) const ALL: [Client; 3] = [Client::Producer, Client::Consumer, Client::Admin];
+
+    /// The prefix of its keys in a worker's properties.
+    pub(super) fn prefix(self) -> &'static str {
+        match self {
+            Client::Producer => "producer.",
+            Client::Consumer => "consumer.",
+            Client::Admin => "admin.",
+        }
+    }
+}
+
+/// The worker's settings for its tasks.
+#[derive(Clone)]
+pub(crate) struct TaskSettings {
+    pub(super) worker: Properties,
+    pub(super) commit_interval: Duration,
+    pub(super) shutdown_timeout: Duration,
+    pub(super) topic_creation: bool,
+    pub(super) restart: RestartPolicy,
+    /// The client keys that connectors may override. `None` allows all.
+    overridable: Option<Vec<String>>,
+    /// `exactly.once.source.support` is `enabled`.
+    pub exactly_once: bool,
+    /// How a connector's own offsets topic is created. It has no name.
+    pub offset_topic: NewTopic,
+}
+
+impl TaskSettings {
+    /// The worker's keys that [`TaskSettings::parse`] reads, besides those of clients and converters.
+    pub fn keys() -> Vec<Key> {
+        let millis = |name, default, doc| Key::new(name, KeyType::Long, doc).default(default).within(0..=MAX_MS);
+        vec![
+            millis("offset.flush.interval.ms", "1000", "How long offsets may wait before they are committed."),
+            millis("task.shutdown.graceful.timeout.ms", "5000", "How long a task may take to stop."),
+            millis("vltava.task.restart.backoff.ms", "1000", "The wait before the first restart of a failed task."),
+            millis("vltava.task.restart.backoff.max.ms", "60000", "The longest wait before a restart."),
+            Key::new("vltava.task.restart.max.attempts", KeyType::Int, "Restarts in a row; -1 means no limit.")
+                .default("-1")
+                .within(-1..=MAX_MS),
+            Key::new("topic.creation.enable", KeyType::Boolean, "Whether sources may create topics.").default("true"),
+            Key::new("exactly.once.source.support", KeyType::String, "Whether sources write in transactions.")
+                .one_of(&["disabled", "preparing", "enabled"]),
+            Key::new("offset.storage.partitions", KeyType::Int, "The partitions of an offsets topic.").default("25"),
+            Key::new("offset.storage.replication.factor", KeyType::Short, "The replicas of an offsets topic."),
+            Key::new(POLICY_KEY, KeyType::String, "All, None, Principal or Allowlist.").default("All"),
+            Key::new("connector.client.config.override.allowlist", KeyType::List, "The keys that Allowlist allows."),
+            Key::new(crate::files::ALLOWED_KEY, KeyType::List, "The directories whose files connectors may use."),
+        ]
+    }
+
+    /// Checks the worker's properties, whose placeholders must be resolved.
+    pub fn parse(worker: &Properties) -> Result<TaskSettings, Vec<ConfigError>> {
+        let config = Config::parse(&TaskSettings::keys(), worker)?;
+        let positive = |key| config.integer(key).filter(|number| *number > 0);
+        let settings = TaskSettings {
+            worker: worker.clone(),
+            commit_interval: config.millis("offset.flush.interval.ms"),
+            shutdown_timeout: config.millis("task.shutdown.graceful.timeout.ms"),
+            topic_creation: config.flag("topic.creation.enable"),
+            restart: RestartPolicy {
+                backoff: config.millis("vltava.task.restart.backoff.ms"),
+                max_backoff: config.millis("vltava.task.restart.backoff.max.ms"),
+                max_attempts: config.integer("vltava.task.restart.max.attempts").and_then(|it| it.try_into().ok()),
+            },
+            overridable: overridable(&config).map_err(|error| vec![error])?,
+            exactly_once: config.text("exactly.once.source.support") == "enabled",
+            offset_topic: NewTopic {
+                partitions: positive("offset.storage.partitions").map(|count| count as i32),
+                replication_factor: positive("offset.storage.replication.factor").map(|count| count as i16),
+                ..NewTopic::with_defaults("")
+            },
+        };
+        let check = |client: Client| settings.check_client(client, &Properties::new(), client.prefix()).err();
+        let errors: Vec<ConfigError> = Client::ALL.into_iter().filter_map(check).collect();
+        if errors.is_empty() { Ok(settings) } else { Err(errors) }
+    }
+
+    pub fn bootstrap_servers(&self) -> Option<&String> {
+        self.worker.get("bootstrap.servers")
+    }
+
+    /// The `transactional.id` of an exactly-once source's task.
+    pub fn transactional_id(&self, connector: &str, task: u32) -> String {
+        format!("{}-{connector}-{task}", self.worker.get("group.id").map_or("connect-cluster", String::as_str))
+    }
+
+    /// The consumer group of a sink.
+    pub fn sink_group(&self, name: &str, connector: &Properties) -> String {
+        self.client_properties(Client::Consumer, connector)
+            .remove("group.id")
+            .unwrap_or_else(|| format!("connect-{name}"))
+    }
+
+    /// The worker's keys for this client with the connector's overrides. As in Apache Kafka, only the admin client
+    /// inherits the worker's own credentials.
+    pub fn client_properties(&self, client: Client, connector: &Properties) -> Properties {
+        let is_inherited = |key: &str| {
+            let is_security_key = ["security.", "ssl.", "sasl."].iter().any(|prefix| key.starts_with(prefix));
+            key == "bootstrap.servers" || (client == Client::Admin && is_security_key)
+        };
+        let mut properties = self.worker.clone();
+        properties.retain(|key, _| is_inherited(key));
+        properties.entry("bootstrap.servers".to_owned()).or_insert_with(|| "localhost:9092".to_owned());
+        properties.extend(with_prefix(&self.worker, client.prefix()));
+        let overrides = with_prefix(connector, &format!("{}override.", client.prefix()));
+        properties.extend(overrides.into_iter().filter(|(key, _)| self.check_override(key).is_ok()));
+        properties
+    }
+
+    /// Applies `connector.client.config.override.policy` to a client's key.
+    pub(super) fn check_override(&self, key: &str) -> Result<(), String> {
+        match &self.overridable {
+            Some(allowed) if !allowed.iter().any(|allowed| allowed == key) => Err(format!(
+                "the worker's `{POLICY_KEY}` does not allow this override; remove it, or change the policy"
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks a client's configuration. An error names its key with `prefix`.
+    pub(super) fn check_client(&self, client: Client, connector: &Properties, prefix: &str) -> Result<(), ConfigError> {
+        let mut properties = self.client_properties(client, connector);
+        if client == Client::Producer {
+            add_defaults(&mut properties, &PRODUCER_DEFAULTS);
+        }
+        let checked = match client {
+            Client::Producer => ProducerConfig::from_properties(properties).map(drop),
+            Client::Consumer => ConsumerConfig::from_properties(properties).map(drop),
+            Client::Admin => AdminConfig::from_properties(properties).map(drop),
+        };
+        checked.map_err(|error| {
+            let key = match &error {
+                vltava_client::ConfigError::Invalid { key, .. } => key.as_str(),
+                vltava_client::ConfigError::Missing(key) | vltava_client::ConfigError::Unsupported { key, .. } => key,
+                vltava_client::ConfigError::Conflict(_) => "*",
+            };
+            ConfigError::new(format!("{prefix}{key}"), &error)
+        })
+    }
+
+    /// An admin client with a connector's overrides.
+    pub fn admin(&self, connector: &Properties) -> Result<Admin> {
+        let config = AdminConfig::from_properties(self.client_properties(Client::Admin, connector));
+        Admin::new(config.map_err(Error::fatal)?.0).map_err(Error::fatal)
+    }
+
+    /// The configuration of a task's producer, without a `transactional.id`.
+    pub(super) fn producer_config(&self, spec: &TaskSpec, client_id: &str) -> Result<ProducerConfig> {
+        let mut properties = self.client_properties(Client::Producer, &spec.properties);
+        properties.remove("transactional.id");
+        add_defaults(&mut properties, &PRODUCER_DEFAULTS);
+        add_defaults(&mut properties, &[("client.id", &format!("{client_id}-{}-{}", spec.connector, spec.task))]);
+        let (mut config, warnings) = ProducerConfig::from_properties(&properties).map_err(Error::fatal)?;
+        warn(spec, &warnings);
+        if !properties.contains_key("buffer.memory") {
+            config.buffer_memory = BUFFER_BYTES.max(config.max_request_size.max(config.batch_size).saturating_mul(2));
+        }
+        Ok(config)
+    }
+
+    /// The configuration of a sink task's consumer.
+    pub(super) fn consumer_config(&self, spec: &TaskSpec) -> Result<ConsumerConfig> {
+        let mut properties = self.client_properties(Client::Consumer, &spec.properties);
+        let client_id = format!("connector-consumer-{}-{}", spec.connector, spec.task);
+        let group = self.sink_group(&spec.connector, &spec.properties);
+        add_defaults(&mut properties, &[("client.id", &client_id), ("group.id", &group)]);
+        add_defaults(&mut properties, &CONSUMER_DEFAULTS);
+        let is_classic = properties.get("group.protocol").is_none_or(|it| it.trim().eq_ignore_ascii_case("classic"));
+        if is_classic && !CLASSIC_GROUP_DEFAULTS.iter().any(|(key, _)| properties.contains_key(*key)) {
+            add_defaults(&mut properties, &CLASSIC_GROUP_DEFAULTS);
+        }
+        let (config, warnings) = ConsumerConfig::from_properties(properties).map_err(Error::fatal)?;
+        warn(spec, &warnings);
+        // An automatic commit would include records that the task has not written yet.
+        Ok(config.auto_commit(false))
+    }
+}
+
+fn overridable(config: &Config) -> Result<Option<Vec<String>>, ConfigError> {
+    let policy = config.text(POLICY_KEY);
+    let name = policy.rsplit('.').next().unwrap_or(policy).trim_end_matches("ConnectorClientConfigOverridePolicy");
+    let keys = match name {
+        "All" => return Ok(None),
+        "None" => Vec::new(),
+        "Principal" => PRINCIPAL_KEYS.to_vec(),
+        "Allowlist" => config.list("connector.client.config.override.allowlist"),
+        _ => {
+            return Err(ConfigError::new(
+                POLICY_KEY,
+                format!("`{policy}` is unknown; use All, None, Principal or Allowlist"),
+            ));
+        }
+    };
+    Ok(Some(keys.into_iter().map(str::to_owned).collect()))
+}
+
+/// The keys that begin with `prefix`, without it.
+pub(super) fn with_prefix(properties: &Properties, prefix: &str) -> Properties {
+    properties.iter().filter_map(|(key, value)| Some((key.strip_prefix(prefix)?.to_owned(), value.clone()))).collect()
+}
+
+fn add_defaults(properties: &mut Properties, defaults: &[(&str, &str)]) {
+    for (key, value) in defaults {
+        properties.entry(key.to_string()).or_insert_with(|| value.to_string());
+    }
+}
+
+fn warn(spec: &TaskSpec, warnings: &[KeyWarning]) {
+    for warning in warnings.iter().filter(|warning| matches!(warning, KeyWarning::Unknown { .. })) {
+        tracing::warn!(connector = spec.connector, "in the configuration of a client, {warning}");
+    }
+}

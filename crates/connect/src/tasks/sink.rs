@@ -1,0 +1,443 @@
+//! The loop of a sink task: poll, convert, put and commit.
+//!
+//! The loop keeps polling while the task is paused or waits for a retry, so that it stays in its group. Before it
+//! gives up partitions, it flushes the task and commits.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use connect_api::{
+    CommittedOffset, ConsumerRecord, Error, ErrorKind, Record, Result, SinkOffsets, SinkRecord, SinkTask, Task,
+    TopicPartition, Verdict,
+};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use vltava_client::{CommitError, Consumer, ConsumerError, ConsumerRecords, RebalanceListener};
+
+use super::control::{Control, until};
+use super::errors::{Attempts, BadRecord, ErrorHandler, Remedy};
+use super::host::{CommitRequest, Services, Start};
+use super::pipeline::{Failure, Pipeline};
+use super::restart::catch_panic;
+use super::topics::ActiveTopics;
+use super::{Target, TaskState};
+
+/// The loop is woken by events, so a poll may wait for long.
+const POLL_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long an ending task may take to stop, and again to leave its group.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// The shortest wait before offsets that the task has held back are requested again.
+const MIN_RECOMMIT_DELAY: Duration = Duration::from_millis(100);
+/// A restarted task commits after each of its first batches. If it fails at the same record again, the next restart
+/// then repeats one batch instead of a whole commit interval.
+const CAUTIOUS_BATCHES: u32 = 1000;
+
+/// A change of the assignment. The consumer reports a few of them per poll at most.
+enum Event {
+    Assigned(Vec<TopicPartition>),
+    Revoked(Vec<TopicPartition>),
+    Lost(Vec<TopicPartition>),
+}
+
+struct Listener(mpsc::UnboundedSender<Event>);
+
+impl RebalanceListener for Listener {
+    fn assigned(&mut self, partitions: &[TopicPartition]) {
+        let _ = self.0.send(Event::Assigned(partitions.to_vec()));
+    }
+
+    fn revoked(&mut self, partitions: &[TopicPartition], _: &BTreeMap<TopicPartition, i64>) -> SinkOffsets {
+        let _ = self.0.send(Event::Revoked(partitions.to_vec()));
+        SinkOffsets::new()
+    }
+
+    fn defers_revocation(&self) -> bool {
+        true
+    }
+
+    fn lost(&mut self, partitions: &[TopicPartition]) {
+        let _ = self.0.send(Event::Lost(partitions.to_vec()));
+    }
+}
+
+/// The consumer, and what the group knows of the task's progress.
+struct Member {
+    consumer: Consumer,
+    /// The partitions that the task has opened, with their committed offsets.
+    open: BTreeMap<TopicPartition, Option<CommittedOffset>>,
+    requests: mpsc::Receiver<CommitRequest>,
+}
+
+impl Member {
+    /// Awaits a method of the task, and meanwhile makes the commits that the task requests.
+    async fn serve<T>(&mut self, mut call: impl Future<Output = T> + Unpin) -> T {
+        loop {
+            tokio::select! {
+                biased;
+                outcome = &mut call => return outcome,
+                Some(request) = self.requests.recv() => self.respond(request).await,
+            }
+        }
+    }
+
+    async fn respond(&mut self, (offsets, done): CommitRequest) {
+        let assignment = self.consumer.assignment();
+        let outcome = match offsets.keys().find(|it| !assignment.contains(it) || !self.open.contains_key(it)) {
+            Some(partition) => Err(Error::failed(format!("{partition} is not assigned to this task"))),
+            None => self.commit(offsets).await.map_err(|error| match error {
+                CommitError::Fenced(_) | CommitError::Refused(_) => Error::failed(error),
+                _ => Error::retriable(error),
+            }),
+        };
+        let _ = done.send(outcome);
+    }
+
+    async fn commit(&mut self, offsets: SinkOffsets) -> Result<(), CommitError> {
+        self.consumer.commit_offsets(offsets.clone()).await?;
+        self.open.extend(offsets.into_iter().map(|(partition, offset)| (partition, Some(offset))));
+        Ok(())
+    }
+
+    fn is_committed(&self, partition: &TopicPartition, offset: &CommittedOffset) -> bool {
+        let committed = self.open.get(partition).and_then(Option::as_ref);
+        committed.is_some_and(|committed| committed.offset == offset.offset && committed.metadata == offset.metadata)
+    }
+}
+
+pub(super) struct Sink {
+    task: Box<dyn SinkTask>,
+    member: Member,
+    events: mpsc::UnboundedReceiver<Event>,
+    pipeline: Pipeline,
+    errors: Arc<ErrorHandler>,
+    control: Arc<Control>,
+    active: ActiveTopics,
+    /// The records that the task has not taken yet.
+    batch: Vec<SinkRecord>,
+    attempts: Attempts,
+    /// When `put` is repeated after a retriable error.
+    retry_at: Option<Instant>,
+    /// When the task wants a call of `put` without records.
+    wake_at: Option<Instant>,
+    commit_at: Option<Instant>,
+    commit_interval: Duration,
+    cautious_batches: u32,
+    /// The consumer's partitions are paused.
+    is_held: bool,
+}
+
+impl Sink {
+    pub async fn start(start: Start, is_restart: bool) -> Result<Sink> {
+        let (settings, control) = (&start.environment.settings, start.control.clone());
+        let pipeline = start.pipeline()?;
+        let mut consumer = Consumer::new(settings.consumer_config(&start.spec)?).map_err(Error::fatal)?;
+        let errors = ErrorHandler::start(&start, None).await?;
+        let (commits, requests) = mpsc::channel(1);
+        let Task::Sink(task) = start.task(Services::Sink { errors: errors.clone(), commits }).await? else {
+            return Err(Error::fatal("the sink connector started a source task"));
+        };
+        let (listener, events) = mpsc::unbounded_channel();
+        consumer.on_rebalance(Listener(listener));
+        let subscribed = match start.common.get("topics.regex") {
+            Some(pattern) => consumer.subscribe_pattern(pattern),
+            None => consumer.subscribe(start.common.list("topics")),
+        };
+        subscribed.map_err(Error::fatal)?;
+        Ok(Sink {
+            task,
+            member: Member { consumer, open: BTreeMap::new(), requests },
+            events,
+            pipeline,
+            errors,
+            active: ActiveTopics::new(control.owner.clone()),
+            control,
+            batch: Vec::new(),
+            attempts: Attempts::default(),
+            retry_at: None,
+            wake_at: None,
+            commit_at: None,
+            commit_interval: settings.commit_interval,
+            cautious_batches: if is_restart { CAUTIOUS_BATCHES } else { 0 },
+            is_held: false,
+        })
+    }
+
+    /// Runs until the task fails or is told to stop.
+    pub async fn run(mut self) -> Result<()> {
+        let outcome = catch_panic(async {
+            let outcome = self.consume().await;
+            let _ = tokio::time::timeout(CLEANUP_TIMEOUT, self.member.serve(self.task.stop())).await;
+            outcome
+        })
+        .await;
+        self.control.metrics.partitions.set(0);
+        // Leaving the group, also after a panic, saves the next member from waiting for the session timeout.
+        let _ = tokio::time::timeout(CLEANUP_TIMEOUT, self.member.consumer.close()).await;
+        outcome
+    }
+
+    async fn consume(&mut self) -> Result<()> {
+        let mut target = Target::Run;
+        loop {
+            self.hold(target == Target::Pause || self.retry_at.is_some());
+            let put_at = self.retry_at.or(self.wake_at).filter(|_| target == Target::Run);
+            tokio::select! {
+                biased;
+                Some(event) = self.events.recv() => self.rebalance(event).await?,
+                next = self.control.changed(target) => {
+                    target = next;
+                    self.follow(target).await?;
+                    if target == Target::Stop {
+                        return Ok(());
+                    }
+                }
+                Some(request) = self.member.requests.recv() => self.member.respond(request).await,
+                () = until(self.commit_at) => self.commit().await?,
+                () = until(put_at) => self.put().await?,
+                polled = self.member.consumer.poll(POLL_TIMEOUT) => match polled {
+                    Ok(records) => self.receive(records).await?,
+                    Err(error) => self.poll_failed(&error).await?,
+                },
+            }
+        }
+    }
+
+    fn hold(&mut self, is_held: bool) {
+        // New partitions start unpaused, so pausing is repeated.
+        if is_held || self.is_held {
+            let consumer = &mut self.member.consumer;
+            let partitions: Vec<_> = consumer.assignment().into_iter().collect();
+            // Neither fails for assigned partitions.
+            let _ = if is_held { consumer.pause(&partitions) } else { consumer.resume(&partitions) };
+            self.is_held = is_held;
+        }
+    }
+
+    async fn follow(&mut self, target: Target) -> Result<()> {
+        match target {
+            Target::Run => self.control.set_state(TaskState::Running),
+            Target::Pause => {
+                self.commit().await?;
+                self.control.set_state(TaskState::Paused);
+            }
+            Target::Stop => {
+                self.commit().await?;
+                self.close(self.member.open.keys().cloned().collect()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn poll_failed(&mut self, error: &ConsumerError) -> Result<()> {
+        let is_corrupt = matches!(error, ConsumerError::Corrupt { .. });
+        if error.is_fatal() || is_corrupt || !error.code().is_some_and(|code| code.is_retriable()) {
+            return Err(Error::failed(error));
+        }
+        self.errors.warn(&error.to_string(), "cannot read from Kafka; retrying");
+        self.control.sleep(MIN_RECOMMIT_DELAY).await;
+        Ok(())
+    }
+
+    async fn rebalance(&mut self, first: Event) -> Result<()> {
+        let (mut next, mut is_revoking) = (Some(first), false);
+        while let Some(event) = next {
+            match event {
+                Event::Assigned(partitions) => self.open(partitions).await?,
+                Event::Revoked(partitions) => {
+                    self.commit().await?;
+                    self.close(partitions).await?;
+                    is_revoking = true;
+                }
+                Event::Lost(partitions) => self.close(partitions).await?,
+            }
+            next = self.events.try_recv().ok();
+        }
+        if is_revoking {
+            self.member.consumer.complete_revocation();
+        }
+        self.control.metrics.partitions.set(self.member.open.len() as i64);
+        Ok(())
+    }
+
+    async fn open(&mut self, partitions: Vec<TopicPartition>) -> Result<()> {
+        if partitions.is_empty() {
+            return Ok(());
+        }
+        let consumer = &self.member.consumer;
+        let (admin, group) = (consumer.admin().clone(), consumer.group_metadata().map(|it| it.group_id));
+        let failed = |error| Error::failed(error).context("cannot read the committed offsets");
+        let mut committed =
+            admin.list_group_offsets(&group.unwrap_or_default(), Some(&partitions)).await.map_err(failed)?;
+        let mut opened = Vec::with_capacity(partitions.len());
+        for partition in partitions {
+            let offset = committed.remove(&partition).transpose().map_err(failed)?.flatten();
+            opened.push((partition, offset));
+        }
+        self.member.open.extend(opened.clone());
+        self.member.serve(self.task.open(&opened)).await?;
+        self.schedule_wake();
+        Ok(())
+    }
+
+    async fn close(&mut self, mut partitions: Vec<TopicPartition>) -> Result<()> {
+        partitions.retain(|partition| self.member.open.contains_key(partition));
+        if partitions.is_empty() {
+            return Ok(());
+        }
+        self.member.serve(self.task.close(&partitions)).await?;
+        partitions.iter().for_each(|partition| drop(self.member.open.remove(partition)));
+        self.batch.retain(|record| self.member.open.contains_key(&record.origin.partition));
+        self.schedule_wake();
+        Ok(())
+    }
+
+    async fn receive(&mut self, records: ConsumerRecords) -> Result<()> {
+        if records.is_empty() {
+            // Transaction markers advance the positions without records.
+            let positions = self.member.consumer.positions();
+            if positions.iter().any(|(partition, position)| self.is_ahead(partition, position)) {
+                self.commit_at.get_or_insert_with(Instant::now);
+            }
+            return Ok(());
+        }
+        self.control.metrics.read.add(records.len() as u64);
+        let converted = self.convert_all(records).await;
+        self.errors.flush().await?;
+        if let Ok(event) = self.events.try_recv() {
+            self.rebalance(event).await?;
+        }
+        if !self.batch.is_empty() && self.retry_at.is_none() {
+            self.put().await?;
+        }
+        if converted.is_err() {
+            // The next start then begins at the bad record.
+            self.commit().await?;
+            return converted;
+        }
+        let delay = if self.cautious_batches > 0 { Duration::ZERO } else { self.commit_interval };
+        self.cautious_batches = self.cautious_batches.saturating_sub(1);
+        self.commit_at.get_or_insert_with(|| Instant::now() + delay);
+        if delay.is_zero() { self.commit().await } else { Ok(()) }
+    }
+
+    /// Adds the records to the batch. After an error, the consumer is positioned at the records that were not added.
+    async fn convert_all(&mut self, records: ConsumerRecords) -> Result<()> {
+        self.active.begin_batch();
+        self.batch.reserve(records.len());
+        let mut records = records.into_iter();
+        while let Some(origin) = records.next() {
+            self.active.note(&origin.partition.topic);
+            let outcome = match convert(&mut self.pipeline, &origin).await {
+                Ok(record) => Ok(record),
+                Err(failure) => Box::pin(self.recover(failure, &origin)).await,
+            };
+            match outcome {
+                Ok(Some(record)) => self.batch.push(SinkRecord { record, origin }),
+                Ok(None) => {}
+                Err(error) => {
+                    for unread in records.rev().chain([origin]) {
+                        // This fails only for a partition that is gone, and whose position is not committed.
+                        let _ = self.member.consumer.seek(&unread.partition, unread.offset);
+                    }
+                    return Err(error);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    #[cold]
+    async fn recover(&mut self, mut failure: Failure, origin: &ConsumerRecord) -> Result<Option<Record>> {
+        let mut attempts = Attempts::default();
+        while self.errors.handle(failure, BadRecord::Consumed(origin), &mut attempts).await? == Remedy::Retry {
+            match convert(&mut self.pipeline, origin).await {
+                Ok(record) => return Ok(record),
+                Err(next) => failure = next,
+            }
+        }
+        Ok(None)
+    }
+
+    async fn put(&mut self) -> Result<()> {
+        match self.member.serve(self.task.put(&self.batch)).await {
+            Err(error) if error.kind == ErrorKind::Retriable => {
+                self.retry_at = Some(Instant::now() + self.errors.call_failed(&error, &mut self.attempts));
+                return Ok(());
+            }
+            outcome => outcome?,
+        }
+        self.errors.call_succeeded(&mut self.attempts);
+        self.control.metrics.written.add(self.batch.len() as u64);
+        if self.retry_at.take().is_some() {
+            self.commit_at.get_or_insert_with(|| Instant::now() + self.commit_interval);
+        }
+        self.batch.clear();
+        self.schedule_wake();
+        self.errors.flush().await
+    }
+
+    fn schedule_wake(&mut self) {
+        self.wake_at = self.task.wake_after().and_then(|delay| Instant::now().checked_add(delay));
+    }
+
+    /// How far records have been passed to the task or skipped.
+    fn consumed(&self) -> SinkOffsets {
+        let mut consumed = self.member.consumer.positions();
+        for SinkRecord { origin, .. } in self.batch.iter().rev() {
+            consumed.insert(origin.partition.clone(), CommittedOffset::new(origin.offset));
+        }
+        consumed.retain(|partition, _| self.member.open.contains_key(partition));
+        consumed
+    }
+
+    fn is_ahead(&self, partition: &TopicPartition, position: &CommittedOffset) -> bool {
+        self.member.open.get(partition).is_some_and(|it| it.as_ref().map_or(0, |it| it.offset) < position.offset)
+    }
+
+    /// Flushes the task and commits what it reports as safe. A commit that fails for now is repeated later.
+    async fn commit(&mut self) -> Result<()> {
+        let consumed = self.consumed();
+        self.commit_at = None;
+        if self.member.open.is_empty() {
+            return Ok(());
+        }
+        let outcome = match self.member.serve(self.task.flush(consumed.clone())).await {
+            Ok(safe) => self.commit_safe(safe).await,
+            Err(error) => Err(error),
+        };
+        match outcome {
+            Err(error) if error.kind == ErrorKind::Retriable => {
+                self.control.metrics.commit_failures.add(1);
+                self.errors.warn(&error.message, "cannot commit the offsets; retrying");
+            }
+            outcome => outcome?,
+        }
+        if consumed.iter().any(|(partition, position)| self.is_ahead(partition, position)) {
+            self.commit_at = Some(Instant::now() + self.commit_interval.max(MIN_RECOMMIT_DELAY));
+        }
+        self.schedule_wake();
+        Ok(())
+    }
+
+    async fn commit_safe(&mut self, mut safe: SinkOffsets) -> Result<()> {
+        self.errors.flush().await?;
+        let member = &mut self.member;
+        safe.retain(|partition, offset| member.open.contains_key(partition) && !member.is_committed(partition, offset));
+        if safe.is_empty() {
+            return Ok(());
+        }
+        member.commit(safe).await.map_err(|error| match error {
+            CommitError::Refused(code) if !code.is_retriable() => Error::failed(error),
+            _ => Error::retriable(error),
+        })?;
+        self.control.metrics.commits.add(1);
+        Ok(())
+    }
+}
+
+/// The record after converters and transforms, unless a transform has dropped it.
+async fn convert(pipeline: &mut Pipeline, origin: &ConsumerRecord) -> Result<Option<Record>, Failure> {
+    let mut record = pipeline.decode(origin).await?;
+    Ok((pipeline.transform(&mut record)? == Verdict::Keep).then_some(record))
+}

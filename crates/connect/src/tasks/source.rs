@@ -1,0 +1,253 @@
+//! The loop of a source task: poll, send, and pass on what has been delivered and stored.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use connect_api::{Delivered, Error, ErrorKind, Result, SourceBatch, SourceTask, Task};
+use tokio::sync::{mpsc, watch};
+use vltava_client::{Producer, RecordMetadata};
+
+use super::at_least_once::AtLeastOnce;
+use super::control::{Control, until};
+use super::errors::{Attempts, ErrorHandler};
+use super::exactly_once::{self, ExactlyOnce};
+use super::host::{Services, Start, StoredOffsets};
+use super::sender::{Sender, Sent};
+use super::{Target, TaskState};
+use crate::offsets::{Change, ConnectorOffsets, canonical};
+
+/// How long a stopping task's `poll` may ignore the interruption before it is cancelled.
+const POLL_STOP_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a failed task may take to store its offsets, and again to stop.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Something that the loop passes on to the task, or that ends it. The limit on records in flight bounds their number.
+pub(super) enum Notice {
+    Delivered(u64, Vec<Option<Delivered>>),
+    /// A ticket, and the number of its records, whose offsets were not kept.
+    DeliveredUntracked(u64, usize),
+    Stored(u64),
+    Failed(Error),
+}
+
+/// The offsets that wait to be stored: the latest of each source partition.
+#[derive(Default)]
+pub(super) struct PendingOffsets(BTreeMap<String, Change>);
+
+impl PendingOffsets {
+    pub fn add(&mut self, changes: Vec<Change>) {
+        self.0.extend(changes.into_iter().map(|change| (canonical(&change.0), change)));
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn take(&mut self) -> Vec<Change> {
+        std::mem::take(&mut self.0).into_values().collect()
+    }
+}
+
+pub(super) fn delivered(metadata: &RecordMetadata) -> Option<Delivered> {
+    Some(Delivered { partition: metadata.partition.partition, offset: metadata.offset? })
+}
+
+/// What both delivery guarantees work with.
+pub(super) struct Shared {
+    pub offsets: Arc<StoredOffsets>,
+    pub errors: Arc<ErrorHandler>,
+    pub control: Arc<Control>,
+    pub notices: mpsc::UnboundedSender<Notice>,
+}
+
+impl Shared {
+    pub fn notify(&self, notice: Notice) {
+        // The loop has ended if nobody receives it.
+        let _ = self.notices.send(notice);
+    }
+}
+
+enum Guarantee {
+    AtLeastOnce(AtLeastOnce),
+    ExactlyOnce(ExactlyOnce),
+}
+
+pub(super) struct Source {
+    /// `None` after its `poll` was cancelled.
+    task: Option<Box<dyn SourceTask>>,
+    sender: Sender,
+    guarantee: Guarantee,
+    notices: mpsc::UnboundedReceiver<Notice>,
+    /// The notice that has interrupted the last poll.
+    first_notice: Option<Notice>,
+    interrupt: watch::Sender<bool>,
+    errors: Arc<ErrorHandler>,
+    control: Arc<Control>,
+}
+
+impl Source {
+    pub async fn start(start: Start) -> Result<Source> {
+        let (environment, spec, control) = (&start.environment, &start.spec, start.control.clone());
+        let config = environment.settings.producer_config(spec, "connector-producer")?;
+        let producer = match environment.settings.exactly_once {
+            true => exactly_once::producer(&start, config).await?,
+            false => Producer::new(config).map_err(Error::fatal)?,
+        };
+        // The previous producer is fenced by now, so its transaction cannot keep the reader of the offsets waiting.
+        let offsets = ConnectorOffsets::open(environment, &spec.connector, &spec.properties).await?;
+        let offsets = Arc::new(StoredOffsets::new(offsets));
+        let errors = ErrorHandler::start(&start, Some(&producer)).await?;
+        let sender = Sender::new(&start, producer.clone(), errors.clone())?;
+        let (notifier, notices) = mpsc::unbounded_channel();
+        let shared =
+            Shared { offsets: offsets.clone(), errors: errors.clone(), control: control.clone(), notices: notifier };
+        let guarantee = match environment.settings.exactly_once {
+            true => Guarantee::ExactlyOnce(ExactlyOnce::new(&start, producer, shared)),
+            false => Guarantee::AtLeastOnce(AtLeastOnce::new(environment.settings.commit_interval, shared)),
+        };
+        let (interrupt, interrupted) = watch::channel(false);
+        let Task::Source(task) = start.task(Services::Source { offsets, interrupt: interrupted }).await? else {
+            return Err(Error::fatal("the source connector started a sink task"));
+        };
+        Ok(Source { task: Some(task), sender, guarantee, notices, first_notice: None, interrupt, errors, control })
+    }
+
+    /// Runs until the task fails or is told to stop.
+    pub async fn run(mut self) -> Result<()> {
+        let mut outcome = self.poll_and_send().await;
+        match outcome {
+            Ok(()) => outcome = self.commit().await,
+            // Storing what has been delivered spares the next start from writing it again.
+            Err(_) => drop(tokio::time::timeout(CLEANUP_TIMEOUT, self.commit_delivered()).await),
+        }
+        if let Guarantee::ExactlyOnce(transactions) = &mut self.guarantee {
+            let _ = tokio::time::timeout(CLEANUP_TIMEOUT, transactions.abort()).await;
+        }
+        self.control.metrics.active.set(0);
+        if let Some(task) = &mut self.task {
+            let _ = tokio::time::timeout(CLEANUP_TIMEOUT, task.stop()).await;
+        }
+        outcome
+    }
+
+    async fn poll_and_send(&mut self) -> Result<()> {
+        let mut attempts = Attempts::default();
+        loop {
+            self.pass_notices().await?;
+            let target = self.control.target();
+            // A transaction that the connector ends would time out during a pause, so the pause waits for its end.
+            let may_pause = !matches!(&self.guarantee, Guarantee::ExactlyOnce(it) if it.waits_for_connector());
+            if target == Target::Stop || self.task.is_none() {
+                return Ok(());
+            } else if target == Target::Pause && may_pause {
+                self.commit().await?;
+                self.control.set_state(TaskState::Paused);
+                self.control.changed(Target::Pause).await;
+                self.control.set_state(TaskState::Running);
+                continue;
+            }
+            let batch = match self.poll(target).await {
+                Err(error) if error.kind == ErrorKind::Retriable => {
+                    let delay = self.errors.call_failed(&error, &mut attempts);
+                    let _ = tokio::time::timeout(delay, self.control.changed(target)).await;
+                    SourceBatch::default()
+                }
+                outcome => outcome.inspect(|_| self.errors.call_succeeded(&mut attempts))?,
+            };
+            self.send(batch).await?;
+            // A busy source must not keep its thread from the producer and from other tasks.
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Polls the task, and interrupts it when the loop has something else to do.
+    async fn poll(&mut self, target: Target) -> Result<SourceBatch> {
+        let Some(task) = &mut self.task else { return Ok(SourceBatch::default()) };
+        let deadline = match &self.guarantee {
+            Guarantee::ExactlyOnce(transactions) => transactions.deadline(),
+            Guarantee::AtLeastOnce(_) => None,
+        };
+        let mut polling = task.poll();
+        tokio::select! {
+            biased;
+            batch = &mut polling => return batch,
+            Some(notice) = self.notices.recv() => self.first_notice = Some(notice),
+            _ = self.control.changed(target) => {}
+            () = until(deadline) => {}
+        }
+        self.interrupt.send_replace(true);
+        let outcome = tokio::select! {
+            batch = polling => Some(batch),
+            () = async { self.control.stopped().await; tokio::time::sleep(POLL_STOP_TIMEOUT).await } => None,
+        };
+        self.interrupt.send_replace(false);
+        outcome.unwrap_or_else(|| {
+            self.task = None;
+            Ok(SourceBatch::default())
+        })
+    }
+
+    async fn send(&mut self, batch: SourceBatch) -> Result<()> {
+        let is_empty = batch.records.is_empty() && batch.offsets.is_empty() && batch.ticket.is_none();
+        match &mut self.guarantee {
+            Guarantee::AtLeastOnce(_) if is_empty => Ok(()),
+            Guarantee::AtLeastOnce(acknowledger) => {
+                let sent = self.sender.send(batch).await?;
+                acknowledger.add(sent).await;
+                Ok(())
+            }
+            Guarantee::ExactlyOnce(transactions) => {
+                if !is_empty {
+                    transactions.begin()?;
+                }
+                let sent: Sent = self.sender.send(batch).await?;
+                transactions.add(sent).await
+            }
+        }
+    }
+
+    /// Waits for the records in flight and stores their offsets.
+    async fn commit(&mut self) -> Result<()> {
+        match &mut self.guarantee {
+            Guarantee::AtLeastOnce(acknowledger) => acknowledger.flush().await,
+            Guarantee::ExactlyOnce(transactions) if transactions.waits_for_connector() => {}
+            Guarantee::ExactlyOnce(transactions) => transactions.commit().await?,
+        }
+        self.pass_notices().await
+    }
+
+    /// After a failure, a transaction may hold a part of a batch, so it is not committed.
+    async fn commit_delivered(&mut self) {
+        if let Guarantee::AtLeastOnce(acknowledger) = &mut self.guarantee {
+            acknowledger.flush().await;
+        }
+    }
+
+    async fn pass_notices(&mut self) -> Result<()> {
+        loop {
+            let notice = match self.first_notice.take().map_or_else(|| self.notices.try_recv(), Ok) {
+                Ok(notice) => notice,
+                Err(mpsc::error::TryRecvError::Empty) => return Ok(()),
+                Err(mpsc::error::TryRecvError::Disconnected) => {
+                    return Err(Error::failed("the offset writer has ended"));
+                }
+            };
+            let outcome = match (notice, &mut self.task) {
+                (Notice::Failed(error), _) => return Err(error),
+                (_, None) => Ok(()),
+                (Notice::Delivered(ticket, records), Some(task)) => task.delivered(ticket, &records).await,
+                (Notice::DeliveredUntracked(ticket, count), Some(task)) => {
+                    task.delivered(ticket, &vec![None; count]).await
+                }
+                (Notice::Stored(ticket), Some(task)) => task.stored(ticket).await,
+            };
+            match outcome {
+                Err(error) if error.kind == ErrorKind::Retriable => {
+                    self.errors.warn(&error.message, "the task could not acknowledge a batch to its source");
+                }
+                outcome => outcome?,
+            }
+        }
+    }
+}

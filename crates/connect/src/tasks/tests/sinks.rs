@@ -1,0 +1,133 @@
+//! Sink tasks, and the checks of a configuration.
+
+use std::sync::atomic::Ordering;
+
+use connect_api::{Error, Properties};
+use serde_json::json;
+use testkit::eventually;
+
+use super::fixtures::{Rig, context, properties, text};
+use crate::offsets;
+use crate::tasks::{TaskEnvironment, TaskState, check_pipeline, find_connector};
+
+const PLAIN_JSON: [(&str, &str); 2] =
+    [("value.converter", "JsonConverter"), ("value.converter.schemas.enable", "false")];
+
+fn sink(more: &[(&str, &str)]) -> Properties {
+    properties(&[&[("connector.class", "sink"), ("topics", "in")], more].concat())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rebalance_waits_until_the_task_has_flushed_and_committed() {
+    let rig = Rig::new(&[("offset.flush.interval.ms", "600000")]).await;
+    let config = sink(&[
+        ("transforms", "r"),
+        ("transforms.r.type", "RegexRouter"),
+        ("transforms.r.regex", ".*"),
+        ("transforms.r.replacement", "x"),
+    ]);
+    rig.produce(2, &["a", "b"]).await;
+    let first = rig.spawn(0, &config);
+    eventually("the task has the records", async || rig.world.taken.load(Ordering::SeqCst) == 2).await;
+    let second = rig.spawn(1, &config);
+    eventually("both tasks have a partition", async || rig.world.opened.load(Ordering::SeqCst) == 3).await;
+    assert_eq!(rig.offsets(&config).await, json!([{ "kafka_offset": 1 }, { "kafka_offset": 1 }]));
+    rig.produce(2, &["c", "d"]).await;
+    eventually("the tasks have the records", async || rig.world.taken.load(Ordering::SeqCst) >= 4).await;
+    first.stop().await;
+    second.stop().await;
+    let mut output = rig.world.has_output(4).await;
+    output.sort();
+    assert_eq!(output, ["a", "b", "c", "d"]);
+
+    let entry =
+        |number, offset| json!({ "partition": { "kafka_topic": "in", "kafka_partition": number }, "offset": offset });
+    let body = json!({ "offsets": [entry(0, json!({ "kafka_offset": 0 })), entry(1, json!(null))] });
+    offsets::alter(&rig.environment, "c", &config, &body).await.unwrap();
+    assert_eq!(rig.offsets(&config).await, json!([{ "kafka_offset": 0 }]));
+    offsets::reset(&rig.environment, "c", &config).await.unwrap();
+    assert_eq!(rig.offsets(&config).await, json!([]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retries_failures_and_panics_lose_no_record() {
+    let rig = Rig::new(&[]).await;
+    let config = sink(&[("errors.retry.delay.max.ms", "10")]);
+    *rig.world.put_errors.lock() =
+        vec![Error::retriable("busy"), Error::failed("wrong password hunter2"), Error::failed("panic")];
+    rig.produce(1, &["a", "b"]).await;
+    let task = rig.spawn(0, &config);
+    assert_eq!(rig.world.has_output(2).await, ["a", "b"]);
+    assert!(rig.world.statuses.lock().iter().any(|it| it.trace.as_ref().is_some_and(|it| it.contains("panicked"))));
+    let failed = rig.world.status(TaskState::Failed).await;
+    assert_eq!(failed.trace.as_deref(), Some("wrong password ***"));
+    assert_eq!(rig.world.status(TaskState::Running).await.restarts, 2);
+    assert!(failed.next_restart_ms.is_some());
+    assert_eq!(rig.world.status(TaskState::Running).await.details["last_failure"], "wrong password ***");
+
+    task.pause();
+    rig.world.status(TaskState::Paused).await;
+    rig.produce(1, &["c"]).await;
+    assert_eq!(rig.offsets(&config).await, json!([{ "kafka_offset": 2 }]));
+    task.resume();
+    assert_eq!(rig.world.has_output(3).await, ["a", "b", "c"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restarts_at_a_bad_record_do_not_repeat_the_records_before_it() {
+    let rig = Rig::new(&[]).await;
+    rig.produce(1, &["1", "2", "{", "3"]).await;
+    let task = rig.spawn(0, &sink(&PLAIN_JSON));
+    eventually("it restarts", async || rig.world.status(TaskState::Failed).await.restarts >= 2).await;
+    task.stop().await;
+    assert!(rig.world.status(TaskState::Failed).await.trace.unwrap().starts_with("in-0 at offset 2: value.converter"));
+    assert_eq!(*rig.world.output.lock(), ["1", "2"]);
+    assert_eq!(rig.offsets(&sink(&[])).await, json!([{ "kafka_offset": 2 }]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tolerated_records_reach_the_dead_letter_queue_with_their_context() {
+    let rig = Rig::new(&[]).await;
+    let errors = [
+        ("errors.tolerance", "all"),
+        ("errors.deadletterqueue.topic.name", "dead"),
+        ("errors.deadletterqueue.context.headers.enable", "true"),
+    ];
+    let config = sink(&[&PLAIN_JSON[..], &errors].concat());
+    rig.produce(1, &["1", "{", "2", "\"reject\""]).await;
+    let _task = rig.spawn(0, &config);
+    eventually("all is committed", async || rig.offsets(&config).await == json!([{ "kafka_offset": 4 }])).await;
+    assert_eq!(*rig.world.output.lock(), ["1", "2"]);
+    let dead = rig.records("dead").await;
+    let dead: Vec<_> = dead.iter().map(|it| [text(&it.value), context(it, "offset"), context(it, "stage")]).collect();
+    assert_eq!(dead, [["{", "1", "VALUE_CONVERTER"], ["\"reject\"", "3", "TASK_PUT"]]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_mistake_in_the_pipeline_names_its_key() {
+    let rig = Rig::new(&[("connector.client.config.override.policy", "Principal")]).await;
+    let TaskEnvironment { settings, plugins, files, .. } = &*rig.environment;
+    let (source, filter) = (("connector.class", "source"), ("transforms.f.type", "Filter"));
+    type Case<'a> = (&'a [(&'a str, &'a str)], &'a [&'a str]);
+    let cases: [Case; 11] = [
+        (&[], &[]),
+        (&[("topics", "")], &["topics"]),
+        (
+            &[("topics", ""), ("topics.regex", "d.*"), ("errors.deadletterqueue.topic.name", "dead")],
+            &["errors.deadletterqueue.topic.name"],
+        ),
+        (&[("value.converter", "Xml"), ("transforms", "t")], &["transforms.t.type", "value.converter"]),
+        (&[("transforms", "f,f"), filter], &["transforms"]),
+        (&[("transforms", "f"), filter, ("transforms.f.predicate", "p")], &["transforms.f.predicate"]),
+        (&[("consumer.override.group.id", "g")], &["consumer.override.group.id"]),
+        (&[("consumer.override.security.protocol", "x")], &["consumer.override.security.protocol"]),
+        (&[source, ("topic.creation.default.partitions", "1")], &["topic.creation.default.replication.factor"]),
+        (&[source, ("exactly.once.support", "required")], &["exactly.once.support"]),
+        (&[source, ("transaction.boundary", "connector")], &["transaction.boundary"]),
+    ];
+    for (more, expected) in cases {
+        let config = sink(more);
+        let errors = check_pipeline(settings, plugins, &**files, &*find_connector(plugins, &config).unwrap(), &config);
+        assert_eq!(errors.iter().map(|error| &error.key).collect::<Vec<_>>(), expected, "{more:?}");
+    }
+}

@@ -1,0 +1,141 @@
+//! The topics of a task: reporting the active ones, and creating those of a source (`topic.creation.*`).
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use connect_api::{Config, ConfigError, Key, KeyType, Pattern, Properties, Result};
+use tokio::time::Instant;
+use vltava_client::{Admin, NewTopic};
+
+use super::TaskOwner;
+use super::host::Start;
+use super::settings::with_prefix;
+use crate::stores::log::{create_topic, partition_count};
+
+/// How often an active topic is reported again, so that it reappears after a user has reset the list.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// The topics that a task remembers as existing.
+const MAX_KNOWN_TOPICS: usize = 10_000;
+const DEFAULT_GROUP: &str = "default";
+
+/// Reports the topics that a task uses.
+pub(super) struct ActiveTopics {
+    owner: Arc<dyn TaskOwner>,
+    reported: HashSet<String>,
+    last: Option<String>,
+    since: Instant,
+}
+
+impl ActiveTopics {
+    pub fn new(owner: Arc<dyn TaskOwner>) -> ActiveTopics {
+        ActiveTopics { owner, reported: HashSet::new(), last: None, since: Instant::now() }
+    }
+
+    pub fn begin_batch(&mut self) {
+        if self.since.elapsed() >= REPORT_INTERVAL {
+            self.reported.clear();
+            (self.last, self.since) = (None, Instant::now());
+        }
+    }
+
+    /// Notes a record's topic. Returns true if this call has reported it.
+    pub fn note(&mut self, topic: &str) -> bool {
+        if self.last.as_deref() == Some(topic) {
+            return false;
+        }
+        topic.clone_into(self.last.get_or_insert_default());
+        let is_new = !self.reported.contains(topic);
+        if is_new {
+            self.reported.insert(topic.to_owned());
+            self.owner.topic_used(topic);
+        }
+        is_new
+    }
+}
+
+/// A topic creation group.
+pub(super) struct Group {
+    /// The start of its keys.
+    prefix: String,
+    include: Vec<Pattern>,
+    exclude: Vec<Pattern>,
+    template: NewTopic,
+}
+
+impl Group {
+    /// A connector's groups in the order in which they are tried. The default group is last.
+    pub fn parse_all(properties: &Properties) -> Result<Vec<Group>, Vec<ConfigError>> {
+        if !properties.keys().any(|key| key.starts_with("topic.creation.")) {
+            return Ok(Vec::new());
+        }
+        let default = Group::parse(DEFAULT_GROUP, properties, None)?;
+        let names = properties.get("topic.creation.groups").map_or("", String::as_str).split(',').map(str::trim);
+        let names = names.filter(|name| !name.is_empty() && *name != DEFAULT_GROUP);
+        let mut groups =
+            names.map(|name| Group::parse(name, properties, Some(&default))).collect::<Result<Vec<_>, _>>()?;
+        groups.push(default);
+        Ok(groups)
+    }
+
+    fn parse(name: &str, properties: &Properties, default: Option<&Group>) -> Result<Group, Vec<ConfigError>> {
+        let prefix = format!("topic.creation.{name}");
+        let key = |suffix: &str| format!("{prefix}.{suffix}");
+        let keys = [("partitions", KeyType::Int), ("replication.factor", KeyType::Short)].map(|(suffix, kind)| {
+            let key = Key::new(&key(suffix), kind, "Use a positive number, or -1 for the broker's default.");
+            if default.is_none() { key.required() } else { key }
+        });
+        let config = Config::parse(&keys, properties)?;
+        if let Some(key) = keys.iter().find(|key| config.integer(&key.name).is_some_and(|it| it == 0 || it < -1)) {
+            return Err(vec![ConfigError::new(&key.name, &key.doc)]);
+        }
+        let mut template = default.map_or_else(|| NewTopic::with_defaults(""), |default| default.template.clone());
+        template.partitions = config.integer(&keys[0].name).map(|count| count as i32).or(template.partitions);
+        template.replication_factor = config.integer(&keys[1].name).map(|it| it as i16).or(template.replication_factor);
+        template.configs = with_prefix(properties, &key(""));
+        template.configs.retain(|key, _| !["partitions", "replication.factor", "include", "exclude"].contains(&&**key));
+        let patterns = |suffix| config.patterns(&key(suffix)).map_err(|error| vec![error]);
+        Ok(Group { include: patterns("include")?, exclude: patterns("exclude")?, template, prefix: prefix.clone() })
+    }
+
+    fn matches(&self, topic: &str) -> bool {
+        let any = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.matches(topic).unwrap_or(false));
+        any(&self.include) && !any(&self.exclude)
+    }
+}
+
+/// Creates a source's topics before their first records.
+pub(super) struct TopicCreator {
+    admin: Admin,
+    groups: Vec<Group>,
+    known: HashSet<String>,
+}
+
+impl TopicCreator {
+    /// `None` if the connector or the worker leaves the creation to the broker.
+    pub fn new(start: &Start) -> Result<Option<TopicCreator>> {
+        let (settings, properties) = (&start.environment.settings, &start.spec.properties);
+        let groups = Group::parse_all(properties).map_err(super::keys::joined)?;
+        if groups.is_empty() || !settings.topic_creation {
+            return Ok(None);
+        }
+        Ok(Some(TopicCreator { admin: settings.admin(properties)?, groups, known: HashSet::new() }))
+    }
+
+    pub async fn ensure(&mut self, topic: &str) -> Result<()> {
+        if self.known.contains(topic) {
+            return Ok(());
+        }
+        if partition_count(&self.admin, topic).await?.is_none()
+            && let Some(group) = self.groups.iter().find(|group| group.matches(topic)).or(self.groups.last())
+        {
+            create_topic(&self.admin, NewTopic { name: topic.to_owned(), ..group.template.clone() }, &group.prefix)
+                .await?;
+        }
+        if self.known.len() >= MAX_KNOWN_TOPICS {
+            self.known.clear();
+        }
+        self.known.insert(topic.to_owned());
+        Ok(())
+    }
+}
