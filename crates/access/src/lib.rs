@@ -1,1 +1,54 @@
 //! Authenticates HTTP callers as the cluster's users and applies the cluster's ACLs.
+//!
+//! The crate reaches the cluster through the client only, so it also works with Apache Kafka. A service calls
+//! [`HttpSettings::from_properties`] when it reads its configuration, and then:
+//!
+//! ```text
+//! let server = Server::bind(settings.server.clone()).await?.serve(router, settings.access()?);
+//! ```
+//!
+//! | question | file |
+//! |---|---|
+//! | Which keys are there, and when must callers authenticate? | `settings.rs` |
+//! | How is a password or a token verified? | `login.rs`; remembered in `verifier.rs` |
+//! | Where do the ACLs come from? | `acls.rs` |
+
+mod acls;
+mod login;
+mod settings;
+mod verifier;
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use vltava_http::{Access, Credentials, Grant, HttpError};
+
+pub use settings::{HttpSettings, is_http_key};
+
+/// [`Access`] backed by a cluster. It has no background task: requests drive all its work.
+struct ClusterAccess {
+    verifier: verifier::Verifier,
+    acls: acls::Acls,
+}
+
+#[async_trait]
+impl Access for ClusterAccess {
+    fn requires_authentication(&self) -> bool {
+        true
+    }
+
+    async fn authenticate(&self, credentials: Credentials) -> Result<Grant, HttpError> {
+        let principal = match credentials {
+            Credentials::Anonymous => {
+                return Err(HttpError::new(401, "authentication is required: send the credentials of a Kafka user"));
+            }
+            Credentials::Certificate(principal) => principal,
+            Credentials::Basic { user, password } => self.verifier.password(&user, &password).await?,
+            Credentials::Bearer(token) => {
+                self.verifier.token(&token).await?;
+                login::token_principal(&token, &self.acls.current().await?.broker.subject_claim)?
+            }
+        };
+        Ok(Grant { principal, authorizer: Arc::clone(&self.acls.current().await?.authorizer) })
+    }
+}

@@ -1,0 +1,136 @@
+//! Verifies a password or a token by authenticating with it on a SASL listener of the cluster.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::BytesMut;
+use security::Principal;
+use security::sasl::{Mechanism, bearer_token};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use types::ErrorCode;
+use vltava_client::raw::{RawDialer, Stream};
+use vltava_client::{ClientConfig, ConnectFailure, SecurityProtocol};
+use vltava_http::HttpError;
+use wire::frame::{LENGTH_SIZE, decode_response, frame_length, request_frame};
+use wire::{Request, SaslAuthenticateRequest, SaslHandshakeRequest};
+
+const SOFTWARE_NAME: &str = "vltava-access";
+/// The time that one broker gets before the next is tried.
+const BROKER_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
+
+/// A SASL listener.
+#[derive(Clone, Debug)]
+pub(crate) struct Login {
+    /// The addresses and TLS settings, without the service's own SASL credentials.
+    client: ClientConfig,
+    uses_tls: bool,
+    password_mechanism: Option<Mechanism>,
+}
+
+enum Failure {
+    Rejected,
+    Unavailable(String),
+}
+
+enum Secret<'a> {
+    Password(&'a RawDialer),
+    Token(&'a RawDialer, &'a str),
+}
+
+impl Login {
+    pub(crate) fn new(mut client: ClientConfig, uses_tls: bool, password_mechanism: Option<Mechanism>) -> Login {
+        // `sasl.jaas.config` takes precedence over the caller's name and password, so it must not remain.
+        (client.sasl_jaas_config, client.sasl_username, client.sasl_password) = (None, None, None);
+        Login { client, uses_tls, password_mechanism }
+    }
+
+    pub(crate) async fn with_password(&self, user: &str, password: &str) -> Result<(), HttpError> {
+        let Some(mechanism) = self.password_mechanism else {
+            return Err(HttpError::new(401, "passwords are not accepted: send a bearer token"));
+        };
+        let mut client = self.client.clone();
+        client.security_protocol =
+            if self.uses_tls { SecurityProtocol::SaslSsl } else { SecurityProtocol::SaslPlaintext };
+        client.sasl_mechanism = mechanism.name().to_owned();
+        (client.sasl_username, client.sasl_password) = (Some(user.to_owned()), Some(password.into()));
+        self.try_brokers(Secret::Password(&RawDialer::for_brokers(client, SOFTWARE_NAME))).await
+    }
+
+    /// The client cannot be given a token, so this connects without SASL and sends the two SASL requests itself.
+    pub(crate) async fn with_token(&self, token: &str) -> Result<(), HttpError> {
+        let mut client = self.client.clone();
+        client.security_protocol = if self.uses_tls { SecurityProtocol::Ssl } else { SecurityProtocol::Plaintext };
+        self.try_brokers(Secret::Token(&RawDialer::for_brokers(client, SOFTWARE_NAME), token)).await
+    }
+
+    async fn try_brokers(&self, secret: Secret<'_>) -> Result<(), HttpError> {
+        for server in &self.client.bootstrap_servers {
+            let address = server.split_once("://").map_or(server.as_str(), |(_, address)| address);
+            let cause = match tokio::time::timeout(BROKER_TIMEOUT, attempt(address, &secret)).await {
+                Ok(Ok(())) => return Ok(()),
+                Ok(Err(Failure::Rejected)) => return Err(rejected()),
+                Ok(Err(Failure::Unavailable(cause))) => cause,
+                Err(_) => "timed out".to_owned(),
+            };
+            tracing::debug!(broker = address, cause, "cannot verify the credentials of an HTTP caller");
+        }
+        Err(HttpError::new(503, "cannot verify the credentials because no broker is reachable; retry later"))
+    }
+}
+
+fn rejected() -> HttpError {
+    HttpError::new(401, "authentication failed: the cluster rejected the credentials")
+}
+
+async fn attempt(address: &str, secret: &Secret<'_>) -> Result<(), Failure> {
+    let (Secret::Password(dialer) | Secret::Token(dialer, _)) = secret;
+    let mut connection = dialer.connect(address, BROKER_TIMEOUT).await.map_err(|error| match error.reason {
+        ConnectFailure::Authentication(cause) => {
+            tracing::debug!(cause, "the cluster rejected the password of an HTTP caller");
+            Failure::Rejected
+        }
+        _ => Failure::Unavailable(error.to_string()),
+    })?;
+    let Secret::Token(_, token) = secret else { return Ok(()) };
+    let handshake = SaslHandshakeRequest { mechanism: Mechanism::OAuthBearer.name().into() };
+    if !ErrorCode::from_code(call(&mut *connection.stream, &handshake).await?.error_code).is_none() {
+        return Err(Failure::Rejected);
+    }
+    let auth_bytes = bearer_token(token, &BTreeMap::new()).map_err(|_| Failure::Rejected)?.into();
+    let request = SaslAuthenticateRequest { auth_bytes, ..SaslAuthenticateRequest::default() };
+    let response = call(&mut *connection.stream, &request).await?;
+    // A broker reports a bad token as a challenge, without an error code (RFC 7628 §3.2.2).
+    match ErrorCode::from_code(response.error_code).is_none() && response.auth_bytes.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::Rejected),
+    }
+}
+
+/// Sends version 1 of a SASL request, which brokers have supported since Kafka 2.2.
+async fn call<R: Request>(stream: &mut dyn Stream, request: &R) -> Result<R::Response, Failure> {
+    fn failed(error: impl std::fmt::Display) -> Failure {
+        Failure::Unavailable(error.to_string())
+    }
+    let frame =
+        request_frame(0, Some(SOFTWARE_NAME), 1, request).and_then(wire::Encoded::into_bytes).map_err(failed)?;
+    stream.write_all(&frame).await.map_err(failed)?;
+    stream.flush().await.map_err(failed)?;
+    let mut prefix = [0; LENGTH_SIZE];
+    stream.read_exact(&mut prefix).await.map_err(failed)?;
+    let length = frame_length(prefix).ok().filter(|length| *length <= MAX_RESPONSE_BYTES);
+    let mut frame = BytesMut::zeroed(length.ok_or_else(|| failed("the response has an invalid length"))?);
+    stream.read_exact(&mut frame).await.map_err(failed)?;
+    Ok(decode_response::<R::Response>(frame.freeze(), R::API, 1).map_err(failed)?.1)
+}
+
+/// The principal of a token that the cluster has accepted.
+pub(crate) fn token_principal(token: &str, claim: &str) -> Result<Principal, HttpError> {
+    let claims = token.split('.').nth(1).and_then(|part| URL_SAFE_NO_PAD.decode(part).ok());
+    let claims = claims.and_then(|bytes| serde_json::from_slice::<serde_json::Value>(&bytes).ok());
+    let subject = claims.as_ref().and_then(|claims| claims.get(claim)?.as_str()).map(str::trim);
+    let missing = || HttpError::new(401, format!("the token is not a JWT with the claim '{claim}'"));
+    subject.filter(|it| !it.is_empty()).map(Principal::user).ok_or_else(missing)
+}

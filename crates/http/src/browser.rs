@@ -1,0 +1,58 @@
+//! Protection from web pages that make a browser call the server.
+//!
+//! A page of another site can send a request with the user's cached credentials or network position. The browser then
+//! names that site in `Origin`. A page can also point its own host name at 127.0.0.1 (DNS rebinding). The browser then
+//! sends that name in `Host`.
+
+use std::net::IpAddr;
+
+use axum::http::{HeaderMap, HeaderValue, header};
+
+use crate::{HttpError, ServerConfig};
+
+/// Rejects a `Host` that does not name this machine. Only unauthenticated loopback listeners need this.
+pub(crate) fn check_host(headers: &HeaderMap, config: &ServerConfig) -> Result<(), HttpError> {
+    // Browsers always send the header.
+    let Some(host) = headers.get(header::HOST) else { return Ok(()) };
+    let name = without_port(host.to_str().unwrap_or_default());
+    let is_allowed = name.eq_ignore_ascii_case("localhost")
+        || name.parse::<IpAddr>().is_ok()
+        || config.listeners.iter().any(|listener| listener.host.eq_ignore_ascii_case(name))
+        || config.allowed_hosts.iter().any(|allowed| allowed == "*" || allowed.eq_ignore_ascii_case(name));
+    match is_allowed {
+        true => Ok(()),
+        false => {
+            Err(HttpError::new(403, format!("the host name '{name}' is not allowed: add it to http.allowed.hosts")))
+        }
+    }
+}
+
+fn without_port(host: &str) -> &str {
+    match host.strip_prefix('[') {
+        Some(rest) => rest.split(']').next().unwrap_or(rest),
+        None => host.split(':').next().unwrap_or(host),
+    }
+}
+
+/// Rejects a request from a page of another origin, unless that origin is configured. Returns the value of
+/// `Access-Control-Allow-Origin` for a configured one.
+pub(crate) fn check_origin(headers: &HeaderMap, config: &ServerConfig) -> Result<Option<HeaderValue>, HttpError> {
+    let Some(value) = headers.get(header::ORIGIN) else { return Ok(None) };
+    let origin = value.to_str().unwrap_or_default();
+    if config.allowed_origins.iter().any(|allowed| allowed == "*" || allowed.eq_ignore_ascii_case(origin)) {
+        return Ok(Some(value.clone()));
+    }
+    let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
+    match (origin.split_once("://"), host) {
+        (Some((_, authority)), Some(host)) if authority.eq_ignore_ascii_case(host) => Ok(None),
+        _ => Err(HttpError::new(403, format!("the origin '{origin}' is not in access.control.allow.origin"))),
+    }
+}
+
+/// Adds the CORS headers for a configured origin. They never allow the browser's stored credentials.
+pub(crate) fn allow_origin(headers: &mut HeaderMap, origin: HeaderValue) {
+    headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+    headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("GET, POST, PUT, PATCH, DELETE"));
+    headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, HeaderValue::from_static("Authorization, Content-Type"));
+    headers.append(header::VARY, HeaderValue::from_static("Origin"));
+}

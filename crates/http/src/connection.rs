@@ -1,0 +1,157 @@
+//! One connection: the TLS handshake, its requests, and the idle timeout.
+
+use std::convert::Infallible;
+use std::net::IpAddr;
+use std::panic::AssertUnwindSafe;
+use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use axum::http::{Extensions, HeaderValue, Method, Request, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use futures_util::FutureExt;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::{Service, service_fn};
+use hyper_util::rt::TokioIo;
+use hyper_util::service::TowerToHyperService;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsAcceptor;
+
+use crate::server::Shared;
+use crate::{HttpError, Principal, browser};
+
+/// The value of `idle_since_ms` while a handler runs.
+const BUSY: u64 = u64::MAX;
+/// hyper does not accept a smaller buffer.
+const MIN_HEADER_BYTES: usize = 8 << 10;
+
+trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
+
+/// The state of a connection. Extractors find it in the request's extensions.
+pub(crate) struct Connection {
+    pub(crate) server: Arc<Shared>,
+    pub(crate) address: IpAddr,
+    pub(crate) certificate: OnceLock<Principal>,
+    checks_host: bool,
+    idle_since_ms: AtomicU64,
+}
+
+impl Connection {
+    pub(crate) fn new(server: Arc<Shared>, address: IpAddr, checks_host: bool) -> Connection {
+        let idle_since_ms = AtomicU64::new(server.clock.monotonic().as_millis() as u64);
+        Connection { server, address, certificate: OnceLock::new(), checks_host, idle_since_ms }
+    }
+
+    pub(crate) fn of(extensions: &Extensions) -> Result<&Arc<Connection>, HttpError> {
+        extensions.get().ok_or_else(|| HttpError::new(500, "the request did not come through the HTTP server"))
+    }
+
+    /// When the last handler ended, on the server's clock. `None` while one runs.
+    pub(crate) fn idle_since(&self) -> Option<Duration> {
+        Some(self.idle_since_ms.load(Ordering::Relaxed)).filter(|it| *it != BUSY).map(Duration::from_millis)
+    }
+
+    /// Completes when no handler has run for the idle timeout. This also ends clients that send a request's head or
+    /// read a response too slowly.
+    async fn timed_out(&self) {
+        let timeout = self.server.config.limits.idle_timeout;
+        loop {
+            let idle = self.idle_since().map(|since| self.server.clock.monotonic().saturating_sub(since));
+            match timeout.checked_sub(idle.unwrap_or_default()) {
+                Some(left) => tokio::time::sleep(left).await,
+                None => return,
+            }
+        }
+    }
+}
+
+pub(crate) async fn serve(connection: Arc<Connection>, socket: TcpStream, is_https: bool) {
+    // Without it a response is only slower.
+    let _ = socket.set_nodelay(true);
+    let mut timed_out = pin!(connection.timed_out());
+    let mut stopping = pin!(connection.server.stopping.cancelled());
+    let stream: Box<dyn Stream> = match is_https {
+        false => Box::new(socket),
+        true => tokio::select! {
+            stream = handshake(&connection, socket) => match stream { Some(stream) => stream, None => return },
+            () = &mut timed_out => return,
+            () = &mut stopping => return,
+        },
+    };
+    let service = service_fn(|request| respond(connection.clone(), request));
+    let max_header_bytes = connection.server.config.limits.max_header_bytes.max(MIN_HEADER_BYTES);
+    let requests = http1::Builder::new().max_buf_size(max_header_bytes).serve_connection(TokioIo::new(stream), service);
+    let mut requests = pin!(requests);
+    tokio::select! {
+        _ = &mut requests => return,
+        () = &mut timed_out => return,
+        () = &mut stopping => requests.as_mut().graceful_shutdown(),
+    }
+    // An error here means that the client has left.
+    let _ = requests.await;
+}
+
+async fn handshake(connection: &Connection, socket: TcpStream) -> Option<Box<dyn Stream>> {
+    let tls = connection.server.config.tls.as_ref()?;
+    let stream = TlsAcceptor::from(tls.config.clone()).accept(socket).await;
+    let stream =
+        stream.inspect_err(|error| tracing::debug!(client = %connection.address, %error, "TLS handshake failed"));
+    let stream = stream.ok()?;
+    let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
+    if let Some(principal) = certificate.and_then(|certificate| tls.principal(certificate)) {
+        connection.certificate.get_or_init(|| principal);
+    }
+    Some(Box::new(stream))
+}
+
+async fn respond(connection: Arc<Connection>, request: Request<Incoming>) -> Result<Response, Infallible> {
+    connection.idle_since_ms.store(BUSY, Ordering::Relaxed);
+    let outcome = AssertUnwindSafe(route(&connection, request)).catch_unwind().await;
+    let outcome = outcome.unwrap_or_else(|_| Err(HttpError::new(500, "internal error; see the server's log")));
+    let mut response = outcome.into_response();
+    response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    connection.idle_since_ms.store(connection.server.clock.monotonic().as_millis() as u64, Ordering::Relaxed);
+    Ok(response)
+}
+
+async fn route(connection: &Arc<Connection>, mut request: Request<Incoming>) -> Result<Response, HttpError> {
+    let server = &connection.server;
+    if connection.checks_host {
+        browser::check_host(request.headers(), &server.config)?;
+    }
+    let origin = browser::check_origin(request.headers(), &server.config)?;
+    let mut response = if origin.is_some() && request.method() == Method::OPTIONS {
+        StatusCode::NO_CONTENT.into_response()
+    } else {
+        request.extensions_mut().insert(connection.clone());
+        let Ok(response) = TowerToHyperService::new(server.router.clone()).call(request).await;
+        with_json_error(response)
+    };
+    if let Some(origin) = origin {
+        browser::allow_origin(response.headers_mut(), origin);
+    }
+    Ok(response)
+}
+
+/// Gives the router's own errors (unknown path, wrong method, undecodable path) the form of all others.
+fn with_json_error(response: Response) -> Response {
+    let (status, content_type) = (response.status(), response.headers().get(header::CONTENT_TYPE));
+    let is_routers = match status {
+        StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => content_type.is_none(),
+        StatusCode::BAD_REQUEST => content_type.is_some_and(|it| it.as_bytes().starts_with(b"text/plain")),
+        _ => false,
+    };
+    if !is_routers {
+        return response;
+    }
+    let mut error = HttpError::new(status.as_u16().into(), format!("HTTP {status}")).into_response();
+    if let Some(methods) = response.headers().get(header::ALLOW) {
+        error.headers_mut().insert(header::ALLOW, methods.clone());
+    }
+    error
+}

@@ -1,0 +1,127 @@
+//! TLS from Kafka's `ssl.*` keys. As in Connect, if any key starts with `listeners.https.`, only such keys count.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use runtime::Disk;
+use tls::rustls::{self, ClientConfig};
+use tls::{Choice, ClientAuth, ClientKeys, Identity, MappingRules, Roots, StoreKind, store};
+
+use crate::config::split_list;
+use crate::{ConfigError, Principal, Properties};
+
+const PREFIX: &str = "listeners.https.";
+
+/// The TLS settings of a server.
+#[derive(Clone, Debug)]
+pub struct ServerTls {
+    pub(crate) config: Arc<rustls::ServerConfig>,
+    rules: MappingRules,
+    client_auth: ClientAuth,
+}
+
+impl ServerTls {
+    pub(crate) fn from_properties(properties: &Properties) -> Result<ServerTls, ConfigError> {
+        let keys = Keys::of(properties);
+        let client_auth = keys.client_auth()?;
+        let roots = if client_auth == ClientAuth::None { Roots::new() } else { keys.roots()? };
+        let settings = tls::ServerTls { identity: keys.identity()?, roots, client_auth, choice: keys.choice()? };
+        let config = tls::server_config(settings).map_err(|error| keys.error("ssl.keystore.*", &error))?;
+        let rules = MappingRules::parse(keys.get("ssl.principal.mapping.rules").unwrap_or("DEFAULT"));
+        let rules = rules.map_err(|error| keys.error("ssl.principal.mapping.rules", &error))?;
+        Ok(ServerTls { config, rules, client_auth })
+    }
+
+    /// Whether clients can authenticate with a certificate.
+    pub fn requests_certificates(&self) -> bool {
+        self.client_auth != ClientAuth::None
+    }
+
+    /// The principal of a verified certificate, unless no mapping rule matches its subject.
+    pub(crate) fn principal(&self, certificate: &[u8]) -> Option<Principal> {
+        Some(Principal::user(&self.rules.apply(&tls::subject(certificate)?)?))
+    }
+}
+
+/// The TLS settings with which a service calls its peers: the stores of its own listeners. `default_roots` is used if
+/// no trust store is set.
+pub fn peer_tls(
+    properties: &Properties,
+    default_roots: fn() -> Option<Roots>,
+) -> Result<Arc<ClientConfig>, ConfigError> {
+    let keys = Keys::of(properties);
+    let client = ClientKeys { value: |key: &str| keys.get(key), read: read_store };
+    client.client_config(keys.choice()?, default_roots).map_err(ConfigError)
+}
+
+fn read_store(location: &str) -> Result<Vec<u8>, String> {
+    Disk::os().read_bounded(Path::new(location), store::MAX_STORE_BYTES).map_err(|error| error.to_string())
+}
+
+struct Keys<'a> {
+    properties: &'a Properties,
+    prefix: &'static str,
+}
+
+impl<'a> Keys<'a> {
+    fn of(properties: &'a Properties) -> Keys<'a> {
+        Keys { properties, prefix: if properties.keys().any(|key| key.starts_with(PREFIX)) { PREFIX } else { "" } }
+    }
+
+    /// An empty value counts as unset, except where it turns off the check of host names.
+    fn get(&self, key: &str) -> Option<&'a str> {
+        let value = self.properties.get(&format!("{}{key}", self.prefix))?.trim();
+        (!value.is_empty() || key == "ssl.endpoint.identification.algorithm").then_some(value)
+    }
+
+    fn error(&self, key: &str, cause: &dyn std::fmt::Display) -> ConfigError {
+        ConfigError(format!("`{}{key}`: {cause}", self.prefix))
+    }
+
+    /// Confluent's services write `ssl.client.authentication=REQUIRED` or `ssl.client.auth=true`.
+    fn client_auth(&self) -> Result<ClientAuth, ConfigError> {
+        let key = ["ssl.client.authentication", "ssl.client.auth"].into_iter().find(|key| self.get(key).is_some());
+        let Some(key) = key else { return Ok(ClientAuth::None) };
+        match self.get(key).unwrap_or_default().to_ascii_lowercase().as_str() {
+            "true" => Ok(ClientAuth::Required),
+            "false" => Ok(ClientAuth::None),
+            word => ClientAuth::parse(word).ok_or_else(|| self.error(key, &"expected none, requested or required")),
+        }
+    }
+
+    fn choice(&self) -> Result<Choice, ConfigError> {
+        let protocols = split_list(self.get("ssl.enabled.protocols").unwrap_or("TLSv1.2,TLSv1.3"));
+        let ciphers = split_list(self.get("ssl.cipher.suites").unwrap_or_default());
+        Choice::read(&protocols, &ciphers).map_err(|error| self.error("ssl.enabled.protocols", &error))
+    }
+
+    fn identity(&self) -> Result<Identity, ConfigError> {
+        let key_password = self.get("ssl.key.password");
+        if let (Some(key), Some(chain)) = (self.get("ssl.keystore.key"), self.get("ssl.keystore.certificate.chain")) {
+            let identity = store::identity_of_pem(key.as_bytes(), chain.as_bytes(), key_password);
+            return identity.map_err(|error| self.error("ssl.keystore.key", &error));
+        }
+        let (bytes, kind) = self.store("ssl.keystore", "an https listener needs a key store")?;
+        let identity = store::identity(&bytes, kind, self.get("ssl.keystore.password"), key_password);
+        identity.map_err(|error| self.error("ssl.keystore.location", &error))
+    }
+
+    fn roots(&self) -> Result<Roots, ConfigError> {
+        if let Some(text) = self.get("ssl.truststore.certificates") {
+            let roots = store::roots_of_pem(text.as_bytes());
+            return roots.map_err(|error| self.error("ssl.truststore.certificates", &error));
+        }
+        let (bytes, kind) = self.store("ssl.truststore", "client certificates need a trust store")?;
+        let roots = store::roots(&bytes, kind, self.get("ssl.truststore.password"));
+        roots.map_err(|error| self.error("ssl.truststore.location", &error))
+    }
+
+    fn store(&self, name: &str, need: &str) -> Result<(Vec<u8>, StoreKind), ConfigError> {
+        let (location_key, type_key) = (format!("{name}.location"), format!("{name}.type"));
+        let location = self.get(&location_key).ok_or_else(|| self.error(&location_key, &format!("not set: {need}")))?;
+        let kind = StoreKind::parse(self.get(&type_key).unwrap_or("JKS"));
+        let kind = kind.ok_or_else(|| self.error(&type_key, &"PEM, PKCS12 and JKS are supported"))?;
+        let bytes = read_store(location).map_err(|error| self.error(&location_key, &format!("{location}: {error}")))?;
+        Ok((bytes, kind))
+    }
+}
