@@ -1,8 +1,20 @@
-//! Avro, Protobuf and JSON Schema codecs, the Schema Registry's wire format and its client.
+#![doc = include_str!("../README.md")]
 
 pub mod avro;
+mod cache;
+pub mod client;
+mod codec;
 mod compatibility;
+mod decoder;
+mod encoder;
+mod error;
 pub mod json;
 pub mod protobuf;
 pub mod schema;
 mod tree;
+pub mod wire;
+
+pub use self::codec::Codec;
+pub use self::decoder::{Decoder, Lookup, Payload};
+pub use self::encoder::{Encoder, EncoderOptions, Selection, SubjectStrategy, Writer};
+pub use self::error::{DataError, Error};

@@ -76,6 +76,11 @@ impl Node {
         self.name().map_or(self.kind.type_name(), Name::full)
     }
 
+    /// Whether `name` is the label without its namespace, ignoring case. This matches Rust's variants to branches.
+    pub(super) fn is_called(&self, name: &str) -> bool {
+        self.name().map_or(self.kind.type_name(), Name::short).eq_ignore_ascii_case(name)
+    }
+
     /// The other names of a named type.
     pub fn aliases(&self) -> &[Name] {
         &self.aliases

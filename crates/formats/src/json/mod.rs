@@ -1,8 +1,12 @@
 //! JSON Schema, drafts 4 to 2020-12. A schema without `$schema` is draft 7.
 
+mod data;
 mod documents;
 pub(crate) mod model;
 
+use std::sync::OnceLock;
+
+pub(crate) use self::data::compact;
 use self::documents::Documents;
 use self::model::Model;
 use crate::schema::{ResolvedReference, SchemaError};
@@ -13,6 +17,9 @@ use crate::tree::{Numbers, Tree};
 pub struct JsonSchema {
     tree: Tree,
     pub(crate) model: Model,
+    references: Vec<ResolvedReference>,
+    /// Built on first use, since a registry validates no data.
+    validator: OnceLock<Result<jsonschema::Validator, SchemaError>>,
 }
 
 impl JsonSchema {
@@ -23,7 +30,7 @@ impl JsonSchema {
         };
         let trees = references.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
         let model = Model::build(&Documents::index(text, &tree, references, &trees)?)?;
-        Ok(Self { tree, model })
+        Ok(Self { tree, model, references: references.iter().copied().cloned().collect(), validator: OnceLock::new() })
     }
 
     pub(crate) fn print(&self, normalize: bool) -> String {

@@ -2,6 +2,7 @@
 
 mod builtin;
 mod compile;
+mod data;
 mod descriptor;
 mod options;
 mod print;
@@ -12,6 +13,7 @@ pub use prost_reflect;
 use prost_reflect::prost_types::FileDescriptorProto;
 use prost_reflect::{FileDescriptor, MessageDescriptor};
 
+pub(crate) use self::data::{encode_json, to_json};
 use self::print::Style;
 use crate::schema::{ResolvedReference, SchemaError};
 

@@ -24,6 +24,10 @@ pub const MAX_COMPARISON_DEPTH: usize = 200;
 pub const MAX_DIFFERENCES: usize = 100;
 /// Nested values in a record.
 pub const MAX_DATA_DEPTH: usize = 100;
+/// Items and fields of an Avro record that take no bytes, such as nulls, beyond what the payload's size accounts for.
+pub const MAX_EMPTY_VALUES: usize = 1 << 20;
+/// The digits of an Avro decimal.
+pub const MAX_DECIMAL_DIGITS: usize = 1000;
 /// The size of the JSON text that one record decodes to.
 pub const MAX_DECODED_BYTES: usize = 256 << 20;
 

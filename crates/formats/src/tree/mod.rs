@@ -4,11 +4,15 @@
 
 mod parse;
 mod print;
+mod serialize;
 
 use indexmap::IndexMap;
 
-pub(crate) use self::parse::{parse, parse_with_comments};
-pub(crate) use self::print::{Numbers, java_double, quote};
+pub(crate) use self::parse::{is_number, parse, parse_with_comments};
+pub(crate) use self::print::{Numbers, decimal_parts, java_double, non_finite_name, quote};
+pub(crate) use self::serialize::to_tree;
+
+const MAX_EXCERPT_BYTES: usize = 120;
 
 pub(crate) type Members = IndexMap<String, Tree>;
 
@@ -26,11 +30,38 @@ pub(crate) enum Value {
     /// The number as it was written.
     Number(String),
     String(String),
+    /// Only serde produces bytes. They are printed in base64.
+    Bytes(Vec<u8>),
     Array(Vec<Tree>),
     Object(Box<Members>),
 }
 
 impl Tree {
+    /// A value that comes from no text.
+    pub fn new(value: Value) -> Self {
+        Self { at: 0, value }
+    }
+
+    /// The number of values, this one included.
+    pub fn count(&self) -> usize {
+        1 + match &self.value {
+            Value::Array(items) => items.iter().map(Self::count).sum(),
+            Value::Object(members) => members.values().map(Self::count).sum(),
+            _ => 0,
+        }
+    }
+
+    /// Like [`Self::excerpt`], in constant time.
+    pub fn summary(&self) -> String {
+        match &self.value {
+            Value::Array(_) => "an array".to_owned(),
+            Value::Object(_) => "an object".to_owned(),
+            Value::Bytes(bytes) => format!("{} bytes", bytes.len()),
+            Value::String(text) => shorten(format!("{:?}", &text[..text.floor_char_boundary(2 * MAX_EXCERPT_BYTES)])),
+            _ => self.excerpt(),
+        }
+    }
+
     pub fn get(&self, key: &str) -> Option<&Tree> {
         self.as_object()?.get(key)
     }
@@ -65,7 +96,6 @@ impl Tree {
 
 /// Truncates text that a message quotes.
 pub(crate) fn shorten(mut text: String) -> String {
-    const MAX_EXCERPT_BYTES: usize = 120;
     if text.len() > MAX_EXCERPT_BYTES {
         text.truncate(text.floor_char_boundary(MAX_EXCERPT_BYTES));
         text.push_str("...");

@@ -16,6 +16,13 @@ pub(crate) fn parse_with_comments(text: &str) -> Result<Tree, SchemaError> {
     Parser { text, at: 0, comments: true }.document()
 }
 
+pub(crate) fn is_number(text: &str) -> bool {
+    text.len() <= MAX_NUMBER_BYTES
+        && text.starts_with(|c: char| c == '-' || c.is_ascii_digit())
+        && text.ends_with(|c: char| c.is_ascii_digit())
+        && serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok()
+}
+
 struct Parser<'a> {
     text: &'a str,
     at: usize,
@@ -143,7 +150,7 @@ impl<'a> Parser<'a> {
             return Err(self.error(format!("the number is longer than the limit of {MAX_NUMBER_BYTES} characters")));
         }
         let digits = &rest[..length];
-        if serde_json::from_str::<serde::de::IgnoredAny>(digits).is_err() {
+        if !is_number(digits) {
             return Err(self.error(format!("invalid JSON: {digits} is not a number")));
         }
         self.at += length;

@@ -2,6 +2,9 @@
 
 use std::fmt::Write;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
 use super::{Tree, Value};
 
 /// How numbers with a fraction or an exponent are printed.
@@ -23,6 +26,7 @@ impl Tree {
             Value::Bool(value) => out.push_str(if *value { "true" } else { "false" }),
             Value::Number(digits) => out.push_str(&number(digits, numbers).unwrap_or_else(|| digits.clone())),
             Value::String(text) => quote(text, out),
+            Value::Bytes(bytes) => quote(&STANDARD.encode(bytes), out),
             Value::Array(items) => {
                 out.push('[');
                 for (index, item) in items.iter().enumerate() {
@@ -86,7 +90,7 @@ fn number(digits: &str, numbers: Numbers) -> Option<String> {
 }
 
 /// The sign, the digits without leading zeros, and the power of ten by which they are multiplied.
-fn decimal_parts(number: &str) -> Option<(&'static str, String, i64)> {
+pub(crate) fn decimal_parts(number: &str) -> Option<(&'static str, String, i64)> {
     let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let exponent = i64::from(exponent.parse::<i32>().ok()?) - fraction.len() as i64;
@@ -110,6 +114,15 @@ fn java_big_decimal(number: &str) -> Option<String> {
         let (first, rest) = unscaled.split_at(1);
         format!("{sign}{first}{}{rest}E{adjusted:+}", if rest.is_empty() { "" } else { "." })
     })
+}
+
+/// The string that stands for a number that JSON lacks.
+pub(crate) fn non_finite_name(value: f64) -> Option<&'static str> {
+    match value {
+        f64::INFINITY => Some("Infinity"),
+        f64::NEG_INFINITY => Some("-Infinity"),
+        _ => value.is_nan().then_some("NaN"),
+    }
 }
 
 /// A finite number as Java's `Double.toString` prints it.

@@ -1,5 +1,8 @@
 //! The tests of the crate's public interface.
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
+mod arbitrary;
+mod client;
+mod codecs;
 mod schemas;
 mod vectors;

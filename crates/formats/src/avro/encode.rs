@@ -1,0 +1,231 @@
+//! Encodes a JSON tree as Avro binary. Unions may be plain, or wrapped as in Avro's JSON encoding.
+
+use std::borrow::Cow;
+
+use super::binary::{write_bytes, write_long};
+use super::{AvroSchema, Field, Kind, Logical, Node, NodeId, Record, logical};
+use crate::DataError;
+use crate::schema::limits::{MAX_COMPARISON_STEPS, MAX_DATA_DEPTH, MAX_DECODED_BYTES};
+use crate::tree::{self, Members, Tree, Value};
+use crate::wire::Guid;
+
+/// Trying the branches of nested unions can take exponential time. This bounds the steps for each value of the input.
+const MAX_STEPS_PER_VALUE: usize = 256;
+
+type Encoded<T = ()> = Result<T, DataError>;
+
+impl AvroSchema {
+    pub(crate) fn encode(&self, value: &Tree, out: &mut Vec<u8>) -> Encoded {
+        Encoder::new(self, value, out).value(self.root, value, 0)
+    }
+
+    /// Appends the encoded default of one of this schema's fields. Fails if the field has no valid default.
+    pub fn encode_default(&self, field: &Field, out: &mut Vec<u8>) -> Result<(), DataError> {
+        let default = field.default.as_ref().ok_or_else(|| DataError::new("the field has no default"))?;
+        Encoder::new(self, default, out).default(field.node, default, 0)
+    }
+}
+
+struct Encoder<'a> {
+    schema: &'a AvroSchema,
+    out: &'a mut Vec<u8>,
+    steps_left: usize,
+    /// In a default, a string is always the bytes of a decimal and never its digits.
+    is_default: bool,
+}
+
+impl<'a> Encoder<'a> {
+    fn new(schema: &'a AvroSchema, value: &Tree, out: &'a mut Vec<u8>) -> Self {
+        Self { schema, out, steps_left: MAX_COMPARISON_STEPS + MAX_STEPS_PER_VALUE * value.count(), is_default: false }
+    }
+
+    fn mismatch(&self, id: NodeId, tree: &Tree) -> DataError {
+        DataError::new(format_args!("expected {}, found {}", self.schema.describe(id), tree.summary()))
+    }
+
+    fn default(&mut self, id: NodeId, default: &Tree, depth: usize) -> Encoded {
+        let was_default = std::mem::replace(&mut self.is_default, true);
+        let result = self.value(id, default, depth);
+        self.is_default = was_default;
+        result
+    }
+
+    fn value(&mut self, id: NodeId, tree: &Tree, depth: usize) -> Encoded {
+        if self.steps_left == 0 || self.out.len() > MAX_DECODED_BYTES {
+            return Err(DataError::new("matching the value to the schema takes too many steps or bytes"));
+        }
+        self.steps_left -= 1;
+        match (&self.schema.node(id).kind, &tree.value) {
+            (Kind::Union(branches), _) => self.union(id, branches, tree, depth),
+            (Kind::Record(_) | Kind::Array(_) | Kind::Map(_), _) if depth == MAX_DATA_DEPTH => {
+                Err(DataError::new(format_args!("the value nests deeper than the limit of {MAX_DATA_DEPTH}")))
+            }
+            (Kind::Record(record), Value::Object(members)) => self.record(record, members, depth + 1),
+            (Kind::Array(inner), Value::Array(items)) => {
+                self.block(*inner, items.iter().map(|item| (None, item)), depth + 1)
+            }
+            (Kind::Map(inner), Value::Object(members)) => {
+                self.block(*inner, members.iter().map(|(key, item)| (Some(key), item)), depth + 1)
+            }
+            _ => self.scalar(id, tree),
+        }
+    }
+
+    fn block<'t>(
+        &mut self,
+        inner: NodeId,
+        items: impl ExactSizeIterator<Item = (Option<&'t String>, &'t Tree)>,
+        depth: usize,
+    ) -> Encoded {
+        if items.len() > 0 {
+            write_long(self.out, items.len() as i64);
+        }
+        for (index, (key, item)) in items.enumerate() {
+            if let Some(key) = key {
+                write_bytes(self.out, key.as_bytes());
+            }
+            let segment =
+                || key.map_or_else(|| format!("[{index}]"), |key| format!("[{:?}]", tree::shorten(key.clone())));
+            self.value(inner, item, depth).map_err(|error| error.within(&segment()))?;
+        }
+        self.out.push(0);
+        Ok(())
+    }
+
+    fn record(&mut self, record: &Record, members: &Members, depth: usize) -> Encoded {
+        let (mut used, mut missing) = (0, None);
+        for field in &record.fields {
+            let given = members.get(&field.name);
+            used += usize::from(given.is_some());
+            let result = match (given, &field.default) {
+                (Some(given), _) => self.value(field.node, given, depth),
+                (None, Some(default)) => self.default(field.node, default, depth),
+                (None, None) => {
+                    let null = self.value(field.node, &Tree::new(Value::Null), depth);
+                    missing = missing.or(null.is_err().then_some(field));
+                    Ok(())
+                }
+            };
+            result.map_err(|error| error.within(&field.name))?;
+        }
+        // An unknown member comes first, because it is often the missing field misspelled.
+        if used < members.len() && !self.is_default {
+            let unknown = members.keys().find(|key| record.fields.iter().all(|field| field.name != **key));
+            let unknown = tree::shorten(unknown.cloned().unwrap_or_default());
+            return Err(DataError::new(format_args!("{} has no field {unknown:?}", record.name.full())));
+        }
+        missing
+            .map_or(Ok(()), |field| Err(DataError::new("the field is missing and has no default").within(&field.name)))
+    }
+
+    /// Takes the first branch that accepts the plain value, or else the branch that a wrapper names.
+    fn union(&mut self, id: NodeId, branches: &[NodeId], tree: &Tree, depth: usize) -> Encoded {
+        let (schema, start, mut error) = (self.schema, self.out.len(), None);
+        let wrapper = tree.as_object().filter(|members| members.len() == 1).and_then(Members::first);
+        let has_double = || branches.iter().any(|branch| matches!(schema.node(*branch).kind, Kind::Double));
+        let plain = (0..).zip(branches).filter(|(_, branch)| match schema.node(**branch) {
+            Node { kind: Kind::Float, .. } if has_double() => false,
+            node => may_accept(node, &tree.value),
+        });
+        for (index, branch) in plain {
+            write_long(self.out, index);
+            match self.value(*branch, tree, depth) {
+                Ok(()) => return Ok(()),
+                Err(failure) => error = error.or(Some(failure)),
+            }
+            self.out.truncate(start);
+        }
+        if let Some((label, inner)) = wrapper {
+            let exact = branches.iter().position(|branch| schema.node(*branch).label() == label);
+            if let Some(index) =
+                exact.or_else(|| branches.iter().position(|branch| schema.node(*branch).is_called(label)))
+            {
+                write_long(self.out, index as i64);
+                return self.value(branches[index], inner, depth);
+            }
+        }
+        Err(error.unwrap_or_else(|| self.mismatch(id, tree)))
+    }
+
+    fn scalar(&mut self, id: NodeId, tree: &Tree) -> Encoded {
+        let node = self.schema.node(id);
+        let written = match (&node.kind, &tree.value) {
+            (Kind::Null, Value::Null) => Some(()),
+            (Kind::Boolean, Value::Bool(value)) => {
+                self.out.push(u8::from(*value));
+                Some(())
+            }
+            (Kind::Int | Kind::Long, _) => integer(node, tree).map(|value| write_long(self.out, value)),
+            (Kind::Float, value) => float(value).map(|value: f32| self.out.extend(value.to_le_bytes())),
+            (Kind::Double, value) => float(value).map(|value: f64| self.out.extend(value.to_le_bytes())),
+            (Kind::String, _) => tree.as_str().map(|text| write_bytes(self.out, text.as_bytes())),
+            (Kind::Enum(enumeration), Value::String(given)) => {
+                let index = enumeration.symbols.iter().position(|symbol| symbol == given);
+                index.map(|index| write_long(self.out, index as i64))
+            }
+            (Kind::Bytes, value) => self.bytes(node, value, 0)?.map(|bytes| write_bytes(self.out, &bytes)),
+            (Kind::Fixed(fixed), value) => {
+                let bytes = self.bytes(node, value, fixed.size)?.filter(|bytes| bytes.len() == fixed.size);
+                bytes.map(|bytes| self.out.extend_from_slice(&bytes))
+            }
+            _ => None,
+        };
+        written.ok_or_else(|| self.mismatch(id, tree))
+    }
+
+    /// A decimal is sign-extended to `size` bytes.
+    fn bytes<'v>(&self, node: &Node, value: &'v Value, size: usize) -> Encoded<Option<Cow<'v, [u8]>>> {
+        let bytes = match (value, node.logical) {
+            (Value::Bytes(bytes), _) => return Ok(Some(Cow::Borrowed(bytes))),
+            (Value::Number(digits) | Value::String(digits), Some(Logical::Decimal { precision, scale }))
+                if !self.is_default && tree::is_number(digits) && size <= MAX_DECODED_BYTES =>
+            {
+                let bytes = logical::parse_decimal(digits, precision, scale)?;
+                let sign = if bytes[0] >= 0x80 { 0xff } else { 0 };
+                Some([vec![sign; size.saturating_sub(bytes.len())], bytes].concat())
+            }
+            (Value::String(text), Some(Logical::Uuid)) if text.len() == 36 => {
+                Guid::parse(text).map(|uuid| uuid.0.to_vec())
+            }
+            (Value::String(text), _) => text.chars().map(|c| u8::try_from(c).ok()).collect(),
+            (Value::Array(items), _) => items.iter().map(|item| u8::try_from(item.as_i64()?).ok()).collect(),
+            _ => None,
+        };
+        Ok(bytes.map(Cow::Owned))
+    }
+}
+
+/// Rules out most branches of a union without building an error.
+fn may_accept(node: &Node, value: &Value) -> bool {
+    match (&node.kind, value) {
+        (Kind::Int | Kind::Long, Value::String(_)) | (Kind::Bytes | Kind::Fixed(_), Value::Number(_)) => {
+            node.logical.is_some()
+        }
+        (Kind::Float | Kind::Double, Value::String(text)) => is_non_finite_name(text),
+        (Kind::Null, Value::Null)
+        | (Kind::Boolean, Value::Bool(_))
+        | (Kind::Int | Kind::Long | Kind::Float | Kind::Double, Value::Number(_))
+        | (Kind::String | Kind::Enum(_), Value::String(_))
+        | (Kind::Bytes | Kind::Fixed(_), Value::String(_) | Value::Bytes(_) | Value::Array(_))
+        | (Kind::Array(_), Value::Array(_))
+        | (Kind::Record(_) | Kind::Map(_), Value::Object(_)) => true,
+        _ => false,
+    }
+}
+
+fn integer(node: &Node, tree: &Tree) -> Option<i64> {
+    let value = tree.as_i64().or_else(|| logical::parse_time(node.logical?, tree.as_str()?))?;
+    (matches!(node.kind, Kind::Long) || i32::try_from(value).is_ok()).then_some(value)
+}
+
+fn float<F: std::str::FromStr + Into<f64> + Copy>(value: &Value) -> Option<F> {
+    match value {
+        Value::Number(digits) => digits.parse().ok().filter(|value: &F| (*value).into().is_finite()),
+        Value::String(name) if is_non_finite_name(name) => name.parse().ok(),
+        _ => None,
+    }
+}
+
+fn is_non_finite_name(text: &str) -> bool {
+    matches!(text, "NaN" | "Infinity" | "-Infinity")
+}

@@ -1,0 +1,159 @@
+//! Decodes Avro binary straight to JSON text, without values in between.
+
+use std::io::Write;
+
+use super::binary::Reader;
+use super::{AvroSchema, Kind, Logical, Node, NodeId, Record, logical};
+use crate::DataError;
+use crate::schema::limits::MAX_DECODED_BYTES;
+use crate::wire::Guid;
+
+type Written = Result<(), DataError>;
+
+impl AvroSchema {
+    pub(crate) fn to_json(&self, payload: &[u8], out: &mut Vec<u8>) -> Written {
+        let limit = out.len() + MAX_DECODED_BYTES;
+        let mut printer = Printer { schema: self, reader: Reader::new(payload), out, limit };
+        printer.value(self.root)?;
+        printer.reader.finish()
+    }
+}
+
+struct Printer<'a> {
+    schema: &'a AvroSchema,
+    reader: Reader<'a>,
+    out: &'a mut Vec<u8>,
+    /// The length that `out` must not exceed.
+    limit: usize,
+}
+
+impl Printer<'_> {
+    fn value(&mut self, id: NodeId) -> Written {
+        if self.out.len() > self.limit {
+            return Err(DataError::new(format_args!("the JSON text exceeds the limit of {MAX_DECODED_BYTES} bytes")));
+        }
+        let mut node = self.schema.node(id);
+        while let Kind::Union(branches) = &node.kind {
+            node = self.schema.node(self.reader.branch(branches)?);
+        }
+        match &node.kind {
+            Kind::Record(record) => self.record(record),
+            Kind::Array(items) => self.blocks(*items, false),
+            Kind::Map(values) => self.blocks(*values, true),
+            _ => scalar(node, &mut self.reader, self.out),
+        }
+    }
+
+    fn record(&mut self, record: &Record) -> Written {
+        self.reader.enter(record.fields.len())?;
+        self.out.push(b'{');
+        for field in &record.fields {
+            // Names have only letters, digits and '_', so they need no escapes.
+            self.out.push(b'"');
+            self.out.extend_from_slice(field.name.as_bytes());
+            self.out.extend_from_slice(b"\":");
+            self.value(field.node).map_err(|error| error.within(&field.name))?;
+            self.out.push(b',');
+        }
+        self.close(b'}');
+        Ok(())
+    }
+
+    fn blocks(&mut self, inner: NodeId, is_map: bool) -> Written {
+        self.reader.enter(0)?;
+        self.out.push(if is_map { b'{' } else { b'[' });
+        while let count @ 1.. = self.reader.block()? {
+            for _ in 0..count {
+                if is_map {
+                    string(self.reader.string()?, self.out)?;
+                    self.out.push(b':');
+                }
+                self.value(inner).map_err(|error| error.within("[]"))?;
+                self.out.push(b',');
+            }
+        }
+        self.close(if is_map { b'}' } else { b']' });
+        Ok(())
+    }
+
+    fn close(&mut self, bracket: u8) {
+        self.out.pop_if(|last| *last == b',');
+        self.out.push(bracket);
+        self.reader.leave();
+    }
+}
+
+#[inline]
+fn scalar(node: &Node, reader: &mut Reader<'_>, out: &mut Vec<u8>) -> Written {
+    match &node.kind {
+        Kind::Boolean => out.extend_from_slice(if reader.boolean()? { b"true" } else { b"false" }),
+        Kind::Int => integer(reader.int()?.into(), node.logical, out),
+        Kind::Long => integer(reader.long()?, node.logical, out),
+        Kind::Float => float(reader.float()?, out)?,
+        Kind::Double => float(reader.double()?, out)?,
+        Kind::String => string(reader.string()?, out)?,
+        Kind::Enum(enumeration) => string(reader.symbol(enumeration)?, out)?,
+        Kind::Bytes => bytes(reader.bytes()?, node.logical, out)?,
+        Kind::Fixed(fixed) => bytes(reader.fixed(fixed.size)?, node.logical, out)?,
+        _ => out.extend_from_slice(b"null"),
+    }
+    Ok(())
+}
+
+#[inline]
+fn integer(value: i64, logical: Option<Logical>, out: &mut Vec<u8>) {
+    if let Some(logical) = logical {
+        out.push(b'"');
+        if logical::write_time(logical, value, out).is_some() {
+            return out.push(b'"');
+        }
+        out.pop();
+    }
+    out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
+}
+
+fn float<F: Into<f64> + Copy + serde::Serialize>(value: F, out: &mut Vec<u8>) -> Written {
+    match crate::tree::non_finite_name(value.into()) {
+        Some(name) => string(name, out),
+        None => serde_json::to_writer(out, &value).map_err(DataError::new),
+    }
+}
+
+#[inline]
+fn string(text: &str, out: &mut Vec<u8>) -> Written {
+    // Without an early exit, the compiler vectorizes this loop.
+    if text.bytes().fold(false, |found, byte| found | (byte < b' ') | (byte == b'"') | (byte == b'\\')) {
+        return serde_json::to_writer(out, text).map_err(DataError::new);
+    }
+    out.push(b'"');
+    out.extend_from_slice(text.as_bytes());
+    out.push(b'"');
+    Ok(())
+}
+
+fn bytes(bytes: &[u8], logical: Option<Logical>, out: &mut Vec<u8>) -> Written {
+    const HEX: &[u8; 16] = b"0123456789abcdef";
+    match (logical, <[u8; 16]>::try_from(bytes)) {
+        (Some(Logical::Decimal { scale, .. }), _) => return logical::write_decimal(bytes, scale, out),
+        (Some(Logical::Uuid), Ok(uuid)) => return write!(out, "\"{}\"", Guid(uuid)).map_err(DataError::new),
+        _ => {}
+    }
+    // As in Avro's JSON encoding, each byte is the character with its code.
+    out.push(b'"');
+    for &byte in bytes {
+        match byte {
+            b'"' | b'\\' => out.extend_from_slice(&[b'\\', byte]),
+            b' '..=b'~' => out.push(byte),
+            _ => out.extend_from_slice(&[
+                b'\\',
+                b'u',
+                b'0',
+                b'0',
+                HEX[usize::from(byte >> 4)],
+                HEX[usize::from(byte & 15)],
+            ]),
+        }
+    }
+    out.push(b'"');
+    Ok(())
+}

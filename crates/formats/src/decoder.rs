@@ -1,0 +1,119 @@
+//! Finds the schema of a record in the wire format.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+
+use crate::cache::Cache;
+use crate::client::Client;
+use crate::schema::Schema;
+use crate::wire::{self, SchemaId};
+use crate::{Codec, DataError, Error};
+
+/// How long an unknown id or an invalid schema is remembered, so that each bad record does not cost a request.
+const FAILURE_LIFETIME: Duration = Duration::from_secs(10);
+
+/// Decodes records of any schema. It caches up to 1000 schemas, and clones share the cache.
+///
+/// Where a method takes `header`, pass the value of the record's last [`wire::KEY_HEADER`] or [`wire::VALUE_HEADER`],
+/// if it has one.
+#[derive(Clone, Debug)]
+pub struct Decoder {
+    client: Client,
+    /// The context as the prefix of a subject.
+    context: Option<Arc<str>>,
+    schemas: Arc<Cache<SchemaId, Result<Schema, Error>>>,
+}
+
+/// The result of [`Decoder::open_cached`].
+#[derive(Debug)]
+pub enum Lookup<'a> {
+    /// The schema is cached.
+    Ready(Payload<'a>),
+    /// Call [`Decoder::fetch`] with this id, and try again.
+    Missing(SchemaId),
+}
+
+/// A key or a value with the schema that it was written with.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Payload<'a> {
+    /// The id of the schema.
+    pub id: SchemaId,
+    /// The schema, and the message for Protobuf.
+    pub codec: Codec,
+    /// The bytes after the prefix.
+    pub bytes: &'a [u8],
+}
+
+impl Payload<'_> {
+    /// Appends the payload as one line of JSON.
+    pub fn decode_json(&self, out: &mut Vec<u8>) -> Result<(), Error> {
+        self.codec.decode_json(self.bytes, out)
+    }
+
+    /// Decodes the payload into a type.
+    pub fn decode<T: DeserializeOwned>(&self) -> Result<T, Error> {
+        self.codec.decode(self.bytes)
+    }
+}
+
+impl Decoder {
+    /// A decoder for the ids of the default context.
+    pub fn new(client: Client) -> Self {
+        Self { client, context: None, schemas: Arc::new(Cache::new()) }
+    }
+
+    /// A decoder for the ids of a context such as `.staging`.
+    pub fn in_context(client: Client, context: &str) -> Self {
+        Self { context: Some(format!(":.{}:", context.trim_start_matches('.')).into()), ..Self::new(client) }
+    }
+
+    /// Splits a key or a value into its schema and its payload. Fetches the schema unless it is cached.
+    pub async fn open<'a>(&self, bytes: &'a [u8], header: Option<&[u8]>) -> Result<Payload<'a>, Error> {
+        match self.open_cached(bytes, header)? {
+            Lookup::Ready(payload) => Ok(payload),
+            Lookup::Missing(id) => split(&self.fetch(id).await?, bytes, header),
+        }
+    }
+
+    /// Like [`Self::open`], without I/O.
+    pub fn open_cached<'a>(&self, bytes: &'a [u8], header: Option<&[u8]>) -> Result<Lookup<'a>, Error> {
+        let (id, _) = SchemaId::read(header.unwrap_or(bytes))?;
+        match self.schemas.get(&id) {
+            Some(schema) => split(&schema?, bytes, header).map(Lookup::Ready),
+            None => Ok(Lookup::Missing(id)),
+        }
+    }
+
+    /// Fetches a schema with its references, and caches it. For ten seconds it also caches that the id is unknown or
+    /// that the schema is invalid.
+    pub async fn fetch(&self, id: SchemaId) -> Result<Schema, Error> {
+        let context = self.context.as_deref();
+        let fetched = async { self.client.resolve(self.client.schema(id, context).await?, context).await }.await;
+        match &fetched {
+            Ok(resolved) => self.schemas.insert(id, Ok(resolved.schema().clone()), resolved.text_bytes(), None),
+            Err(error @ (Error::UnknownSchema(_) | Error::InvalidSchema(_))) => {
+                self.schemas.insert(id, Err(error.clone()), 0, Some(FAILURE_LIFETIME));
+            }
+            Err(_) => {}
+        }
+        fetched.map(|resolved| resolved.schema().clone())
+    }
+}
+
+fn split<'a>(schema: &Schema, bytes: &'a [u8], header: Option<&[u8]>) -> Result<Payload<'a>, Error> {
+    let (id, mut rest) = SchemaId::read(header.unwrap_or(bytes))?;
+    let mut indexes = Vec::new();
+    if let Schema::Protobuf(_) = schema {
+        // Some serializers put no indexes in the header for the first message.
+        (indexes, rest) = wire::read_message_indexes(if header.is_some() && rest.is_empty() { &[0] } else { rest })?;
+    }
+    let codec = Codec::at(schema, &indexes).ok_or_else(|| {
+        Error::CorruptPayload(DataError::new(format_args!(
+            "the schema with {id} has no message at the indexes {indexes:?}"
+        )))
+    })?;
+    Ok(Payload { id, codec, bytes: if header.is_some() { bytes } else { &bytes[bytes.len() - rest.len()..] } })
+}

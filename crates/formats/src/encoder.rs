@@ -1,0 +1,227 @@
+//! Chooses the subject and the schema id for a topic, and writes records in the wire format.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use indexmap::Equivalent;
+use serde::Serialize;
+
+use crate::cache::Cache;
+use crate::client::{Client, ResolvedSchema};
+use crate::codec::append;
+use crate::wire::{self, Guid, SchemaId};
+use crate::{Codec, Error};
+
+/// How the subject is named.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum SubjectStrategy {
+    /// `<topic>-key` or `<topic>-value`: Confluent's `TopicNameStrategy`.
+    #[default]
+    Topic,
+    /// The record's full name: `RecordNameStrategy`.
+    Record,
+    /// `<topic>-<record's full name>`: `TopicRecordNameStrategy`.
+    TopicRecord,
+    /// This subject for every topic.
+    Fixed(String),
+}
+
+/// Which schema the records are written with.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Selection {
+    /// The caller's, which is registered if necessary: Confluent's `auto.register.schemas=true`.
+    #[default]
+    AutoRegister,
+    /// The caller's, which the subject must already have.
+    Lookup,
+    /// The subject's latest version: `use.latest.version=true`.
+    Latest,
+    /// The one with this id: `use.schema.id`.
+    Id(i32),
+}
+
+/// The options of an [`Encoder`]. The defaults are those of Confluent's serializers for values.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct EncoderOptions {
+    /// Whether the encoder writes keys instead of values.
+    pub is_key: bool,
+    /// How the subject is named.
+    pub subject: SubjectStrategy,
+    /// Which schema is used.
+    pub selection: Selection,
+    /// Whether the registry normalizes the schema when it registers it or looks it up.
+    pub normalize: bool,
+    /// Whether the GUID goes into a record header, instead of the id in front of the payload.
+    pub guid_in_header: bool,
+    /// The Protobuf message. The default is the first of the file.
+    pub message: Option<String>,
+    /// How long [`Selection::Latest`] keeps a version before it checks for a newer one. The default is no limit.
+    pub latest_lifetime: Option<Duration>,
+}
+
+/// Gives out the [`Writer`] for a topic and a schema. It caches up to 1000 of them, and clones share the cache.
+///
+/// `schema` may be `None` under [`Selection::Latest`] and [`Selection::Id`], unless the subject needs the record's name.
+#[derive(Clone, Debug)]
+pub struct Encoder {
+    client: Client,
+    options: Arc<EncoderOptions>,
+    writers: Arc<Cache<(String, Option<ResolvedSchema>), Writer>>,
+}
+
+/// The cache's key, borrowed.
+#[derive(Hash)]
+struct Key<'a>(&'a str, Option<&'a ResolvedSchema>);
+
+impl Equivalent<(String, Option<ResolvedSchema>)> for Key<'_> {
+    fn equivalent(&self, (topic, schema): &(String, Option<ResolvedSchema>)) -> bool {
+        self.0 == topic && self.1 == schema.as_ref()
+    }
+}
+
+impl Encoder {
+    /// An encoder with an empty cache.
+    pub fn new(client: Client, options: EncoderOptions) -> Self {
+        Self { client, options: Arc::new(options), writers: Arc::new(Cache::new()) }
+    }
+
+    /// The writer if it is cached. This does no I/O.
+    pub fn cached(&self, topic: &str, schema: Option<&ResolvedSchema>) -> Option<Writer> {
+        self.writers.get(&Key(topic, schema))
+    }
+
+    /// The writer. Unless it is cached, this registers, looks up or fetches the schema.
+    pub async fn fetch(&self, topic: &str, schema: Option<&ResolvedSchema>) -> Result<Writer, Error> {
+        if let Some(writer) = self.cached(topic, schema) {
+            return Ok(writer);
+        }
+        let (id, guid, selected) = self.select(&self.subject(topic, schema)?, schema).await?;
+        let id = match (self.options.guid_in_header, guid.as_deref().and_then(Guid::parse)) {
+            (false, _) => SchemaId::Id(id),
+            (true, Some(guid)) => SchemaId::Guid(guid),
+            (true, None) => {
+                return Err(Error::Config("the registry returns no GUIDs; put the id in the prefix".into()));
+            }
+        };
+        let codec = Codec::new(selected.schema(), self.options.message.as_deref())?;
+        let header = if self.options.is_key { wire::KEY_HEADER } else { wire::VALUE_HEADER };
+        let writer = Writer::new(id, codec, self.options.guid_in_header.then_some(header));
+        let lifetime = self.options.latest_lifetime.filter(|_| self.options.selection == Selection::Latest);
+        self.writers.insert((topic.to_owned(), schema.cloned()), writer.clone(), selected.text_bytes(), lifetime);
+        Ok(writer)
+    }
+
+    /// The subject for a topic and a schema.
+    pub fn subject(&self, topic: &str, schema: Option<&ResolvedSchema>) -> Result<String, Error> {
+        let record_name = || {
+            let name = match schema {
+                Some(schema) => match Codec::new(schema.schema(), self.options.message.as_deref())?.message() {
+                    Some(message) => Some(message.full_name().to_owned()),
+                    None => schema.schema().record_name(),
+                },
+                None => self.options.message.clone(),
+            };
+            name.ok_or_else(|| Error::Config("the subject name strategy needs a schema with a name or a title".into()))
+        };
+        Ok(match &self.options.subject {
+            SubjectStrategy::Topic => format!("{topic}-{}", if self.options.is_key { "key" } else { "value" }),
+            SubjectStrategy::Record => record_name()?,
+            SubjectStrategy::TopicRecord => format!("{topic}-{}", record_name()?),
+            SubjectStrategy::Fixed(subject) => subject.clone(),
+        })
+    }
+
+    /// The id, the GUID and the schema to write with.
+    async fn select(
+        &self,
+        subject: &str,
+        own: Option<&ResolvedSchema>,
+    ) -> Result<(i32, Option<String>, ResolvedSchema), Error> {
+        let (client, normalize) = (&self.client, self.options.normalize);
+        let own =
+            || own.ok_or_else(|| Error::Config(format!("no schema is given to register or look up in {subject}")));
+        Ok(match self.options.selection {
+            Selection::AutoRegister => {
+                let registered = client.register(subject, own()?.definition(), normalize).await?;
+                (registered.id, registered.guid, own()?.clone())
+            }
+            Selection::Lookup => {
+                let found = client.lookup(subject, own()?.definition(), normalize).await?;
+                (found.id, found.guid, own()?.clone())
+            }
+            Selection::Latest => {
+                let latest = client.version(subject, None, false).await?;
+                (latest.id, latest.guid, client.resolve(latest.definition, Some(subject)).await?)
+            }
+            Selection::Id(id) => {
+                let found = client.schema_with_guid(SchemaId::Id(id), Some(subject)).await?;
+                (id, found.guid, client.resolve(found.definition, Some(subject)).await?)
+            }
+        })
+    }
+}
+
+/// Writes keys or values of one registered schema, without I/O. Clones are cheap.
+#[derive(Clone, Debug)]
+pub struct Writer(Arc<Framing>);
+
+#[derive(Debug)]
+struct Framing {
+    id: SchemaId,
+    codec: Codec,
+    /// The magic byte, the id and the message indexes.
+    bytes: Bytes,
+    /// The header that holds `bytes`. Without one, they are the prefix.
+    header: Option<&'static str>,
+}
+
+impl Writer {
+    fn new(id: SchemaId, codec: Codec, header: Option<&'static str>) -> Self {
+        let mut bytes = Vec::new();
+        id.write(&mut bytes);
+        if let Some(indexes) = codec.message_indexes() {
+            wire::write_message_indexes(&indexes, &mut bytes);
+        }
+        Self(Arc::new(Framing { id, codec, bytes: bytes.into(), header }))
+    }
+
+    /// The id that the records carry.
+    pub fn id(&self) -> SchemaId {
+        self.0.id
+    }
+
+    /// The schema that payloads must be encoded with.
+    pub fn codec(&self) -> &Codec {
+        &self.0.codec
+    }
+
+    /// The bytes in front of each payload. There are none if the id is in a header.
+    pub fn prefix(&self) -> &[u8] {
+        if self.0.header.is_some() { &[] } else { &self.0.bytes }
+    }
+
+    /// The header that the caller must add to each record under [`EncoderOptions::guid_in_header`].
+    pub fn header(&self) -> Option<(&'static str, Bytes)> {
+        self.0.header.map(|name| (name, self.0.bytes.clone()))
+    }
+
+    /// Appends the prefix and the encoded JSON text.
+    pub fn encode_json(&self, json: &str, out: &mut Vec<u8>) -> Result<(), Error> {
+        append(out, |out| {
+            out.extend_from_slice(self.prefix());
+            self.0.codec.encode_json(json, out)
+        })
+    }
+
+    /// Appends the prefix and the encoded value.
+    pub fn encode<T: Serialize + ?Sized>(&self, value: &T, out: &mut Vec<u8>) -> Result<(), Error> {
+        append(out, |out| {
+            out.extend_from_slice(self.prefix());
+            self.0.codec.encode(value, out)
+        })
+    }
+}
