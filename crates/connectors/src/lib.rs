@@ -1,6 +1,9 @@
 //! The built-in connectors. Each module uses only `connect-api`, as a custom connector would.
 
 mod file;
+mod http;
+mod mirror;
+mod mqtt;
 mod net;
 mod postgres;
 
@@ -8,7 +11,18 @@ use std::sync::Arc;
 
 use connect_api::Connector;
 
+pub use mirror::{MirrorWorker, mirror_workers};
+
 /// All connectors of this build.
 pub fn all() -> Vec<Arc<dyn Connector>> {
-    vec![Arc::new(file::FileSource), Arc::new(file::FileSink), Arc::new(postgres::PostgresConnector)]
+    vec![
+        Arc::new(file::FileSink),
+        Arc::new(file::FileSource),
+        Arc::new(http::HttpSink),
+        Arc::new(mirror::MirrorCheckpoint),
+        Arc::new(mirror::MirrorHeartbeat),
+        Arc::new(mirror::MirrorSource),
+        Arc::new(mqtt::MqttSource),
+        Arc::new(postgres::PostgresConnector),
+    ]
 }

@@ -2,5 +2,13 @@
 
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "tests use real files, processes and time")]
 
+mod http;
+mod mirror;
+mod mqtt;
 mod postgres;
 mod servers;
+
+/// The built-in connector with this short name.
+fn connector(name: &str) -> std::sync::Arc<dyn connect_api::Connector> {
+    vltava_connectors::all().into_iter().find(|it| it.description().aliases[0] == name).unwrap()
+}

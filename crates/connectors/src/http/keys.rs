@@ -1,0 +1,58 @@
+//! The keys of the HTTP sink: Aiven's names, with Confluent's as aliases.
+
+use connect_api::{Key, KeyType};
+
+/// The records in a request if batching is on and no size is set.
+pub(super) const BATCH_SIZE: i64 = 500;
+
+pub(super) fn keys() -> Vec<Key> {
+    let text = |name, doc| Key::new(name, KeyType::String, doc);
+    let secret = |name, doc| Key::new(name, KeyType::Password, doc);
+    let number = |name, doc, range| Key::new(name, KeyType::Long, doc).within(range);
+    vec![
+        text("http.url", "The URL. Its path and query may contain `${topic}` and `${key}`.")
+            .alias("http.api.url")
+            .required(),
+        text("request.method", "The method.").one_of(&["POST", "PUT", "PATCH"]).default("POST"),
+        text("http.authorization.type", "How requests are authenticated.")
+            .alias("auth.type")
+            .one_of(&["none", "static", "basic", "oauth2"])
+            .default("none"),
+        secret("http.headers.authorization", "With `static`: the Authorization header."),
+        text("connection.user", "With `basic`: the user."),
+        secret("connection.password", "With `basic`: the password."),
+        text("oauth2.access.token.url", "With `oauth2`: the token endpoint.").alias("oauth2.token.url"),
+        text("oauth2.client.id", "With `oauth2`: the client id."),
+        secret("oauth2.client.secret", "With `oauth2`: the client secret."),
+        text("oauth2.client.scope", "With `oauth2`: the scope."),
+        text("oauth2.client.authorization.mode", "With `oauth2`: whether the secret is in a header or in the form.")
+            .alias("oauth2.client.auth.mode")
+            .one_of(&["header", "url"])
+            .default("header"),
+        text("oauth2.response.token.property", "With `oauth2`: the field that has the token.")
+            .alias("oauth2.token.property")
+            .default("access_token"),
+        text("http.headers.content.type", "The Content-Type header."),
+        secret("http.headers.additional", "More headers, as `name:value` with commas between them."),
+        secret("headers", "More headers, as `name:value` with `header.separator` between them."),
+        text("header.separator", "The text between the entries of `headers`.").default("|"),
+        text("https.ssl.truststore.location", "The trusted certificates. By default the system's are used."),
+        secret("https.ssl.truststore.password", "The password of the trust store."),
+        text("https.ssl.keystore.location", "The client's key and certificate."),
+        secret("https.ssl.keystore.password", "The password of the key store.").alias("https.ssl.key.password"),
+        Key::new("batching.enabled", KeyType::Boolean, "Whether a request has several records."),
+        number("batch.max.size", "The most records in a request. With batching, the default is 500.", 1..=1_000_000),
+        text("batch.prefix", "The text before the first record of a batch."),
+        text("batch.separator", "The text between the records of a batch.").default("\\n"),
+        text("batch.suffix", "The text after the last record of a batch.").default("\\n"),
+        Key::new("batch.json.as.array", KeyType::Boolean, "Whether a batch is a JSON array.").default("false"),
+        number("http.max.in.flight.requests", "Concurrent requests of a task. Each key keeps its order.", 1..=256)
+            .default("1"),
+        number("max.retries", "Retries after a server error, before the task fails.", 0..=i32::MAX.into()).default("1"),
+        number("retry.backoff.ms", "The time before a retry, unless Retry-After sets it.", 0..=86_400_000)
+            .default("3000"),
+        number("http.timeout", "The time for one request, in seconds.", 1..=86_400).default("30"),
+        text("behavior.on.null.values", "Whether a tombstone is an error.").one_of(&["fail", "ignore"]).default("fail"),
+        text("decimal.format", "How decimals are written in JSON.").one_of(&["BASE64", "NUMERIC"]).default("BASE64"),
+    ]
+}

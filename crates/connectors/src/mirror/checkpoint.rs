@@ -1,0 +1,218 @@
+//! `MirrorCheckpointConnector`: translates the offsets of consumer groups, and commits them on the target.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use connect_api::{
+    CommittedOffset, Config, ConfigError, Connector, ConnectorContext, ConnectorType, Description, Error, Key, KeyType,
+    Properties, Record, Result, SourceBatch, SourceTask, Task, TaskContext, TaskHost, TopicPartition, async_trait,
+};
+use tokio::time::Instant;
+use vltava_client::{Admin, Consumer, ConsumerError, ErrorCode, GroupFilter, IsolationLevel, OffsetSpec};
+
+use super::flow::{self, Filter, Flow};
+use super::runs::Runs;
+use super::{target, wire};
+
+const GROUPS: &str = "task.assigned.groups";
+const POLL_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the task reads the offset-syncs topic without a record before it gives up.
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
+
+type Offsets = BTreeMap<TopicPartition, CommittedOffset>;
+
+pub(crate) struct MirrorCheckpoint;
+
+#[async_trait]
+impl Connector for MirrorCheckpoint {
+    fn description(&self) -> Description {
+        let own = [
+            Key::new("groups", KeyType::List, "Patterns of the groups whose offsets are translated.").default(".*"),
+            Key::new("groups.exclude", KeyType::List, "Patterns of the groups to leave out.")
+                .alias("groups.blacklist")
+                .default("console-consumer-.*,connect-.*,__.*"),
+            flow::factor_key("checkpoints.topic.replication.factor", "3"),
+        ];
+        let jobs = [
+            flow::job_keys("refresh.groups", "look for new groups", true, 30),
+            flow::job_keys("emit.checkpoints", "write translated offsets to the checkpoints topic", true, 10),
+            flow::job_keys("sync.group.offsets", "commit translated offsets for idle groups on the target", false, 10),
+        ];
+        let keys = flow::keys(own.into_iter().chain(jobs.into_iter().flatten()));
+        Description::new("org.apache.kafka.connect.mirror.MirrorCheckpointConnector", &["mirror-checkpoint"], keys)
+    }
+
+    fn connector_type(&self) -> ConnectorType {
+        ConnectorType::Source
+    }
+
+    async fn validate(&self, context: &ConnectorContext) -> Vec<ConfigError> {
+        let mut errors = Flow::validate(context);
+        errors.extend(Filter::new(&context.config, "groups").err());
+        errors
+    }
+
+    async fn tasks(&self, context: &ConnectorContext, max_tasks: usize) -> Result<Vec<Properties>> {
+        if !context.config.flag("enabled") || interval(&context.config).is_none() {
+            return Ok(Vec::new());
+        }
+        let filter = Filter::new(&context.config, "groups")?;
+        let listed = Flow::new(context)?.admin("source")?.list_groups(&GroupFilter::default()).await;
+        let listed = listed.map_err(|error| Error::failed(error).context("the source cluster"))?;
+        listed.failed.iter().for_each(|(broker, error)| tracing::warn!(broker, %error, "cannot list groups"));
+        let consumers = listed.found.into_iter().filter(|it| matches!(&*it.protocol_type, "" | "consumer" | "streams"));
+        let mut groups: Vec<String> = consumers.map(|it| it.group_id).filter(|id| filter.selects(id)).collect();
+        groups.sort_unstable();
+        Ok(flow::deal(GROUPS, groups, max_tasks))
+    }
+
+    fn refresh_interval(&self, config: &Config) -> Option<Duration> {
+        flow::interval(config, "refresh.groups")
+    }
+
+    async fn start(&self, context: TaskContext) -> Result<Task> {
+        let flow = Flow::new(&context.connector)?;
+        let (source, target) = (flow.admin("source")?, flow.admin("target")?);
+        if !context.is_trial {
+            let factor = flow.config().integer("checkpoints.topic.replication.factor");
+            target::create_internal(&target, &flow.checkpoints_topic(), factor, "compact").await?;
+        }
+        let commits = !context.is_trial && flow::interval(flow.config(), "sync.group.offsets").is_some();
+        let (side, topic) = flow.syncs_topic();
+        let syncs =
+            Syncs { consumer: flow.consumer(side)?, partition: TopicPartition::new(topic, 0), runs: BTreeMap::new() };
+        let (target, emitted) = (commits.then_some(target), BTreeMap::new());
+        Ok(Task::Source(Box::new(CheckpointTask {
+            host: context.host,
+            flow,
+            source,
+            target,
+            syncs,
+            emitted,
+            due: Instant::now(),
+        })))
+    }
+}
+
+/// The shorter interval of the jobs that are turned on.
+fn interval(config: &Config) -> Option<Duration> {
+    ["emit.checkpoints", "sync.group.offsets"].into_iter().filter_map(|job| flow::interval(config, job)).min()
+}
+
+/// The content of the offset-syncs topic.
+struct Syncs {
+    consumer: Consumer,
+    partition: TopicPartition,
+    runs: BTreeMap<TopicPartition, Runs>,
+}
+
+impl Syncs {
+    async fn read_to_end(&mut self) -> Result<(), ConsumerError> {
+        let (partitions, admin) = ([self.partition.clone()], self.consumer.admin().clone());
+        if self.consumer.assignment().is_empty() {
+            // The source connector creates the topic.
+            if admin.list_topics().await?.iter().all(|topic| *topic.name != *self.partition.topic) {
+                return Ok(());
+            }
+            self.consumer.assign(partitions.clone())?;
+            self.consumer.seek_to_beginning(&partitions)?;
+        }
+        let listed =
+            admin.list_offsets([(self.partition.clone(), OffsetSpec::Latest)], IsolationLevel::ReadCommitted).await;
+        let end = listed.into_values().next().transpose()?.and_then(|listed| listed.offset).unwrap_or(0);
+        let mut advanced = Instant::now();
+        while self.consumer.position(&self.partition).await? < end {
+            let records = match self.consumer.poll(POLL_TIMEOUT).await {
+                Err(ConsumerError::OffsetOutOfRange { .. }) => return self.consumer.seek_to_beginning(&partitions),
+                polled => polled?,
+            };
+            if !records.is_empty() {
+                advanced = Instant::now();
+            } else if advanced.elapsed() > READ_TIMEOUT {
+                return Err(ConsumerError::TimedOut { call: "reading the offset syncs", after: READ_TIMEOUT });
+            }
+            for (partition, run) in
+                records.iter().filter_map(|it| wire::read_sync(it.key.as_ref()?, it.value.as_ref()?))
+            {
+                self.runs.entry(partition).or_default().add(run);
+            }
+        }
+        Ok(())
+    }
+}
+
+struct CheckpointTask {
+    host: Arc<dyn TaskHost>,
+    flow: Flow,
+    source: Admin,
+    /// Present if offsets are committed on the target.
+    target: Option<Admin>,
+    syncs: Syncs,
+    /// The upstream and downstream offsets of the last checkpoint of each group and partition.
+    emitted: BTreeMap<(String, TopicPartition), (i64, i64)>,
+    due: Instant,
+}
+
+impl CheckpointTask {
+    /// The group's offsets in the copies. New checkpoints are added to `records`.
+    async fn translate(&mut self, group: &str, records: &mut Vec<Record>) -> Result<Offsets> {
+        let mut translated = Offsets::new();
+        for (partition, upstream) in self.source.list_group_offsets(group, None).await.map_err(Error::failed)? {
+            let Some(upstream) = upstream.map_err(Error::failed)?.filter(|_| self.flow.copies(&partition.topic)) else {
+                continue;
+            };
+            let Some(offset) = self.syncs.runs.get(&partition).and_then(|runs| runs.translate(upstream.offset)) else {
+                continue;
+            };
+            let copy = TopicPartition::new(self.flow.copy_name(&partition.topic), partition.partition);
+            let is_new = self.emitted.insert((group.to_owned(), partition), (upstream.offset, offset))
+                != Some((upstream.offset, offset));
+            if is_new && self.flow.config().flag("emit.checkpoints.enabled") {
+                records.push(wire::checkpoint(&self.flow.checkpoints_topic(), group, &copy, &upstream, offset));
+            }
+            translated.insert(copy, CommittedOffset { offset, leader_epoch: None, ..upstream });
+        }
+        Ok(translated)
+    }
+}
+
+/// Moves a group's offsets on the target forward. The coordinator rejects that while the group has members there.
+async fn commit(target: &Admin, group: &str, mut offsets: Offsets) -> Result<()> {
+    let present = target.list_group_offsets(group, None).await.map_err(Error::failed)?;
+    offsets.retain(|partition, new| !matches!(present.get(partition), Some(Ok(Some(old))) if old.offset >= new.offset));
+    if offsets.is_empty() {
+        return Ok(());
+    }
+    let outcome = target.alter_group_offsets(group, offsets).await.and_then(|each| each.into_values().collect());
+    match outcome {
+        Err(error) if error.code() != Some(ErrorCode::UnknownMemberId) => Err(Error::failed(error)),
+        Err(_) | Ok(()) => Ok(()),
+    }
+}
+
+#[async_trait]
+impl SourceTask for CheckpointTask {
+    async fn poll(&mut self) -> Result<SourceBatch> {
+        let mut batch = SourceBatch::default();
+        tokio::select! {
+            () = tokio::time::sleep_until(self.due) => {}
+            () = self.host.interrupted() => return Ok(batch),
+        }
+        self.syncs.read_to_end().await.map_err(Error::failed)?;
+        let mut failures = serde_json::Map::new();
+        for group in flow::dealt(self.flow.config(), GROUPS) {
+            let outcome = match (self.translate(&group, &mut batch.records).await, &self.target) {
+                (Ok(offsets), Some(target)) if !offsets.is_empty() => commit(target, &group, offsets).await,
+                (outcome, _) => outcome.map(drop),
+            };
+            if let Err(error) = outcome {
+                tracing::warn!(group, %error, "cannot translate the offsets of a group");
+                failures.insert(group, error.message.into());
+            }
+        }
+        self.host.set_detail("failed_groups", Some(failures).filter(|it| !it.is_empty()).into());
+        self.due = Instant::now() + interval(self.flow.config()).unwrap_or(READ_TIMEOUT);
+        Ok(batch)
+    }
+}

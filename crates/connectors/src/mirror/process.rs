@@ -1,0 +1,156 @@
+//! Turns the `mm2.properties` of a dedicated MirrorMaker process into workers and connectors.
+
+use connect_api::{ConfigError, Properties};
+
+const CONNECTORS: [&str; 3] = ["MirrorSourceConnector", "MirrorCheckpointConnector", "MirrorHeartbeatConnector"];
+const BYTES: &str = "org.apache.kafka.connect.converters.ByteArrayConverter";
+/// Keys without a cluster's alias that apply to the clients of all clusters.
+const CLIENT_PREFIXES: [&str; 5] = ["bootstrap.servers", "security.", "ssl.", "sasl.", "client."];
+/// Keys without a cluster's alias that apply to all workers.
+const WORKER_PREFIXES: [&str; 10] = [
+    "config.providers",
+    "config.storage.",
+    "offset.storage.",
+    "offset.flush.",
+    "status.storage.",
+    "exactly.once.source.support",
+    "key.converter",
+    "value.converter",
+    "header.converter",
+    "vltava.",
+];
+
+/// The worker of one direction between two clusters. It keeps its state in the target cluster.
+#[non_exhaustive]
+pub struct MirrorWorker {
+    /// The direction, such as `A->B`.
+    pub name: String,
+    /// The worker's properties.
+    pub worker: Properties,
+    /// The properties of its connectors.
+    pub connectors: Vec<Properties>,
+}
+
+/// The workers for a file. With `targets`, only those that write to these clusters.
+pub fn mirror_workers(file: &Properties, targets: &[String]) -> Result<Vec<MirrorWorker>, ConfigError> {
+    let listed = file.get("clusters").map_or("", String::as_str).split(',');
+    let clusters: Vec<&str> = listed.map(str::trim).filter(|alias| !alias.is_empty()).collect();
+    if clusters.len() < 2 {
+        return Err(ConfigError::new("clusters", "name at least two clusters, such as `clusters=A,B`"));
+    }
+    if let Some(unknown) = targets.iter().find(|target| !clusters.contains(&target.as_str())) {
+        return Err(ConfigError::new("clusters", format!("it does not name the cluster `{unknown}`")));
+    }
+    if let Some(alias) = clusters.iter().find(|alias| !cluster(file, alias).contains_key("bootstrap.servers")) {
+        return Err(ConfigError::new(format!("{alias}.bootstrap.servers"), "set it to the brokers of this cluster"));
+    }
+    let pairs = clusters.iter().flat_map(|source| clusters.iter().map(move |target| (*source, *target)));
+    let pairs: Vec<(&str, &str)> = pairs.filter(|(source, target)| source != target).collect();
+    let is_on = |(source, target): (&str, &str), key: &str, default: bool| {
+        let value = file.get(&format!("{source}->{target}.{key}")).or(file.get(key));
+        value.map_or(default, |value| value.trim().eq_ignore_ascii_case("true"))
+    };
+    if !pairs.iter().any(|pair| is_on(*pair, "enabled", false)) {
+        return Err(ConfigError::new(
+            format!("{}->{}.enabled", clusters[0], clusters[1]),
+            "no flow is enabled; set one to true",
+        ));
+    }
+    let wanted = pairs.into_iter().filter(|pair| {
+        let is_here = targets.is_empty() || targets.iter().any(|target| target == pair.1);
+        is_here && (is_on(*pair, "enabled", false) || is_on(*pair, "emit.heartbeats.enabled", true))
+    });
+    Ok(wanted.map(|(source, target)| worker(file, &clusters, source, target)).collect())
+}
+
+fn worker(file: &Properties, clusters: &[&str], source: &str, target: &str) -> MirrorWorker {
+    let name = format!("{source}->{target}");
+    let flow = under(file, &format!("{name}."));
+    let mut worker = owned([
+        ("group.id", &format!("{source}-mm2")),
+        ("config.storage.topic", &format!("mm2-configs.{source}.internal")),
+        ("offset.storage.topic", &format!("mm2-offsets.{source}.internal")),
+        ("status.storage.topic", &format!("mm2-status.{source}.internal")),
+        ("listeners", "http://localhost:0"),
+        ("key.converter", BYTES),
+        ("value.converter", BYTES),
+        ("header.converter", BYTES),
+    ]);
+    worker.extend(beginning_with(file, &WORKER_PREFIXES));
+    worker.extend(cluster(file, target));
+    worker.extend(beginning_with(&flow, &WORKER_PREFIXES));
+    // A worker's producers, consumers and admins do not inherit its own security keys.
+    for (key, value) in beginning_with(&worker, &CLIENT_PREFIXES[1..]) {
+        for client in ["producer", "consumer", "admin"] {
+            worker.entry(format!("{client}.{key}")).or_insert_with(|| value.clone());
+        }
+    }
+
+    let is_shared = |key: &str| {
+        let is_of_cluster = clusters.iter().any(|alias| key.starts_with(&format!("{alias}.")));
+        let is_of_worker = CLIENT_PREFIXES.iter().chain(&WORKER_PREFIXES).any(|prefix| key.starts_with(prefix));
+        !is_of_cluster && !is_of_worker && !key.contains("->") && key != "clusters"
+    };
+    let mut shared = owned([("enabled", "false"), ("source.cluster.alias", source), ("target.cluster.alias", target)]);
+    shared.extend(file.clone().into_iter().filter(|(key, _)| is_shared(key)));
+    for (side, alias) in [("source", source), ("target", target)] {
+        shared.extend(cluster(file, alias).into_iter().map(|(key, value)| (format!("{side}.cluster.{key}"), value)));
+    }
+    shared.extend(flow);
+    let connector = |class: &str| {
+        let mut properties = shared.clone();
+        properties
+            .extend(owned([("name", class), ("connector.class", &format!("org.apache.kafka.connect.mirror.{class}"))]));
+        properties
+    };
+    MirrorWorker { name, worker, connectors: CONNECTORS.map(connector).into() }
+}
+
+/// The client keys of one cluster.
+fn cluster(file: &Properties, alias: &str) -> Properties {
+    let mut properties = beginning_with(file, &CLIENT_PREFIXES);
+    properties.extend(under(file, &format!("{alias}.")));
+    properties
+}
+
+fn under(file: &Properties, prefix: &str) -> Properties {
+    file.iter().filter_map(|(key, value)| Some((key.strip_prefix(prefix)?.to_owned(), value.clone()))).collect()
+}
+
+fn beginning_with(file: &Properties, prefixes: &[&str]) -> Properties {
+    file.clone().into_iter().filter(|(key, _)| prefixes.iter().any(|prefix| key.starts_with(prefix))).collect()
+}
+
+fn owned<const N: usize>(pairs: [(&str, &str); N]) -> Properties {
+    pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_direction_gets_a_worker_on_its_target() {
+        let mut file = owned([
+            ("clusters", "A, B"),
+            ("A.bootstrap.servers", "a:9092"),
+            ("B.bootstrap.servers", "b:9092"),
+            ("B.security.protocol", "SSL"),
+            ("topics", "all"),
+            ("A->B.topics", "orders"),
+            ("A->B.enabled", "true"),
+        ]);
+        let workers = mirror_workers(&file, &[]).unwrap();
+        let [forth, back] = &workers[..] else { panic!("two workers") };
+        assert_eq!(
+            [&forth.worker["bootstrap.servers"], &forth.worker["producer.security.protocol"]],
+            ["b:9092", "SSL"]
+        );
+        let keys = ["enabled", "topics", "source.cluster.bootstrap.servers"];
+        assert_eq!(keys.map(|key| &forth.connectors[0][key]), ["true", "orders", "a:9092"]);
+        assert_eq!(keys.map(|key| &back.connectors[0][key]), ["false", "all", "b:9092"]);
+        assert_eq!(mirror_workers(&file, &["B".to_owned()]).unwrap().len(), 1);
+        file.remove("A.bootstrap.servers");
+        assert_eq!(mirror_workers(&file, &[]).err().unwrap().key, "A.bootstrap.servers");
+    }
+}

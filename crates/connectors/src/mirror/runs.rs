@@ -1,0 +1,84 @@
+//! Translates offsets of a source partition into offsets of its copy.
+//!
+//! Offsets advance in step, except at compacted records, transaction markers and records that were copied twice. So a
+//! list of the runs between those places translates exactly. A missing run makes a group read records again, and never
+//! makes it skip one.
+
+/// The most runs that are kept for one partition. Past this, every second one of the older half is dropped.
+const MAX_RUNS: usize = 16_384;
+
+/// `length` records that have consecutive offsets in both clusters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Run {
+    pub(super) upstream: i64,
+    pub(super) downstream: i64,
+    pub(super) length: i64,
+}
+
+impl Run {
+    /// Adds a record if it follows the run in both clusters.
+    pub(super) fn extend(&mut self, upstream: i64, downstream: i64) -> bool {
+        let follows = (upstream, downstream) == (self.upstream + self.length, self.downstream + self.length);
+        self.length += i64::from(follows);
+        follows
+    }
+}
+
+/// The runs of one partition, by rising offsets.
+#[derive(Debug, Default)]
+pub(super) struct Runs(Vec<Run>);
+
+impl Runs {
+    /// Adds the newest run. It replaces those that begin at or after its start: the task has copied their records again.
+    pub(super) fn add(&mut self, run: Run) {
+        // A lower offset in the target means that the copy was deleted and created again.
+        self.0.truncate(self.0.partition_point(|old| old.upstream < run.upstream && old.downstream < run.downstream));
+        self.0.push(run);
+        if self.0.len() > MAX_RUNS {
+            let mut index = 0;
+            self.0.retain(|_| {
+                index += 1;
+                index % 2 == 1 || index > MAX_RUNS / 2
+            });
+        }
+    }
+
+    /// The offset in the copy for a group whose next offset in the source is `upstream`.
+    pub(super) fn translate(&self, upstream: i64) -> Option<i64> {
+        let run = self.0[..self.0.partition_point(|run| run.upstream <= upstream)].last()?;
+        Some(run.downstream.saturating_add((upstream - run.upstream).min(run.length)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn runs(rows: impl IntoIterator<Item = (i64, i64, i64)>) -> Runs {
+        let mut runs = Runs::default();
+        rows.into_iter().for_each(|(upstream, downstream, length)| runs.add(Run { upstream, downstream, length }));
+        runs
+    }
+
+    #[test]
+    fn offsets_in_runs_and_in_gaps_are_exact() {
+        let runs = runs([(10, 0, 2), (10, 0, 5), (17, 5, 3)]);
+        let translated = [9, 10, 14, 15, 16, 17, 20, 99].map(|offset| runs.translate(offset));
+        assert_eq!(translated, [None, Some(0), Some(4), Some(5), Some(5), Some(5), Some(8), Some(8)]);
+    }
+
+    #[test]
+    fn records_that_were_copied_twice_translate_to_the_second_copy() {
+        let runs = runs([(0, 0, 10), (12, 10, 4), (6, 14, 4)]);
+        assert_eq!([5, 6, 13].map(|offset| runs.translate(offset)), [Some(5), Some(14), Some(18)]);
+    }
+
+    #[test]
+    fn dropped_runs_never_make_a_group_skip() {
+        let count = 3 * MAX_RUNS as i64;
+        let runs = runs((0..count).map(|index| (index * 3, index * 2, 2)));
+        assert!(runs.0.len() <= MAX_RUNS);
+        assert!((0..count).all(|index| runs.translate(index * 3).is_some_and(|offset| offset <= index * 2)));
+        assert_eq!(runs.translate((count - 100) * 3), Some((count - 100) * 2));
+    }
+}

@@ -1,0 +1,297 @@
+//! `MirrorSourceConnector`: copies the records of topics, with their partitions, timestamps and headers.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use connect_api::{
+    Bytes, Config, ConfigError, Connector, ConnectorContext, ConnectorType, ConsumerRecord, Data, Delivered,
+    Description, Error, Header, Key, KeyType, Properties, Record, Result, Schema, SourceBatch, SourceOffset,
+    SourcePartition, SourceTask, Task, TaskContext, TaskHost, Text, TopicPartition, Type, async_trait,
+};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use vltava_client::{Consumer, ConsumerError, Producer, ProducerRecord};
+
+use super::flow::{self, Flow};
+use super::runs::Run;
+use super::target::{self, Copies};
+use super::wire;
+
+const PARTITIONS: &str = "task.assigned.partitions";
+/// How often a run that is still growing is written.
+const SYNC_INTERVAL: Duration = Duration::from_secs(1);
+const IDLE_POLL: Duration = Duration::from_secs(60);
+
+pub(crate) struct MirrorSource;
+
+#[async_trait]
+impl Connector for MirrorSource {
+    fn description(&self) -> Description {
+        let own = [
+            flow::factor_key("replication.factor", "2"),
+            flow::factor_key("offset-syncs.topic.replication.factor", "3"),
+            Key::new("config.properties.exclude", KeyType::List, "Patterns of topic configurations to leave out.")
+                .alias("config.properties.blacklist")
+                .default(target::EXCLUDED_CONFIGS),
+            Key::new("emit.offset-syncs.enabled", KeyType::Boolean, "Whether to store which offsets correspond.")
+                .default("true"),
+            Key::new("heartbeats.replication.enabled", KeyType::Boolean, "Whether to always copy heartbeats.")
+                .default("true"),
+        ];
+        let jobs = [
+            flow::job_keys("refresh.topics", "look for new topics and partitions", true, 30),
+            flow::job_keys("sync.topic.configs", "copy topic configurations", true, 600),
+            flow::job_keys("sync.topic.acls", "copy topic ACLs", true, 600),
+        ];
+        let keys = flow::keys(own.into_iter().chain(jobs.into_iter().flatten()));
+        Description::new("org.apache.kafka.connect.mirror.MirrorSourceConnector", &["mirror-source"], keys)
+    }
+
+    fn connector_type(&self) -> ConnectorType {
+        ConnectorType::Source
+    }
+
+    async fn validate(&self, context: &ConnectorContext) -> Vec<ConfigError> {
+        let mut errors = Flow::validate(context);
+        errors.extend(context.config.patterns("config.properties.exclude").err());
+        errors
+    }
+
+    async fn tasks(&self, context: &ConnectorContext, max_tasks: usize) -> Result<Vec<Properties>> {
+        if !context.config.flag("enabled") {
+            return Ok(Vec::new());
+        }
+        let flow = Flow::new(context)?;
+        let admin = flow.admin("source")?;
+        let listed = admin.list_topics().await.map_err(|error| Error::failed(error).context("the source cluster"))?;
+        let topics: Vec<String> = listed.into_iter().map(|topic| topic.name).filter(|name| flow.copies(name)).collect();
+        let mut partitions = Vec::new();
+        for (name, described) in admin.describe_topics(topics).await {
+            let count = described.map_err(|error| Error::failed(error).context(&name))?.partitions.len();
+            partitions.extend((0..count).map(|partition| format!("{name}-{partition}")));
+        }
+        Ok(flow::deal(PARTITIONS, partitions, max_tasks))
+    }
+
+    fn refresh_interval(&self, config: &Config) -> Option<Duration> {
+        flow::interval(config, "refresh.topics")
+    }
+
+    fn supports_exactly_once(&self, config: &Config) -> bool {
+        let is_uncommitted =
+            |(key, value): (&String, &String)| key.ends_with(".isolation.level") && value != "read_committed";
+        !config.properties().iter().any(is_uncommitted)
+    }
+
+    fn check_offset(&self, _config: &Config, partition: &SourcePartition, offset: Option<&SourceOffset>) -> Result<()> {
+        let names_partition = ["cluster", "partition", "topic"].iter().all(|key| partition.contains_key(*key));
+        match offset.is_none_or(|offset| names_partition && last_copied(offset).is_some()) {
+            true => Ok(()),
+            false => Err(Error::data(
+                "the partition needs `cluster`, `topic` and `partition`, and the offset a number `offset`",
+            )),
+        }
+    }
+
+    async fn start(&self, context: TaskContext) -> Result<Task> {
+        Ok(Task::Source(Box::new(CopyTask::start(context).await?)))
+    }
+}
+
+fn last_copied(offset: &SourceOffset) -> Option<i64> {
+    offset.get("offset")?.as_i64().filter(|offset| (-1..i64::MAX).contains(offset))
+}
+
+/// A partition that the task copies.
+struct Copied {
+    source: TopicPartition,
+    name: Text,
+    offset_key: SourcePartition,
+    run: Option<Run>,
+    /// The run has grown since it was last written.
+    has_grown: bool,
+}
+
+struct CopyTask {
+    host: Arc<dyn TaskHost>,
+    consumer: Consumer,
+    partitions: Vec<Copied>,
+    indices: BTreeMap<TopicPartition, usize>,
+    schema: Schema,
+    syncs: Option<(Producer, String)>,
+    /// For each batch that is not delivered yet, the partition's index and the offset of each record.
+    in_flight: VecDeque<Vec<(usize, i64)>>,
+    next_sync: Option<Instant>,
+    /// The periodic jobs. They end with the task.
+    _jobs: JoinSet<()>,
+}
+
+impl CopyTask {
+    async fn start(context: TaskContext) -> Result<CopyTask> {
+        let flow = Flow::new(&context.connector)?;
+        let parse = |name: &String| {
+            name.rsplit_once('-').and_then(|(topic, number)| Some(TopicPartition::new(topic, number.parse().ok()?)))
+        };
+        let sources: Vec<TopicPartition> = flow::dealt(flow.config(), PARTITIONS).iter().filter_map(parse).collect();
+        let mut consumer = flow.consumer("source")?;
+        consumer.assign(sources.clone()).map_err(Error::failed)?;
+        let mut partitions = Vec::new();
+        for source in &sources {
+            let offset_key = SourcePartition::from_iter([
+                ("cluster".to_owned(), flow.source.as_str().into()),
+                ("partition".to_owned(), source.partition.into()),
+                ("topic".to_owned(), (*source.topic).into()),
+            ]);
+            let moved = match context.host.offset(&offset_key).await?.as_ref().and_then(last_copied) {
+                Some(offset @ 0..) => consumer.seek(source, offset + 1),
+                _ if flow.starts_at_end() => consumer.seek_to_end(std::slice::from_ref(source)),
+                _ => consumer.seek_to_beginning(std::slice::from_ref(source)),
+            };
+            moved.map_err(Error::failed)?;
+            let name = flow.copy_name(&source.topic).into();
+            partitions.push(Copied { source: source.clone(), name, offset_key, run: None, has_grown: false });
+        }
+        let (mut jobs, mut syncs) = (JoinSet::new(), None);
+        if !context.is_trial {
+            Copies::new(&flow, sources.iter().map(|it| &*it.topic))?.create().await?;
+            start_jobs(&flow, &sources, &mut jobs)?;
+            syncs = sync_producer(&flow).await?;
+        }
+        Ok(CopyTask {
+            host: context.host,
+            consumer,
+            partitions,
+            indices: sources.into_iter().zip(0..).collect(),
+            schema: Schema::of(Type::Bytes).with_optional(true),
+            syncs,
+            in_flight: VecDeque::new(),
+            next_sync: None,
+            _jobs: jobs,
+        })
+    }
+
+    fn batch(&mut self, records: impl Iterator<Item = ConsumerRecord>) -> SourceBatch {
+        let (mut batch, mut origins, mut last) = (SourceBatch::default(), Vec::new(), BTreeMap::new());
+        let data = |bytes: Option<Bytes>| Data::new(self.schema.clone(), bytes);
+        for record in records {
+            let Some(&index) = self.indices.get(&record.partition) else { continue };
+            origins.push((index, record.offset));
+            last.insert(index, record.offset);
+            let header = |header: vltava_client::Header| Header {
+                key: String::from_utf8_lossy(&header.key).into_owned().into(),
+                data: data(header.value),
+            };
+            batch.records.push(Record {
+                partition: Some(record.partition.partition),
+                timestamp_ms: Some(record.timestamp_ms).filter(|time| *time >= 0),
+                key: data(record.key),
+                headers: record.headers.into_iter().map(header).collect(),
+                ..Record::new(self.partitions[index].name.clone(), data(record.value))
+            });
+        }
+        for (index, offset) in last {
+            let offset = SourceOffset::from_iter([("offset".to_owned(), offset.into())]);
+            batch.offsets.push((self.partitions[index].offset_key.clone(), Some(offset)));
+        }
+        if self.syncs.is_some() && !origins.is_empty() {
+            self.in_flight.push_back(origins);
+            batch.ticket = Some(0);
+        }
+        batch
+    }
+
+    /// A sync that fails only makes the translation less exact, so it does not fail the task.
+    async fn write_run(&mut self, index: usize) {
+        let copied = &mut self.partitions[index];
+        let Some(((producer, topic), run)) = self.syncs.as_ref().zip(copied.run) else { return };
+        if std::mem::take(&mut copied.has_grown) {
+            let (key, value) = wire::write_sync(&copied.source, run);
+            if let Err(error) = producer.send(ProducerRecord::to(topic).partition(0).key(&key).value(&value)).await {
+                tracing::warn!(%error, "cannot write an offset sync");
+            }
+        }
+    }
+
+    async fn write_runs(&mut self) {
+        self.next_sync = None;
+        for index in 0..self.partitions.len() {
+            self.write_run(index).await;
+        }
+    }
+}
+
+#[async_trait]
+impl SourceTask for CopyTask {
+    async fn poll(&mut self) -> Result<SourceBatch> {
+        if self.next_sync.is_some_and(|due| due <= Instant::now()) {
+            self.write_runs().await;
+        }
+        let timeout = self.next_sync.map_or(IDLE_POLL, |due| due - Instant::now());
+        let polled = tokio::select! {
+            biased;
+            polled = self.consumer.poll(timeout) => polled,
+            () = self.host.interrupted() => return Ok(SourceBatch::default()),
+        };
+        let moved = match polled {
+            Ok(records) => return Ok(self.batch(records.into_iter())),
+            Err(ConsumerError::OffsetOutOfRange { partition, offset }) => {
+                tracing::warn!(%partition, offset, "the source no longer has this offset; copying from its first record");
+                self.consumer.seek_to_beginning(&[partition])
+            }
+            Err(ConsumerError::Truncated { partition, position, end: Some(end) }) => {
+                tracing::warn!(%partition, position, end, "the source was truncated; the copy keeps the lost records");
+                self.consumer.seek(&partition, end)
+            }
+            Err(error) => Err(error),
+        };
+        moved.map(|()| SourceBatch::default()).map_err(|error| Error::failed(error).context("the source cluster"))
+    }
+
+    async fn delivered(&mut self, _ticket: u64, records: &[Option<Delivered>]) -> Result<()> {
+        for ((index, upstream), delivered) in self.in_flight.pop_front().into_iter().flatten().zip(records) {
+            let Some(Delivered { offset: downstream, .. }) = *delivered else { continue };
+            if !self.partitions[index].run.as_mut().is_some_and(|run| run.extend(upstream, downstream)) {
+                self.write_run(index).await;
+                self.partitions[index].run = Some(Run { upstream, downstream, length: 1 });
+            }
+            self.partitions[index].has_grown = true;
+        }
+        self.next_sync.get_or_insert_with(|| Instant::now() + SYNC_INTERVAL);
+        Ok(())
+    }
+
+    async fn stop(&mut self) {
+        self.write_runs().await;
+        if let Some((producer, _)) = self.syncs.take() {
+            producer.close().await;
+        }
+    }
+}
+
+async fn sync_producer(flow: &Flow) -> Result<Option<(Producer, String)>> {
+    if !flow.config().flag("emit.offset-syncs.enabled") {
+        return Ok(None);
+    }
+    let (side, topic) = flow.syncs_topic();
+    let factor = flow.config().integer("offset-syncs.topic.replication.factor");
+    target::create_internal(&flow.admin(side)?, &topic, factor, "compact,delete").await?;
+    Ok(Some((flow.producer(side)?, topic)))
+}
+
+/// The task that copies a topic's first partition also copies its configuration and ACLs.
+fn start_jobs(flow: &Flow, sources: &[TopicPartition], jobs: &mut JoinSet<()>) -> Result<()> {
+    let copies = Arc::new(Copies::new(flow, sources.iter().filter(|it| it.partition == 0).map(|it| &*it.topic))?);
+    for (job, is_acls) in [("sync.topic.configs", false), ("sync.topic.acls", true)] {
+        let (Some(interval), copies) = (flow::interval(flow.config(), job), copies.clone()) else { continue };
+        jobs.spawn(async move {
+            loop {
+                if let Err(error) = if is_acls { copies.sync_acls().await } else { copies.sync_configs().await } {
+                    tracing::warn!(job, %error, "cannot update the copied topics");
+                }
+                tokio::time::sleep(interval).await;
+            }
+        });
+    }
+    Ok(())
+}

@@ -1,0 +1,142 @@
+//! Creates topics, and keeps the copies' partitions, configurations and ACLs like those of the source.
+
+use std::collections::BTreeMap;
+
+use connect_api::{Config, Error, Properties, Result};
+use vltava_client::{
+    Acl, AclFilter, AclOperation, AclPermission, AclResourceType, Admin, AdminError, ConfigChange, ConfigResource,
+    ConfigSource, DescribeConfigs, ErrorCode, Execution, Granted, NewPartitions, NewTopic, PatternFilter, PatternType,
+};
+
+use super::flow::{Flow, matches_any};
+
+/// Topic configurations that depend on the cluster.
+pub(super) const EXCLUDED_CONFIGS: &str = r"follower\.replication\.throttled\.replicas,leader\.replication\.throttled\.replicas,message\.timestamp\.difference\.max\.ms,message\.timestamp\.type,unclean\.leader\.election\.enable,min\.insync\.replicas";
+
+/// Creates an internal topic with one partition, unless it exists.
+pub(super) async fn create_internal(admin: &Admin, name: &str, factor: Option<i64>, cleanup: &str) -> Result<()> {
+    create(admin, vec![NewTopic::new(name, 1, 1).config("cleanup.policy", cleanup)], factor).await
+}
+
+async fn create(admin: &Admin, mut topics: Vec<NewTopic>, factor: Option<i64>) -> Result<()> {
+    let existing = admin.list_topics().await.map_err(Error::failed)?;
+    topics.retain(|topic| existing.iter().all(|it| it.name != topic.name));
+    if topics.is_empty() {
+        return Ok(());
+    }
+    let brokers = admin.nodes().await.map_err(Error::failed)?.len() as i64;
+    let factor = factor.filter(|factor| *factor > 0).map(|factor| factor.min(brokers) as i16);
+    let topics = topics.into_iter().map(|topic| NewTopic { replication_factor: factor, ..topic });
+    for (name, outcome) in admin.create_topics(topics, Execution::Apply).await {
+        tolerate(outcome.map(drop), ErrorCode::TopicAlreadyExists)
+            .map_err(|it| it.context(format!("cannot create {name}")))?;
+    }
+    Ok(())
+}
+
+fn tolerate(outcome: Result<(), AdminError>, harmless: ErrorCode) -> Result<()> {
+    outcome.or_else(|error| if error.code() == Some(harmless) { Ok(()) } else { Err(Error::failed(error)) })
+}
+
+/// The copies of some topics.
+pub(super) struct Copies {
+    source: Admin,
+    target: Admin,
+    config: Config,
+    /// The name of each topic's copy.
+    names: BTreeMap<String, String>,
+}
+
+impl Copies {
+    pub(super) fn new<'a>(flow: &Flow, topics: impl Iterator<Item = &'a str>) -> Result<Copies> {
+        let names = topics.map(|topic| (topic.to_owned(), flow.copy_name(topic))).collect();
+        Ok(Copies {
+            source: flow.admin("source")?,
+            target: flow.admin("target")?,
+            config: flow.config().clone(),
+            names,
+        })
+    }
+
+    /// Creates the missing copies, and adds their missing partitions.
+    pub(super) async fn create(&self) -> Result<()> {
+        let mut configs = self.source_configs().await?;
+        let mut wanted = Vec::new();
+        for (topic, described) in self.source.describe_topics(self.names.keys()).await {
+            let partitions = described.map_err(|error| Error::failed(error).context(&topic))?.partitions.len() as i32;
+            let configs = configs.remove(&topic).unwrap_or_default();
+            wanted.push(NewTopic { configs, ..NewTopic::new(&self.names[&topic], partitions, 1) });
+        }
+        create(&self.target, wanted.clone(), self.config.integer("replication.factor")).await?;
+        let present = self.target.describe_topics(self.names.values()).await;
+        let grown = wanted.into_iter().filter_map(|topic| {
+            let (total, count) = (topic.partitions?, present.get(&topic.name)?.as_ref().ok()?.partitions.len());
+            (count < total as usize).then_some((topic.name, NewPartitions { total, assignments: None }))
+        });
+        for (name, outcome) in self.target.create_partitions(grown.collect(), Execution::Apply).await {
+            // Another task may have added them meanwhile.
+            tolerate(outcome, ErrorCode::InvalidPartitions).map_err(|it| it.context(format!("cannot grow {name}")))?;
+        }
+        Ok(())
+    }
+
+    /// The configurations that are set on each topic of the source, without the excluded ones.
+    async fn source_configs(&self) -> Result<BTreeMap<String, Properties>> {
+        let excluded = self.config.patterns("config.properties.exclude")?;
+        let mut found = own_configs(&self.source, self.names.keys()).await?;
+        found.values_mut().for_each(|configs| configs.retain(|key, _| !matches_any(&excluded, key)));
+        Ok(found)
+    }
+
+    pub(super) async fn sync_configs(&self) -> Result<()> {
+        let excluded = self.config.patterns("config.properties.exclude")?;
+        let mut present = own_configs(&self.target, self.names.values()).await?;
+        let mut changes = Vec::new();
+        for (topic, wanted) in self.source_configs().await? {
+            let name = &self.names[&topic];
+            let present = present.remove(name).unwrap_or_default();
+            let set = wanted.iter().filter(|(key, value)| present.get(*key) != Some(value));
+            let unset = present.keys().filter(|key| !wanted.contains_key(*key) && !matches_any(&excluded, key));
+            let own: Vec<ConfigChange> =
+                set.map(|(key, value)| ConfigChange::set(key, value)).chain(unset.map(ConfigChange::delete)).collect();
+            changes.extend((!own.is_empty()).then(|| (ConfigResource::topic(name), own)));
+        }
+        self.target
+            .alter_configs(changes, Execution::Apply)
+            .await
+            .into_values()
+            .try_for_each(|it| it.map_err(Error::failed))
+    }
+
+    /// Copies the topics' ACLs. Only MirrorMaker may write to a copy, so Write is left out and All becomes Read.
+    pub(super) async fn sync_acls(&self) -> Result<()> {
+        let pattern = PatternFilter::Exactly(PatternType::Literal);
+        let filter = AclFilter { kind: Some(AclResourceType::Topic), pattern, ..AclFilter::default() };
+        let acls = match self.source.describe_acls(&filter).await {
+            Ok(acls) => acls,
+            Err(error) => return tolerate(Err(error), ErrorCode::SecurityDisabled),
+        };
+        let copies = acls.into_iter().filter_map(|acl| {
+            let name = self.names.get(&*acl.name)?.as_str().into();
+            let operation = match (acl.permission, acl.operation) {
+                (AclPermission::Allow, Granted::One(AclOperation::Write)) => return None,
+                (AclPermission::Allow, Granted::All) => Granted::One(AclOperation::Read),
+                (_, operation) => operation,
+            };
+            Some(Acl { name, operation, ..acl })
+        });
+        let created = self.target.create_acls(copies.collect::<Vec<_>>()).await;
+        created.into_values().try_for_each(|outcome| tolerate(outcome, ErrorCode::SecurityDisabled))
+    }
+}
+
+async fn own_configs(admin: &Admin, topics: impl Iterator<Item = &String>) -> Result<BTreeMap<String, Properties>> {
+    let resources: Vec<ConfigResource> = topics.map(ConfigResource::topic).collect();
+    let mut found = BTreeMap::new();
+    for (topic, entries) in admin.describe_configs(resources, DescribeConfigs::default()).await {
+        let entries = entries.map_err(|error| Error::failed(error).context(&topic.name))?;
+        let own = entries.into_iter().filter(|entry| entry.source == ConfigSource::DynamicTopic);
+        found.insert(topic.name, own.filter_map(|entry| Some((entry.name, entry.value?))).collect());
+    }
+    Ok(found)
+}

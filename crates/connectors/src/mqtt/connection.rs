@@ -1,0 +1,204 @@
+//! A subscribed connection to an MQTT server.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use connect_api::{ConfigError, ConnectorContext, Error, Result};
+use reqwest::Url;
+use rumqttc::{
+    Connect, ConnectReturnCode, Login, Packet, PubAck, Publish, QoS, Subscribe, SubscribeFilter, SubscribeReasonCode,
+};
+use rustls::pki_types::ServerName;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::Instant;
+use vltava_client::raw::Stream;
+
+use crate::net::{self, ConfiguredFile, TlsFiles, Verify};
+
+const URI: &str = "mqtt.server.uri";
+/// The largest packet. A larger one fails the task.
+const MAX_PACKET_BYTES: usize = 16 << 20;
+const READ_BYTES: usize = 64 << 10;
+
+/// The address of a server.
+pub(super) struct Server {
+    host: String,
+    port: u16,
+    tls: Option<Arc<rustls::ClientConfig>>,
+}
+
+impl Server {
+    /// The servers of a configuration.
+    pub(super) async fn all(context: &ConnectorContext) -> Result<Vec<Server>, ConfigError> {
+        let config = &context.config;
+        let file = |key| config.get(key).map(|path| ConfiguredFile { key, path });
+        let files = TlsFiles {
+            roots: file("mqtt.ssl.trust.store.path"),
+            roots_password: config.get("mqtt.ssl.trust.store.password"),
+            certificate: None,
+            private_key: file("mqtt.ssl.key.store.path"),
+            key_password: config.get("mqtt.ssl.key.store.password"),
+        };
+        let invalid = || ConfigError::new(URI, "use addresses such as `tcp://host:1883` or `ssl://host:8883`");
+        let mut servers = Vec::new();
+        for uri in config.list(URI) {
+            let url = Url::parse(uri).map_err(|_| invalid())?;
+            let (tls, default_port) = match url.scheme() {
+                "tcp" | "mqtt" => (None, 1883),
+                "ssl" | "tls" | "mqtts" => {
+                    (Some(net::client_config(URI, Verify::Full, files, &*context.files).await?), 8883)
+                }
+                _ => return Err(invalid()),
+            };
+            let host = url.host_str().ok_or_else(invalid)?.trim_matches(['[', ']']).to_owned();
+            servers.push(Server { host, port: url.port().unwrap_or(default_port), tls });
+        }
+        Ok(servers)
+    }
+
+    async fn dial(&self) -> std::io::Result<Box<dyn Stream>> {
+        let socket = TcpStream::connect((self.host.as_str(), self.port)).await?;
+        socket.set_nodelay(true)?;
+        let Some(tls) = &self.tls else { return Ok(Box::new(socket)) };
+        let name = ServerName::try_from(self.host.clone()).map_err(std::io::Error::other)?;
+        Ok(Box::new(tokio_rustls::TlsConnector::from(tls.clone()).connect(name, socket).await?))
+    }
+}
+
+pub(super) struct Connection {
+    stream: Box<dyn Stream>,
+    input: BytesMut,
+    keep_alive: Duration,
+    next_ping: Instant,
+    /// Nothing has arrived since the last ping.
+    is_silent: bool,
+}
+
+impl Connection {
+    /// Connects to the first server that accepts. A trial has a session of its own, which ends with it.
+    pub(super) async fn open(context: &ConnectorContext, is_trial: bool) -> Result<Connection> {
+        let timeout = Duration::from_secs(context.config.count("mqtt.connect.timeout.seconds") as u64);
+        let mut failures = Vec::new();
+        for server in Server::all(context).await? {
+            let opened = tokio::time::timeout(timeout, Connection::subscribe(&server, context, is_trial)).await;
+            match opened.unwrap_or_else(|_| Err(Error::failed("it does not respond"))) {
+                Ok(connection) => return Ok(connection),
+                Err(error) => failures.push(format!("{}:{}: {error}", server.host, server.port)),
+            }
+        }
+        Err(Error::failed(format!("cannot connect to an MQTT server: {}", failures.join("; "))))
+    }
+
+    async fn subscribe(server: &Server, context: &ConnectorContext, is_trial: bool) -> Result<Connection> {
+        let config = &context.config;
+        let id = config.get("mqtt.client.id").map_or_else(|| format!("vltava-{}", context.name), str::to_owned);
+        let mut connect = Connect::new(if is_trial { format!("{id}-trial") } else { id });
+        connect.keep_alive = config.count("mqtt.keepalive.time.interval.seconds") as u16;
+        connect.clean_session = is_trial || config.flag("mqtt.clean.session.enabled");
+        connect.login = config.get("mqtt.username").map(|user| Login::new(user, config.text("mqtt.password")));
+        let keep_alive = Duration::from_secs(connect.keep_alive.into());
+        let stream = server.dial().await.map_err(Error::failed)?;
+        let next_ping = Instant::now() + keep_alive;
+        let mut connection = Connection { stream, input: BytesMut::new(), keep_alive, next_ping, is_silent: false };
+        connection.send([Packet::Connect(connect)]).await?;
+        loop {
+            match connection.buffered()? {
+                Some(Packet::ConnAck(response)) if response.code == ConnectReturnCode::Success => break,
+                Some(Packet::ConnAck(response)) => {
+                    return Err(Error::failed(format!(
+                        "it rejects the client ({:?}); check `mqtt.username` and `mqtt.password`",
+                        response.code
+                    )));
+                }
+                Some(_) => return Err(Error::failed("it does not speak MQTT 3.1.1")),
+                None => connection.read().await?,
+            }
+        }
+        // Kafka can get a message twice after a failure anyway, so QoS 2 would add only round trips.
+        let qos = if config.count("mqtt.qos") == 0 { QoS::AtMostOnce } else { QoS::AtLeastOnce };
+        let filters = config.list("mqtt.topics").into_iter().map(|path| SubscribeFilter::new(path.to_owned(), qos));
+        connection.send([Packet::Subscribe(Subscribe { pkid: 1, filters: filters.collect() })]).await?;
+        Ok(connection)
+    }
+
+    /// Waits for messages. It returns none after `interrupted`.
+    pub(super) async fn receive(&mut self, interrupted: impl Future<Output = ()>) -> Result<Vec<Publish>> {
+        let (mut messages, mut interrupted) = (Vec::new(), std::pin::pin!(interrupted));
+        loop {
+            if Instant::now() >= self.next_ping {
+                self.ping().await?;
+            }
+            while let Some(packet) = self.buffered()? {
+                match packet {
+                    Packet::Publish(message) => messages.push(message),
+                    Packet::SubAck(response) if response.return_codes.contains(&SubscribeReasonCode::Failure) => {
+                        return Err(Error::failed(
+                            "the MQTT server rejects a filter of `mqtt.topics`; check the user's rights",
+                        ));
+                    }
+                    _ => {}
+                }
+            }
+            if !messages.is_empty() {
+                return Ok(messages);
+            }
+            let next_ping = self.next_ping;
+            tokio::select! {
+                read = self.read() => read?,
+                () = tokio::time::sleep_until(next_ping) => {}
+                () = &mut interrupted => return Ok(messages),
+            }
+        }
+    }
+
+    pub(super) async fn acknowledge(&mut self, ids: Vec<u16>) -> Result<()> {
+        self.send(ids.into_iter().map(|id| Packet::PubAck(PubAck::new(id)))).await
+    }
+
+    pub(super) async fn close(&mut self) {
+        // The server notices a closed socket too.
+        let _ = self.send([Packet::Disconnect]).await;
+    }
+
+    async fn ping(&mut self) -> Result<()> {
+        if std::mem::replace(&mut self.is_silent, true) {
+            return Err(Error::failed("the MQTT server does not respond to pings"));
+        }
+        self.next_ping = Instant::now() + self.keep_alive;
+        self.send([Packet::PingReq]).await
+    }
+
+    fn buffered(&mut self) -> Result<Option<Packet>> {
+        match Packet::read(&mut self.input, MAX_PACKET_BYTES) {
+            Ok(packet) => Ok(Some(packet)),
+            Err(rumqttc::Error::InsufficientBytes(_)) => Ok(None),
+            Err(error) => {
+                Err(Error::failed(format!("an MQTT packet is invalid or above {MAX_PACKET_BYTES} bytes: {error}")))
+            }
+        }
+    }
+
+    async fn read(&mut self) -> Result<()> {
+        self.input.reserve(READ_BYTES);
+        match self.stream.read_buf(&mut self.input).await.map_err(lost)? {
+            0 => return Err(lost("the server has closed it")),
+            _ => self.is_silent = false,
+        }
+        Ok(())
+    }
+
+    async fn send(&mut self, packets: impl IntoIterator<Item = Packet>) -> Result<()> {
+        let mut output = BytesMut::new();
+        for packet in packets {
+            packet.write(&mut output, MAX_PACKET_BYTES).map_err(Error::failed)?;
+        }
+        self.stream.write_all(&output).await.map_err(lost)?;
+        self.stream.flush().await.map_err(lost)
+    }
+}
+
+fn lost(cause: impl std::fmt::Display) -> Error {
+    Error::failed(format!("the connection to the MQTT server has failed: {cause}"))
+}

@@ -1,0 +1,124 @@
+//! The MQTT source: subscribes to topics of an MQTT 3.1.1 server, and acknowledges a message when Kafka has it.
+
+mod connection;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use connect_api::{
+    ConfigError, Connector, ConnectorContext, ConnectorType, Data, Delivered, Description, Header, Key, KeyType,
+    Record, Result, Schema, SourceBatch, SourceTask, Task, TaskContext, TaskHost, Text, Type, async_trait,
+};
+use rumqttc::{Publish, QoS};
+
+use connection::{Connection, Server};
+
+pub(crate) struct MqttSource;
+
+#[async_trait]
+impl Connector for MqttSource {
+    fn description(&self) -> Description {
+        let text = |name, doc| Key::new(name, KeyType::String, doc);
+        let secret = |name, doc| Key::new(name, KeyType::Password, doc);
+        let number = |name, doc, range, default| Key::new(name, KeyType::Int, doc).within(range).default(default);
+        let keys = vec![
+            Key::new("mqtt.server.uri", KeyType::List, "Servers such as `tcp://host:1883` or `ssl://host:8883`.")
+                .required(),
+            Key::new("mqtt.topics", KeyType::List, "The MQTT topic filters to subscribe to.").required(),
+            text("kafka.topic", "The Kafka topic to write to.").default("mqtt"),
+            number("mqtt.qos", "0 is at most once. 1 and 2 are at least once.", 0..=2, "1"),
+            text("mqtt.client.id", "The id of the session. By default it is made from the connector's name."),
+            Key::new(
+                "mqtt.clean.session.enabled",
+                KeyType::Boolean,
+                "Whether the server drops messages while the task is down.",
+            )
+            .default("false"),
+            text("mqtt.username", "The user."),
+            secret("mqtt.password", "The user's password."),
+            number("mqtt.connect.timeout.seconds", "The time to connect.", 1..=3600, "30"),
+            number("mqtt.keepalive.time.interval.seconds", "The time between pings.", 1..=65535, "60"),
+            text("mqtt.ssl.trust.store.path", "The trusted certificates. By default the system's are used."),
+            secret("mqtt.ssl.trust.store.password", "The password of the trust store."),
+            text("mqtt.ssl.key.store.path", "The client's key and certificate."),
+            secret("mqtt.ssl.key.store.password", "The password of the key store.").alias("mqtt.ssl.key.password"),
+        ];
+        Description::new("io.confluent.connect.mqtt.MqttSourceConnector", &["mqtt-source"], keys)
+    }
+
+    fn connector_type(&self) -> ConnectorType {
+        ConnectorType::Source
+    }
+
+    async fn validate(&self, context: &ConnectorContext) -> Vec<ConfigError> {
+        let filters = context.config.list("mqtt.topics").into_iter().filter(|filter| !rumqttc::valid_filter(filter));
+        let invalid =
+            |filter| format!("`{filter}` is not a topic filter: `+` and `#` must be whole levels, and `#` the last");
+        let mut errors: Vec<ConfigError> =
+            filters.map(|filter| ConfigError::new("mqtt.topics", invalid(filter))).collect();
+        errors.extend(Server::all(context).await.err());
+        errors
+    }
+
+    fn leaves_behind(&self, config: &connect_api::Config) -> Option<String> {
+        let remedy = "the MQTT server keeps the session and queues its messages; connect with its id and a clean session to end it";
+        (!config.flag("mqtt.clean.session.enabled")).then(|| remedy.to_owned())
+    }
+
+    async fn start(&self, context: TaskContext) -> Result<Task> {
+        Ok(Task::Source(Box::new(Subscription {
+            connection: Connection::open(&context.connector, context.is_trial).await?,
+            topic: context.connector.config.text("kafka.topic").into(),
+            host: context.host,
+            schemas: [Type::String, Type::Bytes, Type::Int32, Type::Boolean].map(Schema::of),
+            unacknowledged: VecDeque::new(),
+        })))
+    }
+}
+
+/// When the connection fails, so does the task. The server then sends the unacknowledged messages to the next one.
+struct Subscription {
+    host: Arc<dyn TaskHost>,
+    connection: Connection,
+    topic: Text,
+    schemas: [Schema; 4],
+    /// The packet ids of each batch that is not delivered yet.
+    unacknowledged: VecDeque<Vec<u16>>,
+}
+
+impl Subscription {
+    fn record(&self, message: Publish) -> Record {
+        let [text, bytes, number, flag] = &self.schemas;
+        let header = |key, data| Header { key: Text::from_static(key), data };
+        Record {
+            key: Data::new(text.clone(), message.topic),
+            headers: vec![
+                header("mqtt.message.id", Data::new(number.clone(), i32::from(message.pkid))),
+                header("mqtt.qos", Data::new(number.clone(), message.qos as i32)),
+                header("mqtt.retained", Data::new(flag.clone(), message.retain)),
+                header("mqtt.duplicate", Data::new(flag.clone(), message.dup)),
+            ],
+            ..Record::new(self.topic.clone(), Data::new(bytes.clone(), message.payload))
+        }
+    }
+}
+
+#[async_trait]
+impl SourceTask for Subscription {
+    async fn poll(&mut self) -> Result<SourceBatch> {
+        let messages = self.connection.receive(self.host.interrupted()).await?;
+        let ids: Vec<u16> = messages.iter().filter(|it| it.qos != QoS::AtMostOnce).map(|it| it.pkid).collect();
+        let ticket = (!ids.is_empty()).then_some(0);
+        self.unacknowledged.extend(ticket.map(|_| ids));
+        let records = messages.into_iter().map(|message| self.record(message)).collect();
+        Ok(SourceBatch { records, ticket, ..SourceBatch::default() })
+    }
+
+    async fn delivered(&mut self, _ticket: u64, _records: &[Option<Delivered>]) -> Result<()> {
+        self.connection.acknowledge(self.unacknowledged.pop_front().unwrap_or_default()).await
+    }
+
+    async fn stop(&mut self) {
+        self.connection.close().await;
+    }
+}

@@ -1,0 +1,81 @@
+//! The MQTT source against Mosquitto.
+
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+
+use connect_api::testing::TestHost;
+use connect_api::{SourceTask, Task};
+
+/// Mosquitto without a configuration file listens on loopback only.
+struct Mosquitto(Child, String);
+
+impl Mosquitto {
+    async fn start() -> Option<Mosquitto> {
+        let port = testkit::free_port().to_string();
+        let spawn = |program| Command::new(program).args(["-p", &port]).stderr(Stdio::null()).spawn();
+        let Ok(child) = spawn("mosquitto").or_else(|_| spawn("/usr/sbin/mosquitto")) else {
+            testkit::skipped("Mosquitto is not installed (Debian's packages mosquitto and mosquitto-clients)");
+            return None;
+        };
+        let server = Mosquitto(child, port);
+        testkit::eventually("Mosquitto accepts a message", async || server.publish(&["-t", "ready", "-m", ""])).await;
+        Some(server)
+    }
+
+    fn publish(&self, arguments: &[&str]) -> bool {
+        let mut command = Command::new("mosquitto_pub");
+        command.args(["-h", "127.0.0.1", "-p", &self.1, "-q", "1"]).args(arguments);
+        command.stderr(Stdio::null()).status().unwrap().success()
+    }
+
+    async fn subscribe(&self) -> Box<dyn SourceTask> {
+        let uri = format!("tcp://127.0.0.1:{}", self.1);
+        let config = [("mqtt.server.uri", &*uri), ("mqtt.topics", "sensors/#")];
+        match Arc::new(TestHost::default()).start(&*crate::connector("mqtt-source"), &config).await.unwrap() {
+            Task::Source(task) => task,
+            Task::Sink(_) => panic!("a sink"),
+        }
+    }
+}
+
+impl Drop for Mosquitto {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+/// Polls until the message with this payload has arrived, and returns `TOPIC PAYLOAD` of those that are not retained.
+async fn until(task: &mut dyn SourceTask, last: &str, acknowledges: bool) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    while !lines.last().is_some_and(|line| line.ends_with(last)) {
+        let batch = task.poll().await.unwrap();
+        for record in batch.records {
+            let connect_api::Value::Bytes(payload) = &record.value.value else { panic!("{record:?}") };
+            lines.push(format!("{} {}", record.key.value, String::from_utf8_lossy(payload)));
+        }
+        if acknowledges {
+            task.delivered(batch.ticket.unwrap(), &[]).await.unwrap();
+        }
+    }
+    lines.retain(|line| !line.ends_with("retained"));
+    lines
+}
+
+#[tokio::test]
+async fn only_messages_that_kafka_has_are_acknowledged() {
+    let Some(server) = Mosquitto::start().await else { return };
+    // The retained message shows that the subscription is in place.
+    assert!(server.publish(&["-t", "sensors/r", "-r", "-m", "retained"]));
+    let mut task = server.subscribe().await;
+    until(&mut *task, "retained", true).await;
+    assert!(server.publish(&["-t", "sensors/a", "-m", "delivered"]));
+    assert_eq!(until(&mut *task, "delivered", true).await, ["sensors/a delivered"]);
+    assert!(server.publish(&["-t", "sensors/b", "-m", "in flight"]));
+    assert_eq!(until(&mut *task, "in flight", false).await, ["sensors/b in flight"]);
+    drop(task);
+    assert!(server.publish(&["-t", "sensors/c", "-m", "while down"]));
+    let mut task = server.subscribe().await;
+    assert_eq!(until(&mut *task, "retained", true).await, ["sensors/b in flight", "sensors/c while down"]);
+    drop(server);
+    assert!(task.poll().await.unwrap_err().message.contains("connection to the MQTT server"));
+}
