@@ -1,17 +1,42 @@
-//! The Connect worker.
+//! The Connect worker: it runs connectors, shares them with the other workers of its group, and serves the REST API.
+//!
+//! | Question | Module |
+//! |---|---|
+//! | How is a worker configured, started and stopped? | `worker_config`, `worker` |
+//! | Which routes are there, and who may call them? | `rest/routes.rs` |
+//! | How is a connector's configuration checked? | `validate` |
+//! | Which worker runs what? | `group` |
+//! | What happens between a request and a running task? | `herder` |
+//! | What do the config and status topics contain? | `stores` |
+//! | How do records move between a task and Kafka? | `tasks` |
+//! | Where are source offsets kept? | `offsets` |
+//! | Which plug-ins are there? | `plugins` |
+//! | How are secrets resolved and hidden? | `providers`, `secrets` |
 
-#![allow(dead_code, unused_imports, reason = "the worker's control plane is the only user of these modules")]
-
+mod catalog;
 mod converters;
+mod error;
 mod files;
+mod group;
+mod herder;
+mod job;
 mod metrics;
 mod offsets;
 mod plugins;
+mod providers;
+mod requests;
+mod rest;
 mod schema_cache;
-mod stores {
-    pub(crate) mod log;
-}
+mod secrets;
+mod stores;
 mod tasks;
 mod transforms;
+mod trial;
+mod validate;
+mod worker;
+mod worker_config;
 
 pub use plugins::Plugins;
+pub use trial::{TrialStep, try_connector};
+pub use worker::{Worker, WorkerError};
+pub use worker_config::{Mode, WorkerConfig};

@@ -1,0 +1,116 @@
+//! The worker's plug-ins, and what it takes to use a connector's configuration with them. None of it needs the cluster.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use connect_api::{
+    Config, ConfigError, Connector, ConnectorContext, ConnectorType, Error, FileAccess, Key, Properties, Result,
+};
+
+use crate::files::AllowedFiles;
+use crate::plugins::PluginType;
+use crate::providers::Providers;
+use crate::secrets::{Masker, Secrets};
+use crate::tasks::{TaskSettings, common_keys, find_connector, joined};
+use crate::worker_config::MANIFESTS_KEY;
+use crate::{Plugins, WorkerConfig, WorkerError};
+
+pub(crate) const CLASS_KEY: &str = "connector.class";
+
+pub(crate) struct Catalog {
+    pub(crate) plugins: Arc<Plugins>,
+    pub(crate) files: Arc<dyn FileAccess>,
+    pub(crate) settings: TaskSettings,
+    pub(crate) providers: Providers,
+}
+
+impl Catalog {
+    pub(crate) async fn new(config: &WorkerConfig, plugins: Plugins) -> Result<Catalog, WorkerError> {
+        let (properties, mut denied) = (config.values.properties(), config.denied_paths.clone());
+        if let Some(directory) = config.values.get(MANIFESTS_KEY).map(str::trim) {
+            // A connector that could write a manifest could run any command.
+            denied.push(PathBuf::from(directory));
+        }
+        Ok(Catalog {
+            plugins: Arc::new(plugins),
+            files: Arc::new(AllowedFiles::new(properties, config.properties_file.as_deref(), &denied)),
+            settings: config.tasks.clone(),
+            providers: Providers::new(properties, &config.private_files()),
+        })
+    }
+
+    pub(crate) fn connector(&self, config: &Properties) -> Result<Arc<dyn Connector>, ConfigError> {
+        find_connector(&self.plugins, config)
+    }
+
+    pub(crate) fn connector_type(&self, config: &Properties) -> Option<ConnectorType> {
+        self.connector(config).ok().map(|connector| connector.connector_type())
+    }
+
+    /// The field `type` of the REST API.
+    pub(crate) fn type_name(&self, config: &Properties) -> &'static str {
+        match self.connector_type(config) {
+            Some(ConnectorType::Source) => "source",
+            Some(ConnectorType::Sink) => "sink",
+            None => "unknown",
+        }
+    }
+
+    /// The keys of the converters, transforms and predicates that `config` names, each with the name of its group.
+    pub(crate) fn stage_keys(&self, config: &Properties) -> Vec<(String, Key)> {
+        let mut keys = Vec::new();
+        let mut add = |group: &str, kind: PluginType, prefix: &str, class_key: &str| {
+            let description = config.get(class_key).and_then(|class| self.plugins.description(kind, class).ok());
+            for mut key in description.into_iter().flat_map(|description| description.keys.clone()) {
+                std::iter::once(&mut key.name)
+                    .chain(&mut key.aliases)
+                    .for_each(|name| *name = format!("{prefix}.{name}"));
+                keys.push((group.to_owned(), key));
+            }
+        };
+        add("Common", PluginType::Converter, "key.converter", "key.converter");
+        add("Common", PluginType::Converter, "value.converter", "value.converter");
+        add("Common", PluginType::HeaderConverter, "header.converter", "header.converter");
+        for (group, kind, prefix) in stages(config) {
+            add(&group, kind, &prefix, &format!("{prefix}.type"));
+        }
+        keys
+    }
+
+    pub(crate) fn masker(&self, config: &Properties) -> Masker {
+        let own = self.connector(config).map(|connector| connector.description().keys).unwrap_or_default();
+        Masker::new(own.iter().chain(self.stage_keys(config).iter().map(|(_, key)| key)))
+    }
+
+    /// Replaces the placeholders. A failure is not fatal, because a missing file may appear.
+    pub(crate) async fn resolve(&self, config: &Properties, secrets: &mut Secrets) -> Result<Properties> {
+        self.providers.resolve(config, secrets).await.map_err(|errors| Error::failed(joined(errors)))
+    }
+
+    /// The connector of a stored configuration, with its context.
+    pub(crate) async fn prepare(
+        &self,
+        name: &str,
+        config: &Properties,
+        secrets: &mut Secrets,
+    ) -> Result<(Arc<dyn Connector>, ConnectorContext)> {
+        let resolved = self.resolve(config, secrets).await?;
+        let connector = self.connector(&resolved)?;
+        let keys = [common_keys(connector.connector_type()), connector.description().keys].concat();
+        let config = Config::parse(&keys, &resolved).map_err(joined)?;
+        Ok((connector, ConnectorContext::new(name, config, self.files.clone())))
+    }
+}
+
+/// The transforms and predicates that `config` lists: the group of their keys, their type, and the prefix of their keys.
+pub(crate) fn stages(config: &Properties) -> Vec<(String, PluginType, String)> {
+    let lists =
+        [("Transforms", PluginType::Transformation, "transforms"), ("Predicates", PluginType::Predicate, "predicates")];
+    let mut stages = Vec::new();
+    for (group, kind, key) in lists {
+        let aliases = config.get(key).into_iter().flat_map(|list| list.split(',')).map(str::trim);
+        let aliases = aliases.filter(|alias| !alias.is_empty());
+        stages.extend(aliases.map(|alias| (format!("{group}: {alias}"), kind, format!("{key}.{alias}"))));
+    }
+    stages
+}

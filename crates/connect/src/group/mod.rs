@@ -1,0 +1,208 @@
+//! This worker's membership in the workers' group (Kafka's `WorkerCoordinator`).
+//!
+//! Two loops run side by side. One joins, applies the assignment and waits for a reason to join again. The other sends
+//! heartbeats on a connection of its own, so it also notices a lost coordinator while a JoinGroup request is delayed.
+//! When the session has expired, the worker stops all its jobs, because other workers now run them.
+
+mod assignor;
+mod coordinator;
+mod protocol;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use vltava_client::ErrorCode;
+use wire::JoinGroupResponse;
+
+use crate::herder::{Health, Herder, Leader};
+use assignor::Assignor;
+use coordinator::{Coordinator, GroupError};
+use protocol::{Assignment, Metadata};
+
+/// The wait after a failed attempt to join.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// A member of the group.
+pub(crate) struct Member {
+    herder: Arc<Herder>,
+    coordinator: Coordinator,
+    assignor: Mutex<Assignor>,
+    /// The generation that this member is in, and the last time at which the coordinator confirmed its session.
+    session: watch::Sender<Option<(i32, Instant)>>,
+    /// A generation that the coordinator has ended.
+    ended: watch::Sender<Option<i32>>,
+}
+
+impl Member {
+    pub(crate) fn new(herder: Arc<Herder>) -> Result<Member, vltava_client::ConfigError> {
+        Ok(Member {
+            coordinator: Coordinator::new(&herder.config)?,
+            assignor: Mutex::new(Assignor::new(herder.config.max_rebalance_delay())),
+            session: watch::Sender::new(None),
+            ended: watch::Sender::new(None),
+            herder,
+        })
+    }
+
+    /// Stays in the group until the future is dropped.
+    pub(crate) async fn run(&self) -> Infallible {
+        loop {
+            let reason = tokio::select! {
+                reason = self.send_heartbeats() => reason,
+                reason = self.follow_rebalances() => reason,
+            };
+            tracing::warn!(reason, "lost the workers' group; stopping all connectors and tasks");
+            self.herder.health.send_replace(Health::Unhealthy(format!("the worker has lost its group: {reason}")));
+            self.session.send_replace(None);
+            self.herder.leader.send_replace(Leader::Unknown);
+            self.resign();
+            self.herder.jobs.stop(&self.herder.jobs.owned()).await;
+        }
+    }
+
+    /// Stops all jobs and leaves the group, which makes the other workers take over at once.
+    pub(crate) async fn leave(&self) {
+        self.herder.leader.send_replace(Leader::Unknown);
+        let jobs = self.herder.jobs.owned();
+        let heartbeats = async {
+            self.send_heartbeats().await;
+            std::future::pending().await
+        };
+        tokio::select! {
+            () = self.herder.jobs.stop(&jobs) => {}
+            () = heartbeats => {}
+        }
+        self.coordinator.leave().await;
+    }
+
+    /// Forgets what only an uninterrupted leader may rely on.
+    fn resign(&self) {
+        self.herder.configs.forget_claim();
+        *self.assignor.lock() = Assignor::new(self.herder.config.max_rebalance_delay());
+    }
+
+    /// Returns the reason when the session is lost.
+    async fn send_heartbeats(&self) -> String {
+        let config = &self.herder.config;
+        let mut problem = "the coordinator does not respond".to_owned();
+        loop {
+            sleep(config.heartbeat_interval()).await;
+            let Some((generation, confirmed)) = *self.session.borrow() else { continue };
+            let (sent, expiry) = (Instant::now(), confirmed + config.session_timeout());
+            match timeout_at(expiry, self.coordinator.heartbeat(generation)).await {
+                Ok(Ok(())) => self.confirm(sent),
+                Ok(Err(GroupError::Code(ErrorCode::RebalanceInProgress | ErrorCode::IllegalGeneration))) => {
+                    self.ended.send_replace(Some(generation));
+                    self.confirm(sent);
+                }
+                Ok(Err(error @ GroupError::Code(ErrorCode::UnknownMemberId))) => return error.to_string(),
+                Ok(Err(error)) => problem = error.to_string(),
+                Err(_) => {}
+            }
+            if self.session.borrow().is_some_and(|(_, confirmed)| confirmed.elapsed() >= config.session_timeout()) {
+                return problem;
+            }
+        }
+    }
+
+    fn confirm(&self, at: Instant) {
+        self.session.send_modify(|session| session.iter_mut().for_each(|(_, last)| *last = at.max(*last)));
+    }
+
+    /// Returns the reason when the coordinator has removed this member.
+    async fn follow_rebalances(&self) -> String {
+        loop {
+            self.herder.leader.send_replace(Leader::Unknown);
+            match self.rebalance().await {
+                Ok((generation, assignment)) => self.stay(generation, &assignment).await,
+                Err(GroupError::Code(
+                    ErrorCode::MemberIdRequired | ErrorCode::RebalanceInProgress | ErrorCode::IllegalGeneration,
+                )) => {}
+                Err(error @ GroupError::Code(ErrorCode::UnknownMemberId)) => return error.to_string(),
+                Err(error) => {
+                    let reason = format!("cannot join the group `{}`: {error}", self.herder.config.group());
+                    self.herder.health.send_if_modified(|health| health.report(reason));
+                    sleep(RETRY_DELAY).await;
+                }
+            }
+        }
+    }
+
+    async fn rebalance(&self) -> Result<(i32, Assignment), GroupError> {
+        let herder = &self.herder;
+        let config_offset = herder.configs.read(|state| state.offset);
+        let metadata = Metadata { url: herder.url.clone(), config_offset, owned: herder.jobs.owned() };
+        let joined = self.coordinator.join(metadata.encode()).await?;
+        let (generation, is_leader) = (joined.generation_id, joined.leader == joined.member_id);
+        let previous = self.session.send_replace(Some((generation, Instant::now())));
+        self.ended.send_replace(None);
+        if !is_leader || previous.is_none_or(|(previous, _)| previous + 1 != generation) {
+            self.resign();
+        }
+        let assignments = if is_leader { self.assign(&joined).await? } else { Vec::new() };
+        let bytes = self.coordinator.sync(&joined, assignments).await?;
+        let assignment = Assignment::decode(&bytes).ok_or(GroupError::Malformed)?;
+        if herder.configs.read(|state| state.offset) < assignment.config_offset {
+            herder.configs.refresh().await?;
+        }
+        let (added, revoked) = (assignment.added.len(), assignment.revoked.len());
+        tracing::info!(generation, leader = assignment.leader_url, added, revoked, "joined the workers' group");
+        let leader = if is_leader { Leader::Here } else { Leader::At(assignment.leader_url.clone()) };
+        herder.complete_rebalance(generation, leader);
+        herder.jobs.start(herder, &assignment.added);
+        herder.jobs.stop(&assignment.revoked).await;
+        Ok((generation, assignment))
+    }
+
+    /// The leader's part of a rebalance.
+    async fn assign(&self, joined: &JoinGroupResponse) -> Result<Vec<(String, Bytes)>, GroupError> {
+        let herder = &self.herder;
+        let members: Option<Vec<Metadata>> = joined.members.iter().map(|it| Metadata::decode(&it.metadata)).collect();
+        let members = members.ok_or(GroupError::Malformed)?;
+        // The claim comes first: it aborts the open transaction of a former leader, for which the read would wait.
+        herder.configs.claim().await?;
+        herder.configs.refresh().await?;
+        herder.renew_session_key().await?;
+        let (jobs, offset) = herder.configs.read(|state| (state.jobs(), state.offset));
+        // A member can be ahead only by records that compaction has removed.
+        let config_offset = members.iter().map(|member| member.config_offset).fold(offset, i64::max);
+        let round = self.assignor.lock().assign(herder.clock.monotonic(), &members, &jobs);
+        let delay_ms = round.delay.map_or(0, |delay| i32::try_from(delay.as_millis() + 1).unwrap_or(i32::MAX));
+        let assignments = joined.members.iter().zip(round.changes).map(|(member, change)| {
+            let assignment = Assignment {
+                is_config_mismatch: false,
+                leader: joined.leader.as_str().to_owned(),
+                leader_url: herder.url.clone(),
+                config_offset,
+                added: change.added,
+                revoked: change.revoked,
+                delay_ms,
+            };
+            (member.member_id.as_str().to_owned(), assignment.encode())
+        });
+        Ok(assignments.collect())
+    }
+
+    /// Returns when there is a reason to join again.
+    async fn stay(&self, generation: i32, assignment: &Assignment) {
+        if assignment.is_config_mismatch || !assignment.revoked.is_empty() {
+            return;
+        }
+        let (mut configs, mut ended) = (self.herder.configs.subscribe(), self.ended.subscribe());
+        let is_delayed = assignment.delay_ms > 0 && *self.herder.leader.borrow() == Leader::Here;
+        let delay = if is_delayed { Duration::from_millis(assignment.delay_ms as u64) } else { Duration::MAX };
+        let event = async {
+            tokio::select! {
+                _ = configs.wait_for(|state| state.jobs_offset > assignment.config_offset) => {}
+                _ = ended.wait_for(|ended| *ended == Some(generation)) => {}
+                () = self.herder.rejoin.notified() => {}
+            }
+        };
+        let _ = timeout(delay, event).await;
+    }
+}

@@ -1,0 +1,141 @@
+//! Runs a connector: generates its task configurations, and keeps the stored ones equal to them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use connect_api::{Error, ErrorKind, Properties, Result};
+use serde_json::Value;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::Herder;
+use super::task::JAVA_TASK_KEY;
+use crate::job::Job;
+use crate::secrets::Secrets;
+use crate::stores::config_state::{ConfigState, StoredConnector, TargetState};
+use crate::stores::status::state;
+use crate::tasks::{TaskStatus, catch_panic};
+
+const MIN_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
+/// The wait before the task configurations are sent to the leader again.
+const SUBMIT_RETRY_DELAY: Duration = Duration::from_millis(500);
+/// How long a connector may take to divide its work.
+const GENERATE_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// What the connector is started again for when it changes: the offset of its configuration, and its target state.
+fn version(state: &ConfigState, name: &str) -> Option<(i64, TargetState)> {
+    Some((state.connectors.get(name)?.version, state.target(name)))
+}
+
+/// Runs the connector until `stop`.
+pub(super) async fn run(herder: &Arc<Herder>, job: &Job, stop: &CancellationToken) {
+    let name = job.connector.as_str();
+    let mut configs = herder.configs.subscribe();
+    herder.environment.metrics.connector_count.add(1);
+    while !stop.is_cancelled() {
+        let (started, since, stored) =
+            herder.configs.read(|state| (version(state, name), state.offset, state.connectors.get(name).cloned()));
+        let running = async {
+            if let (Some(stored), Some((_, target))) = (stored, started) {
+                supervise(herder, job, &stored.config, target, !stored.tasks.is_empty()).await;
+            }
+            std::future::pending().await
+        };
+        let is_outdated = |state: &ConfigState| {
+            let must_restart = |it: &StoredConnector| it.must_restart(None, since, herder.has_failed(job));
+            version(state, name) != started || state.connectors.get(name).is_some_and(must_restart)
+        };
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => {}
+            _ = configs.wait_for(is_outdated) => {}
+            () = running => {}
+        }
+    }
+    herder.environment.metrics.connector_count.add(-1);
+    herder.release(job);
+}
+
+/// Returns when there is nothing more to do for this version of the connector.
+async fn supervise(herder: &Arc<Herder>, job: &Job, config: &Properties, target: TargetState, has_tasks: bool) {
+    let healthy = match target {
+        TargetState::Started => state::RUNNING,
+        TargetState::Paused => state::PAUSED,
+        TargetState::Stopped => state::STOPPED,
+    };
+    let mut status = TaskStatus::default();
+    if target == TargetState::Stopped || (target == TargetState::Paused && !has_tasks) {
+        herder.report(job, healthy, &status);
+        return keep_stored(herder, &job.connector, &[]).await;
+    }
+    let mut backoff = MIN_BACKOFF;
+    loop {
+        let mut secrets = herder.catalog.masker(config).secrets(config);
+        let generating = timeout(GENERATE_TIMEOUT, catch_panic(generate(herder, job, config, &mut secrets)));
+        match generating.await.unwrap_or_else(|_| Err(Error::failed("timed out while dividing the work into tasks"))) {
+            Ok((tasks, refresh_interval)) => {
+                (status.trace, status.next_restart_ms, backoff) = (None, None, MIN_BACKOFF);
+                herder.report(job, healthy, &status);
+                submit(herder, &job.connector, &tasks).await;
+                let _ = timeout(refresh_interval.unwrap_or(Duration::MAX), keep_stored(herder, &job.connector, &tasks))
+                    .await;
+            }
+            Err(error) => {
+                let (trace, restarts) = (secrets.scrub(&error.message), error.kind != ErrorKind::Fatal);
+                tracing::error!(connector = job.connector, error = trace, restarts, "the connector has failed");
+                status.trace = Some(trace);
+                status.next_restart_ms = restarts.then(|| herder.clock.now_ms() + backoff.as_millis() as i64);
+                herder.report(job, state::FAILED, &status);
+                if !restarts {
+                    return;
+                }
+                sleep(backoff).await;
+                (status.restarts, backoff) = (status.restarts + 1, MAX_BACKOFF.min(backoff * 2));
+            }
+        }
+    }
+}
+
+/// The task configurations, and the time after which they are generated again.
+async fn generate(
+    herder: &Herder,
+    job: &Job,
+    config: &Properties,
+    secrets: &mut Secrets,
+) -> Result<(Vec<Properties>, Option<Duration>)> {
+    let (connector, context) = herder.catalog.prepare(&job.connector, config, secrets).await?;
+    let max_tasks = context.config.count("tasks.max").max(1);
+    let tasks = connector.tasks(&context, max_tasks).await?;
+    if tasks.len() > max_tasks && !context.config.text("tasks.max.enforce").eq_ignore_ascii_case("false") {
+        let count = tasks.len();
+        return Err(Error::fatal(format!("the connector has generated {count} tasks; raise `tasks.max` to {count}")));
+    }
+    let complete =
+        |own: Properties| config.clone().into_iter().chain(own).filter(|(key, _)| key != JAVA_TASK_KEY).collect();
+    Ok((tasks.into_iter().map(complete).collect(), connector.refresh_interval(&context.config)))
+}
+
+fn differs(state: &ConfigState, name: &str, tasks: &[Properties]) -> bool {
+    state.connectors.get(name).is_some_and(|stored| **stored.tasks != *tasks)
+}
+
+/// Returns when the config store has these task configurations.
+async fn submit(herder: &Arc<Herder>, name: &str, tasks: &[Properties]) {
+    while herder.configs.read(|state| differs(state, name, tasks)) {
+        let body = tasks.iter().map(|task| task.clone().into_iter().collect::<Value>()).collect();
+        if let Err(error) = herder.on_leader(name, super::Internal::Tasks(body)).await {
+            tracing::warn!(connector = name, %error, "cannot store the task configurations; retrying");
+            sleep(SUBMIT_RETRY_DELAY).await;
+        }
+    }
+}
+
+/// Submits the task configurations whenever the stored ones differ, such as after a late write of a former worker.
+async fn keep_stored(herder: &Arc<Herder>, name: &str, tasks: &[Properties]) {
+    let mut configs = herder.configs.subscribe();
+    while configs.wait_for(|state| differs(state, name, tasks)).await.is_ok() {
+        submit(herder, name, tasks).await;
+        sleep(SUBMIT_RETRY_DELAY).await;
+    }
+}

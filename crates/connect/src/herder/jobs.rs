@@ -1,0 +1,54 @@
+//! The connectors and tasks that are assigned to this worker. Each has a tokio task that follows the config store.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+
+use super::{Herder, connector, task};
+use crate::job::Job;
+
+#[derive(Clone, Default)]
+struct Runner {
+    stop: CancellationToken,
+    stopped: CancellationToken,
+}
+
+/// The jobs of this worker.
+#[derive(Default)]
+pub(crate) struct Jobs(Mutex<BTreeMap<Job, Runner>>);
+
+impl Jobs {
+    /// The jobs that run or are still stopping.
+    pub(crate) fn owned(&self) -> BTreeSet<Job> {
+        self.0.lock().keys().cloned().collect()
+    }
+
+    /// Starts those of `jobs` that do not run yet.
+    pub(crate) fn start(&self, herder: &Arc<Herder>, jobs: &BTreeSet<Job>) {
+        for job in jobs - &self.owned() {
+            let runner = Runner::default();
+            self.0.lock().insert(job.clone(), runner.clone());
+            let shared = herder.clone();
+            herder.spawn(async move {
+                let _stopped = runner.stopped.drop_guard();
+                match job.task {
+                    Some(number) => task::run(&shared, &job, number, &runner.stop).await,
+                    None => connector::run(&shared, &job, &runner.stop).await,
+                }
+            });
+        }
+    }
+
+    /// Stops jobs in parallel, and waits until they have committed their offsets. It is safe to cancel and repeat.
+    pub(crate) async fn stop(&self, jobs: &BTreeSet<Job>) {
+        let runners: Vec<(&Job, Runner)> =
+            jobs.iter().filter_map(|job| Some((job, self.0.lock().get(job)?.clone()))).collect();
+        runners.iter().for_each(|(_, runner)| runner.stop.cancel());
+        for (job, runner) in runners {
+            runner.stopped.cancelled().await;
+            self.0.lock().remove(job);
+        }
+    }
+}

@@ -1,0 +1,257 @@
+//! The leader's operations. Each checks the stored state and writes its records while no other one runs.
+//! On another worker, they fail with the leader's URL, and the caller sends the request there.
+
+use std::time::Duration;
+
+use connect_api::{ConnectorType, Properties};
+use serde_json::Value;
+use tokio::sync::SemaphorePermit;
+use tokio::time::{Instant, sleep, timeout};
+use vltava_client::{Admin, AdminConfig};
+
+use super::{Health, Herder, Leader};
+use crate::error::{ApiError, ApiResult};
+use crate::job::Job;
+use crate::offsets::{self, OffsetsError};
+use crate::secrets::Secrets;
+use crate::stores::config_state::{ConfigRecord, Restart, SessionKey, StoredConnector, TargetState};
+use crate::tasks::Client;
+
+/// How long a request waits for the end of a rebalance.
+const REBALANCE_WAIT: Duration = Duration::from_secs(30);
+/// How often the leader looks whether the tasks of a stopped connector have ended.
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// A configuration that a user has sent.
+pub(crate) struct NewConnector {
+    pub(crate) name: String,
+    pub(crate) config: Properties,
+    pub(crate) initial_state: Option<TargetState>,
+}
+
+/// What a new configuration does to an existing connector of its name.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Existing {
+    Reject,
+    Replace,
+    /// Replaces only the configuration with this offset.
+    ReplaceVersion(i64),
+}
+
+impl Herder {
+    /// Waits for the end of a rebalance, and succeeds if this worker is the leader.
+    pub(crate) async fn check_is_leader(&self) -> ApiResult<()> {
+        let mut leaders = self.leader.subscribe();
+        let known = async { leaders.wait_for(|leader| *leader != Leader::Unknown).await.map(|leader| leader.clone()) };
+        match (timeout(REBALANCE_WAIT, known).await, &*self.health.borrow()) {
+            (Ok(Ok(Leader::Here)), _) => Ok(()),
+            (Ok(Ok(Leader::At(url))), _) => Err(ApiError { leader: Some(url), ..ApiError::rebalancing() }),
+            (_, Health::Starting(reason) | Health::Unhealthy(reason)) => Err(ApiError::internal(reason)),
+            (_, Health::Healthy) => Err(ApiError::rebalancing()),
+        }
+    }
+
+    async fn lead(&self) -> ApiResult<SemaphorePermit<'_>> {
+        self.check_is_leader().await?;
+        let permit = self.writes.acquire().await.map_err(ApiError::internal)?;
+        self.check_is_leader().await?;
+        Ok(permit)
+    }
+
+    async fn write(&self, records: Vec<ConfigRecord>) -> ApiResult<()> {
+        self.configs.write(records).await.map_err(|error| {
+            // Another leader may have fenced this one. A rebalance settles that, and reads what was written.
+            self.rejoin.notify_one();
+            error.context("cannot write to the config topic").into()
+        })
+    }
+
+    pub(crate) fn connector(&self, name: &str) -> ApiResult<StoredConnector> {
+        self.configs.read(|state| state.connectors.get(name).cloned()).ok_or_else(|| ApiError::unknown_connector(name))
+    }
+
+    /// Validates and stores a configuration. Returns whether the connector is new.
+    pub(crate) async fn put_connector(&self, new: NewConnector, existing: Existing) -> ApiResult<bool> {
+        let NewConnector { name, mut config, initial_state } = new;
+        let check = || match (self.connector(&name).ok(), existing) {
+            (Some(_), Existing::Reject) => Err(ApiError::conflict(format!("Connector {name} already exists"))),
+            (stored, Existing::ReplaceVersion(version)) if stored.as_ref().map(|it| it.version) != Some(version) => {
+                Err(ApiError::conflict(format!("Connector {name} was changed by another request; send this one again")))
+            }
+            (stored, _) => Ok(stored.map(|stored| stored.config)),
+        };
+        self.check_is_leader().await?;
+        self.catalog.validate(&mut config, &check()?.unwrap_or_default()).await?.into_result()?;
+        let _permit = self.lead().await?;
+        let stored = check()?;
+        // An operator that compares its configuration with the masked one sends it again and again.
+        if stored.as_deref() == Some(&config) && !self.has_failed(&Job::connector(&name)) {
+            return Ok(false);
+        }
+        let is_left_over = self.configs.read(|state| state.target(&name)) != TargetState::Started;
+        let target = initial_state.or(is_left_over.then_some(TargetState::Started)).filter(|_| stored.is_none());
+        let mut records = Vec::from_iter(target.map(|target| ConfigRecord::Target(name.clone(), Some(target))));
+        records.push(ConfigRecord::Connector(name.clone(), Some(config)));
+        self.write(records).await?;
+        tracing::info!(connector = name, is_new = stored.is_none(), "stored a connector's configuration");
+        Ok(stored.is_none())
+    }
+
+    pub(crate) async fn delete_connector(&self, name: &str) -> ApiResult<()> {
+        let _permit = self.lead().await?;
+        let config = self.connector(name)?.config;
+        self.write(vec![ConfigRecord::Connector(name.into(), None), ConfigRecord::Target(name.into(), None)]).await?;
+        self.statuses.reset_topics(name);
+        tracing::info!(connector = name, "deleted a connector");
+        let mut secrets = self.catalog.masker(&config).secrets(&config);
+        if let Ok((connector, context)) = self.catalog.prepare(name, &config, &mut secrets).await
+            && let Some(remains) = connector.leaves_behind(&context.config)
+        {
+            tracing::warn!(connector = name, "{}", secrets.scrub(&remains));
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn set_target(&self, name: &str, target: TargetState) -> ApiResult<()> {
+        let _permit = self.lead().await?;
+        let has_tasks = !self.connector(name)?.tasks.is_empty();
+        let mut records = vec![ConfigRecord::Target(name.into(), Some(target))];
+        if target == TargetState::Stopped && has_tasks {
+            records.push(ConfigRecord::Commit(name.into(), 0));
+        }
+        self.write(records).await
+    }
+
+    pub(crate) async fn restart(&self, name: &str, restart: Restart) -> ApiResult<()> {
+        let _permit = self.lead().await?;
+        let tasks = self.connector(name)?.tasks.len();
+        if let Some(task) = restart.task.filter(|task| *task as usize >= tasks) {
+            return Err(ApiError::not_found(format!("Unknown task: {name}-{task}")));
+        }
+        self.write(vec![ConfigRecord::Restart(name.into(), restart)]).await
+    }
+
+    pub(crate) async fn set_cluster_logger(&self, logger: &str, level: &str) -> ApiResult<()> {
+        let _permit = self.lead().await?;
+        self.write(vec![ConfigRecord::Logger(logger.into(), level.into())]).await
+    }
+
+    pub(super) async fn put_tasks(&self, name: &str, tasks: Vec<Properties>) -> ApiResult<()> {
+        let _permit = self.lead().await?;
+        if *self.connector(name)?.tasks == tasks {
+            return Ok(());
+        }
+        if !tasks.is_empty() && self.configs.read(|state| state.target(name)) == TargetState::Stopped {
+            return Err(ApiError::conflict(format!("Connector {name} is stopped")));
+        }
+        let commit = ConfigRecord::Commit(name.into(), tasks.len() as u32);
+        let records = (0..).zip(tasks).map(|(task, config)| ConfigRecord::Task(Job::task(name, task), config));
+        self.write(records.chain([commit]).collect()).await
+    }
+
+    /// Fences the producers of a source's previous tasks, and records that its current tasks may start.
+    pub(super) async fn fence_zombies(&self, name: &str) -> ApiResult<()> {
+        self.check_is_leader().await?;
+        let stored = self.connector(name)?;
+        let (is_needed, previous) =
+            self.configs.read(|state| (state.needs_fencing(name), state.fenced_task_count(name)));
+        if !is_needed {
+            return Ok(());
+        }
+        // The permit is held meanwhile. A second request could otherwise fence a task that the first has let start.
+        let _permit = self.lead().await?;
+        if !self.configs.read(|state| state.needs_fencing(name)) {
+            return Ok(());
+        }
+        if self.connector(name)?.tasks_version != stored.tasks_version {
+            return Err(ApiError::conflict(format!("the tasks of {name} have been reconfigured")));
+        }
+        let count = stored.tasks.len() as u32;
+        // A single task fences its single predecessor with its own InitProducerId.
+        if previous > 0 && (previous, count) != (1, 1) {
+            self.fence_producers(name, &stored.config, previous).await?;
+        }
+        self.write(vec![ConfigRecord::TaskCount(name.into(), count)]).await
+    }
+
+    async fn fence_producers(&self, name: &str, config: &Properties, tasks: u32) -> ApiResult<()> {
+        let mut secrets = self.catalog.masker(config).secrets(config);
+        let config = self.catalog.resolve(config, &mut secrets).await?;
+        // The tasks' producers have the permissions for their transactional ids, and know their cluster.
+        let properties = self.environment.settings.client_properties(Client::Producer, &config);
+        let failed = |error: &dyn ToString| ApiError::internal(secrets.scrub(&error.to_string()));
+        let admin = AdminConfig::from_properties(properties).and_then(|(config, _)| Admin::new(config));
+        let ids: Vec<String> = (0..tasks).map(|task| self.environment.settings.transactional_id(name, task)).collect();
+        let admin = admin.map_err(|error| failed(&error))?.within(REBALANCE_WAIT);
+        for (id, outcome) in admin.fence_producers(ids).await {
+            outcome.map_err(|error| failed(&format!("cannot fence the producer {id}: {error}")))?;
+        }
+        tracing::info!(connector = name, tasks, "fenced the producers of the previous tasks");
+        Ok(())
+    }
+
+    pub(crate) async fn offsets(&self, name: &str) -> ApiResult<Value> {
+        let (config, secrets) = self.resolved(name).await?;
+        offsets::list(&self.environment, name, &config).await.map_err(|error| offsets_error(error, &secrets))
+    }
+
+    /// Alters the offsets of a stopped connector, or resets them if there is no `request`.
+    pub(crate) async fn change_offsets(&self, name: &str, request: Option<&Value>) -> ApiResult<Value> {
+        self.check_is_leader().await?;
+        self.check_is_stopped(name)?;
+        // A stopping task commits once more, which would overwrite the new offsets.
+        let deadline = Instant::now() + self.config.values.millis("task.shutdown.graceful.timeout.ms") * 2;
+        while self.statuses.has_running_task(name) && Instant::now() < deadline {
+            sleep(STOP_POLL_INTERVAL).await;
+        }
+        let (config, secrets) = self.resolved(name).await?;
+        if self.environment.settings.exactly_once && self.catalog.connector_type(&config) == Some(ConnectorType::Source)
+        {
+            self.fence_zombies(name).await?;
+        }
+        let _permit = self.lead().await?;
+        self.check_is_stopped(name)?;
+        let outcome = match request {
+            Some(request) => offsets::alter(&self.environment, name, &config, request).await,
+            None => offsets::reset(&self.environment, name, &config).await,
+        };
+        outcome.map_err(|error| offsets_error(error, &secrets))
+    }
+
+    fn check_is_stopped(&self, name: &str) -> ApiResult<()> {
+        if self.connector(name)?.tasks.is_empty()
+            && self.configs.read(|state| state.target(name)) == TargetState::Stopped
+        {
+            return Ok(());
+        }
+        Err(ApiError::invalid(format!(
+            "Connectors must be in the STOPPED state before their offsets can be modified. Stop this one with \
+             PUT /connectors/{name}/stop"
+        )))
+    }
+
+    async fn resolved(&self, name: &str) -> ApiResult<(Properties, Secrets)> {
+        let config = self.connector(name)?.config;
+        let mut secrets = self.catalog.masker(&config).secrets(&config);
+        Ok((self.catalog.resolve(&config, &mut secrets).await?, secrets))
+    }
+
+    /// Writes a session key if there is none, or if it has expired.
+    pub(crate) async fn renew_session_key(&self) -> connect_api::Result<()> {
+        let now = self.clock.now_ms();
+        let ttl = self.config.values.integer("inter.worker.key.ttl.ms").filter(|ttl| *ttl > 0).unwrap_or(i64::MAX);
+        let created = self.configs.read(|state| state.session_keys[0].as_ref().map(|key| key.created_ms));
+        if created.is_some_and(|created| now.saturating_sub(created) < ttl) {
+            return Ok(());
+        }
+        let key = SessionKey { bytes: runtime::random_bytes::<32>().into(), created_ms: now };
+        self.configs.write(vec![ConfigRecord::SessionKey(key)]).await
+    }
+}
+
+fn offsets_error(error: OffsetsError, secrets: &Secrets) -> ApiError {
+    match error {
+        OffsetsError::Invalid(message) => ApiError::invalid(secrets.scrub(&message)),
+        OffsetsError::Failed(error) => ApiError::internal(secrets.scrub(&error.message)),
+    }
+}

@@ -1,0 +1,139 @@
+//! The herder: it owns the stores, runs this worker's jobs, and makes the writes while this worker is the leader.
+//!
+//! | Question | File |
+//! |---|---|
+//! | How are the stores opened, and how does the herder stop? | `lifecycle.rs` |
+//! | What does the leader write for each request? | `leader.rs` |
+//! | How are task configurations generated? | `connector.rs` |
+//! | When does a task start, pause and restart? | `task.rs` |
+//! | How does a request reach the leader? | `peers.rs` |
+
+mod connector;
+mod jobs;
+mod leader;
+mod lifecycle;
+pub(crate) mod peers;
+mod task;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, Ordering};
+
+use runtime::Clock;
+use serde_json::{Value, json};
+use tokio::sync::{Notify, Semaphore, watch};
+use tokio_util::sync::CancellationToken;
+
+use crate::WorkerConfig;
+use crate::catalog::Catalog;
+use crate::job::Job;
+use crate::stores::config::ConfigStore;
+use crate::stores::status::{StatusStore, state};
+use crate::tasks::{TaskEnvironment, TaskStatus};
+pub(crate) use leader::{Existing, NewConnector};
+pub(crate) use lifecycle::{Setup, run};
+pub(crate) use peers::Internal;
+
+/// The version that the REST API reports for the worker and its plug-ins.
+pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// A longer trace is truncated, so that the status fits into a record.
+const MAX_TRACE_BYTES: usize = 32 << 10;
+
+/// What `/health` reports, with the reason.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Health {
+    Starting(String),
+    Healthy,
+    Unhealthy(String),
+}
+
+impl Health {
+    /// Records a problem, and logs it if it is new. Returns whether it is.
+    pub(crate) fn report(&mut self, reason: String) -> bool {
+        let is_new = !matches!(self, Health::Starting(last) | Health::Unhealthy(last) if *last == reason);
+        if is_new {
+            tracing::warn!(reason, "the worker is not ready; retrying");
+            *self =
+                if matches!(self, Health::Starting(_)) { Health::Starting(reason) } else { Health::Unhealthy(reason) };
+        }
+        is_new
+    }
+}
+
+/// Which worker writes the config topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Leader {
+    /// The group is rebalancing, or this worker is not in it.
+    Unknown,
+    Here,
+    At(String),
+}
+
+/// The state of a worker whose stores are open.
+pub(crate) struct Herder {
+    pub(crate) config: WorkerConfig,
+    pub(crate) catalog: Arc<Catalog>,
+    pub(crate) environment: Arc<TaskEnvironment>,
+    pub(crate) configs: ConfigStore,
+    pub(crate) statuses: StatusStore,
+    pub(crate) jobs: jobs::Jobs,
+    pub(crate) peers: peers::Peers,
+    pub(crate) clock: Clock,
+    /// The advertised URL of this worker's REST API.
+    pub(crate) url: String,
+    pub(crate) cluster_id: String,
+    pub(crate) health: watch::Sender<Health>,
+    pub(crate) leader: watch::Sender<Leader>,
+    /// Makes the worker join its group again.
+    pub(crate) rejoin: Notify,
+    generation: AtomicI32,
+    /// Has one permit, so that the leader checks and writes for one request at a time.
+    writes: Semaphore,
+    /// Aborts all that the herder has spawned.
+    killed: CancellationToken,
+}
+
+impl Herder {
+    pub(crate) fn spawn(&self, future: impl Future<Output = ()> + Send + 'static) {
+        tokio::spawn(self.killed.clone().run_until_cancelled_owned(future));
+    }
+
+    pub(crate) fn complete_rebalance(&self, generation: i32, leader: Leader) {
+        self.generation.store(generation, Ordering::Relaxed);
+        self.environment.metrics.completed_rebalances.add(1);
+        self.health.send_replace(Health::Healthy);
+        self.leader.send_replace(leader);
+    }
+
+    fn status(&self, state: &str, status: &TaskStatus) -> Value {
+        let worker_id = self.url.split_once("://").map_or("", |(_, address)| address);
+        let trace = status.trace.as_deref().map(|trace| &trace[..trace.floor_char_boundary(MAX_TRACE_BYTES)]);
+        let generation = self.generation.load(Ordering::Relaxed);
+        let mut value = json!({"state": state, "trace": trace, "worker_id": worker_id, "generation": generation, "version": VERSION});
+        if status.restarts > 0 {
+            value["restart_count"] = status.restarts.into();
+        }
+        if let Some(time) = status.next_restart_ms {
+            value["next_restart_ms"] = time.into();
+        }
+        if !status.details.is_empty() {
+            value["details"] = status.details.clone().into();
+        }
+        value
+    }
+
+    /// Publishes the status of a job of this worker.
+    fn report(&self, job: &Job, state: &str, status: &TaskStatus) {
+        self.statuses.put(job, self.status(state, status));
+    }
+
+    /// Publishes that a job has stopped on this worker, or removes its status if it does not exist any more.
+    fn release(&self, job: &Job) {
+        let exists = self.configs.read(|state| state.has_job(job));
+        let status = exists.then(|| self.status(state::UNASSIGNED, &TaskStatus::default()));
+        self.statuses.release(job, status.unwrap_or_default());
+    }
+
+    fn has_failed(&self, job: &Job) -> bool {
+        self.statuses.get(job).is_some_and(|status| status["state"] == state::FAILED)
+    }
+}

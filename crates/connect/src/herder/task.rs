@@ -1,0 +1,141 @@
+//! Runs a task as the config store describes it: starts, pauses, resumes, restarts and stops its [`TaskHandle`].
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use connect_api::{Error, Properties, Result};
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+
+use super::{Herder, Internal};
+use crate::job::Job;
+use crate::secrets::Secrets;
+use crate::stores::config_state::{ConfigState, TargetState};
+use crate::stores::status::state;
+use crate::tasks::{TaskHandle, TaskOwner, TaskSpec, TaskState, TaskStatus};
+
+/// Only Apache's workers write this key. Their connectors divide the work by other keys than ours, so a task that has
+/// it waits until its connector has generated the configurations again.
+pub(super) const JAVA_TASK_KEY: &str = "task.class";
+
+/// The offset of the task's configuration, if the task is to exist.
+fn version(state: &ConfigState, job: &Job) -> Option<i64> {
+    let is_wanted = state.has_job(job) && state.target(&job.connector) != TargetState::Stopped;
+    state.connectors.get(&job.connector).filter(|_| is_wanted).map(|connector| connector.tasks_version)
+}
+
+/// Runs the task until `stop`.
+pub(super) async fn run(herder: &Arc<Herder>, job: &Job, number: u32, stop: &CancellationToken) {
+    let name = job.connector.as_str();
+    let is_paused = |state: &ConfigState| state.target(name) == TargetState::Paused;
+    let mut configs = herder.configs.subscribe();
+    while !stop.is_cancelled() {
+        let (started, since, paused, properties) = herder.configs.read(|state| {
+            let properties = state.connectors.get(name).and_then(|it| it.tasks.get(number as usize)).cloned();
+            (version(state, job), state.offset, is_paused(state), properties)
+        });
+        let runnable = started.zip(properties.filter(|properties| !properties.contains_key(JAVA_TASK_KEY)));
+        let handle = runnable.map(|(version, properties)| {
+            tracing::info!(connector = name, task = number, "starting a task");
+            let secrets = Mutex::new(herder.catalog.masker(&properties).secrets(&properties));
+            let owner = Owner { herder: herder.clone(), job: job.clone(), version, stop: stop.clone(), secrets };
+            let spec = TaskSpec { connector: name.to_owned(), task: number, properties };
+            TaskHandle::spawn(herder.environment.clone(), spec, paused, Arc::new(owner))
+        });
+        let follow = |state: &ConfigState| {
+            let restarts = state.connectors.get(name);
+            let must_restart = restarts.is_some_and(|it| it.must_restart(job.task, since, herder.has_failed(job)));
+            let is_outdated = must_restart || version(state, job) != started;
+            match &handle {
+                Some(handle) if is_paused(state) => handle.pause(),
+                Some(handle) if !is_outdated => handle.resume(),
+                _ => {}
+            }
+            is_outdated
+        };
+        tokio::select! {
+            () = stop.cancelled() => {}
+            _ = configs.wait_for(follow) => {}
+        }
+        if let Some(handle) = handle {
+            if !stop.is_cancelled() && herder.configs.read(|state| version(state, job).is_some()) {
+                herder.report(job, state::RESTARTING, &TaskStatus::default());
+            }
+            handle.stop().await;
+            tracing::info!(connector = name, task = number, "stopped a task");
+            herder.release(job);
+        }
+    }
+}
+
+/// The herder, as one run of a task sees it.
+struct Owner {
+    herder: Arc<Herder>,
+    job: Job,
+    version: i64,
+    stop: CancellationToken,
+    secrets: Mutex<Secrets>,
+}
+
+impl Owner {
+    /// Checks with the end of the config topic that no newer task can have this one's transactional id.
+    async fn check_is_current(&self) -> Result<()> {
+        self.herder.configs.refresh().await?;
+        if self.stop.is_cancelled() || self.herder.configs.read(|state| version(state, &self.job)) != Some(self.version)
+        {
+            return Err(Error::failed("the task has been reconfigured or assigned to another worker"));
+        }
+        if self.needs_fencing() {
+            return Err(Error::failed("the producers of the previous tasks are not fenced yet"));
+        }
+        Ok(())
+    }
+
+    fn needs_fencing(&self) -> bool {
+        self.herder.configs.read(|state| state.needs_fencing(&self.job.connector))
+    }
+}
+
+#[async_trait]
+impl TaskOwner for Owner {
+    fn status_changed(&self, status: TaskStatus) {
+        let state = match status.state {
+            TaskState::Unassigned => state::UNASSIGNED,
+            TaskState::Running => state::RUNNING,
+            TaskState::Paused => state::PAUSED,
+            TaskState::Failed => state::FAILED,
+        };
+        self.herder.report(&self.job, state, &status);
+    }
+
+    fn topic_used(&self, topic: &str) {
+        let herder = &self.herder;
+        // A deleted connector's task reports its topics once more when it stops.
+        if herder.config.tracks_topics() && herder.configs.read(|state| state.has_job(&self.job)) {
+            herder.statuses.add_topic(&self.job, topic, herder.clock.now_ms());
+        }
+    }
+
+    async fn resolve(&self, properties: &Properties) -> Result<Properties> {
+        let mut secrets = self.herder.catalog.masker(properties).secrets(properties);
+        let resolved = self.herder.catalog.resolve(properties, &mut secrets).await;
+        *self.secrets.lock() = secrets;
+        resolved
+    }
+
+    fn scrub(&self, message: &str) -> String {
+        self.secrets.lock().scrub(message)
+    }
+
+    async fn before_init_transactions(&self) -> Result<()> {
+        if self.needs_fencing() {
+            let fenced = self.herder.on_leader(&self.job.connector, Internal::Fence).await;
+            fenced.map_err(|error| Error::failed(error).context("cannot fence the previous tasks"))?;
+        }
+        self.check_is_current().await
+    }
+
+    async fn after_init_transactions(&self) -> Result<()> {
+        self.check_is_current().await
+    }
+}

@@ -1,0 +1,111 @@
+//! Config providers: replaces `${provider:path:key}` in the configurations of the worker and its connectors.
+
+#![allow(clippy::disallowed_methods, reason = "providers read the environment and small files, on a blocking thread")]
+
+use std::path::{Path, PathBuf};
+
+use config::{Elsewhere, MAX_FILE_BYTES};
+use connect_api::{ConfigError, Properties};
+
+use crate::secrets::Secrets;
+
+/// Its files would bypass the `allowlist.pattern` of the environment's provider.
+const PROCESS_FILES: &str = "/proc";
+
+/// The providers that the worker's configuration names.
+#[derive(Clone)]
+pub(crate) struct Providers {
+    /// The keys `config.providers*`.
+    settings: Vec<(String, String)>,
+    denied: Vec<PathBuf>,
+}
+
+impl Providers {
+    /// Providers that read nothing at or below the `denied` paths.
+    pub(crate) fn new(worker: &Properties, denied: &[PathBuf]) -> Providers {
+        let settings = worker.iter().filter(|(key, _)| config::is_about_providers(key));
+        let settings = settings.map(|(key, value)| (key.clone(), value.clone())).collect();
+        Providers { settings, denied: denied.iter().cloned().chain([PROCESS_FILES.into()]).collect() }
+    }
+
+    /// Replaces the placeholders in `config`, and adds their values to `secrets`.
+    pub(crate) async fn resolve(
+        &self,
+        config: &Properties,
+        secrets: &mut Secrets,
+    ) -> Result<Properties, Vec<ConfigError>> {
+        if !config.values().any(|value| config::has_variable(value)) {
+            return Ok(config.clone());
+        }
+        let (providers, config, mut found) = (self.clone(), config.clone(), secrets.clone());
+        let resolving = tokio::task::spawn_blocking(move || (providers.resolve_blocking(config, &mut found), found));
+        let (resolved, found) = resolving.await.map_err(|error| vec![ConfigError::new("config.providers", error)])?;
+        *secrets = found;
+        resolved
+    }
+
+    pub(crate) fn resolve_blocking(
+        &self,
+        mut config: Properties,
+        secrets: &mut Secrets,
+    ) -> Result<Properties, Vec<ConfigError>> {
+        let mut errors = Vec::new();
+        for (key, value) in config.iter_mut().filter(|(_, value)| config::has_variable(value)) {
+            match self.resolve_value(value, secrets) {
+                Ok(resolved) => *value = resolved,
+                Err(message) => errors.push(ConfigError::new(key, message)),
+            }
+        }
+        if errors.is_empty() { Ok(config) } else { Err(errors) }
+    }
+
+    /// Checks the providers' own settings.
+    pub(crate) fn check(&self) -> Result<(), ConfigError> {
+        self.look_up("").map(drop).map_err(|message| ConfigError::new("config.providers", message))
+    }
+
+    fn resolve_value(&self, value: &str, secrets: &mut Secrets) -> Result<String, String> {
+        let mut resolved = String::new();
+        for piece in value.split_inclusive('}') {
+            let (text, placeholder) = piece.split_at(piece.rfind("${").unwrap_or(piece.len()));
+            let found = self.look_up(placeholder)?;
+            if found != placeholder {
+                secrets.add(&found);
+            }
+            resolved.extend([text, &found]);
+        }
+        Ok(resolved)
+    }
+
+    /// The value of one placeholder. One without a provider stays as it is, as in Apache's worker.
+    fn look_up(&self, placeholder: &str) -> Result<String, String> {
+        let mut pairs = self.settings.clone();
+        pairs.push(("placeholder".to_owned(), placeholder.to_owned()));
+        let outcome = config::resolve_variables(&mut pairs, &|place| self.read(place));
+        outcome.map_err(|errors| errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))?;
+        Ok(pairs.pop().unwrap_or_default().1)
+    }
+
+    fn read(&self, place: Elsewhere<'_>) -> Result<Vec<u8>, String> {
+        match place {
+            Elsewhere::Variable(name) => {
+                std::env::var(name).map(String::into_bytes).map_err(|_| format!("{name} is not set, or not UTF-8"))
+            }
+            Elsewhere::Target(path) => Ok(target(path)?.into_os_string().into_encoded_bytes()),
+            Elsewhere::File(path) => {
+                let file = target(path)?;
+                if self.denied.iter().any(|denied| file.starts_with(target(denied).as_ref().unwrap_or(denied))) {
+                    return Err(format!("{} is among the files that connectors may not read", path.display()));
+                }
+                if !file.is_file() {
+                    return Err(format!("{} is not a regular file", path.display()));
+                }
+                runtime::Disk::os().read_bounded(&file, MAX_FILE_BYTES).map_err(|error| error.to_string())
+            }
+        }
+    }
+}
+
+fn target(path: &Path) -> Result<PathBuf, String> {
+    path.canonicalize().map_err(|error| format!("cannot read {}: {error}", path.display()))
+}

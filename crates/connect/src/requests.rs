@@ -1,0 +1,65 @@
+//! Reads connector configurations from JSON.
+
+use connect_api::Properties;
+use serde_json::Value;
+
+use crate::error::{ApiError, ApiResult};
+use crate::herder::NewConnector;
+use crate::stores::config_state::TargetState;
+
+/// The value of a key as text. Null gives `None`.
+pub(crate) fn text(key: &str, value: &Value) -> ApiResult<Option<String>> {
+    match value {
+        Value::Null => Ok(None),
+        Value::String(text) => Ok(Some(text.clone())),
+        Value::Bool(_) | Value::Number(_) => Ok(Some(value.to_string())),
+        Value::Array(_) | Value::Object(_) => Err(ApiError::invalid(format!(
+            "`{key}` must be a string, a number or a boolean. A configuration is a flat object, and a list is one \
+             string with commas"
+        ))),
+    }
+}
+
+pub(crate) fn object(value: &Value) -> ApiResult<&serde_json::Map<String, Value>> {
+    value.as_object().ok_or_else(|| ApiError::invalid("Expected a JSON object with the configuration's keys"))
+}
+
+/// A flat object. A key whose value is null is left out.
+pub(crate) fn properties(value: &Value) -> ApiResult<Properties> {
+    let mut properties = Properties::new();
+    for (key, value) in object(value)? {
+        properties.extend(text(key, value)?.map(|value| (key.clone(), value)));
+    }
+    Ok(properties)
+}
+
+impl NewConnector {
+    /// Reads `{name, config, initial_state}`.
+    pub(crate) fn parse(body: &Value) -> ApiResult<NewConnector> {
+        if !body["config"].is_object() {
+            return Err(ApiError::invalid(r#"Expected {"name": NAME, "config": {"connector.class": CLASS, ...}}"#));
+        }
+        let config = properties(&body["config"])?;
+        let name = text("name", &body["name"])?.or_else(|| config.get("name").cloned()).unwrap_or_default();
+        let initial_state = match text("initial_state", &body["initial_state"])?.map(|it| it.to_uppercase()).as_deref()
+        {
+            None => None,
+            Some("RUNNING") => Some(TargetState::Started),
+            Some("PAUSED") => Some(TargetState::Paused),
+            Some("STOPPED") => Some(TargetState::Stopped),
+            Some(_) => return Err(ApiError::invalid("`initial_state` must be RUNNING, PAUSED or STOPPED")),
+        };
+        Ok(NewConnector { initial_state, ..NewConnector::named(&name, config)? })
+    }
+
+    /// Adds the name to a configuration.
+    pub(crate) fn named(name: &str, mut config: Properties) -> ApiResult<NewConnector> {
+        let name = name.trim().to_owned();
+        match config.insert("name".to_owned(), name.clone()) {
+            Some(other) if other.trim() != name => Err(ApiError::invalid(format!(
+                "Connector name configuration ({other}) doesn't match connector name in the URL ({name})"
+            ))),
+            _ => Ok(NewConnector { name, config, initial_state: None }),
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! The handlers for connectors, their configurations, their target states and their offsets.
+
+use axum::http::{StatusCode, header};
+use axum::response::IntoResponse;
+use connect_api::Properties;
+use serde_json::{Map, Value, json};
+use vltava_http::{Operation, json_response};
+
+use super::routes::Permission;
+use super::{Call, Reply, empty, ok, status};
+use crate::error::ApiResult;
+use crate::herder::peers::connector_path;
+use crate::herder::{Existing, Herder, NewConnector};
+use crate::requests;
+use crate::stores::config_state::TargetState;
+
+fn masked(herder: &Herder, config: &Properties) -> Properties {
+    herder.catalog.masker(config).mask(config)
+}
+
+fn info(herder: &Herder, name: &str) -> ApiResult<Value> {
+    let stored = herder.connector(name)?;
+    let tasks: Vec<Value> = (0..stored.tasks.len()).map(|task| json!({"connector": name, "task": task})).collect();
+    let (config, kind) = (masked(herder, &stored.config), herder.catalog.type_name(&stored.config));
+    Ok(json!({"name": name, "config": config, "tasks": tasks, "type": kind}))
+}
+
+pub(super) async fn list(call: &Call) -> Reply {
+    let herder = call.herder().await?;
+    let mut names: Vec<String> = herder.configs.read(|state| state.connectors.keys().cloned().collect());
+    names.retain(|name| Permission::Connector(Operation::Describe, name).check(&call.caller).is_ok());
+    if call.query.get("expand").is_none() {
+        return ok(&names.into());
+    }
+    let expanded = |name: String| {
+        let mut parts = Map::new();
+        for part in call.query.all("expand") {
+            // A connector that has been deleted since the names were read is left out.
+            match part {
+                "status" => parts.insert(part.to_owned(), status::of_connector(&herder, &name).ok()?),
+                "info" => parts.insert(part.to_owned(), info(&herder, &name).ok()?),
+                _ => None,
+            };
+        }
+        Some((name, parts))
+    };
+    ok(&names.into_iter().filter_map(expanded).collect())
+}
+
+async fn put(call: &Call, new: NewConnector, existing: Existing) -> Reply {
+    let (herder, name) = (call.herder().await?, new.name.clone());
+    if !herder.put_connector(new, existing).await? {
+        return ok(&info(&herder, &name)?);
+    }
+    let location = [(header::LOCATION, format!("{}{}", herder.url, connector_path(&name)))];
+    Ok((location, json_response(StatusCode::CREATED, &info(&herder, &name)?)).into_response())
+}
+
+pub(super) async fn create(call: &Call) -> Reply {
+    put(call, NewConnector::parse(&call.json()?)?, Existing::Reject).await
+}
+
+pub(super) async fn put_config(call: &Call, name: &str) -> Reply {
+    put(call, NewConnector::named(name, requests::properties(&call.json()?)?)?, Existing::Replace).await
+}
+
+pub(super) async fn patch_config(call: &Call, name: &str) -> Reply {
+    let (patch, herder) = (call.json()?, call.herder().await?);
+    herder.check_is_leader().await?;
+    let stored = herder.connector(name)?;
+    let mut config = Properties::clone(&stored.config);
+    for (key, value) in requests::object(&patch)? {
+        match requests::text(key, value)? {
+            Some(value) => config.insert(key.clone(), value),
+            None => config.remove(key),
+        };
+    }
+    put(call, NewConnector::named(name, config)?, Existing::ReplaceVersion(stored.version)).await
+}
+
+pub(super) async fn get(call: &Call, name: &str) -> Reply {
+    ok(&info(&*call.herder().await?, name)?)
+}
+
+pub(super) async fn config(call: &Call, name: &str) -> Reply {
+    ok(&info(&*call.herder().await?, name)?["config"])
+}
+
+pub(super) async fn tasks(call: &Call, name: &str) -> Reply {
+    let herder = call.herder().await?;
+    let task = |(task, config)| json!({"id": {"connector": name, "task": task}, "config": masked(&herder, config)});
+    ok(&herder.connector(name)?.tasks.iter().enumerate().map(task).collect())
+}
+
+pub(super) async fn delete(call: &Call, name: &str) -> Reply {
+    call.herder().await?.delete_connector(name).await?;
+    empty(StatusCode::NO_CONTENT)
+}
+
+pub(super) async fn set_target(call: &Call, name: &str, target: TargetState) -> Reply {
+    call.herder().await?.set_target(name, target).await?;
+    empty(if target == TargetState::Stopped { StatusCode::NO_CONTENT } else { StatusCode::ACCEPTED })
+}
+
+pub(super) async fn offsets(call: &Call, name: &str) -> Reply {
+    ok(&call.herder().await?.offsets(name).await?)
+}
+
+pub(super) async fn alter_offsets(call: &Call, name: &str) -> Reply {
+    ok(&call.herder().await?.change_offsets(name, Some(&call.json()?)).await?)
+}
+
+pub(super) async fn reset_offsets(call: &Call, name: &str) -> Reply {
+    ok(&call.herder().await?.change_offsets(name, None).await?)
+}

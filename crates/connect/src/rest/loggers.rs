@@ -1,0 +1,103 @@
+//! The handlers for log levels. A logger is `root` or a path of Rust modules, such as `vltava_connect::group`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use observe::{Level, Loggers, ROOT};
+use parking_lot::Mutex;
+use runtime::Clock;
+use serde_json::{Value, json};
+use tokio::sync::watch;
+
+use super::{Call, Reply, empty, ok};
+use crate::Mode;
+use crate::error::ApiError;
+use crate::herder::Herder;
+
+/// The worker's parts that log. They are listed even if they have no level of their own.
+const PARTS: [&str; 3] = ["vltava_client", "vltava_connect", "vltava_connectors"];
+const MAX_NAME_BYTES: usize = 200;
+
+/// The process's loggers, with the times at which requests have changed them.
+pub(super) struct Levels {
+    loggers: Loggers,
+    modified_ms: Mutex<BTreeMap<String, i64>>,
+}
+
+impl Levels {
+    pub(super) fn new(loggers: Loggers) -> Levels {
+        Levels { loggers, modified_ms: Mutex::default() }
+    }
+
+    fn all(&self) -> BTreeMap<String, Value> {
+        let (mut levels, modified) = (self.loggers.levels(), self.modified_ms.lock());
+        if let Some(root) = levels.get(ROOT).copied() {
+            PARTS.iter().for_each(|part| _ = levels.entry(part.to_string()).or_insert(root));
+        }
+        let entry = |name: &str, level: Level| json!({"level": level.name(), "last_modified": modified.get(name)});
+        levels.into_iter().map(|(name, level)| (name.clone(), entry(&name, level))).collect()
+    }
+
+    /// Sets the level of a logger and of those below it, and returns their names.
+    fn set(&self, name: &str, level: Level) -> Vec<String> {
+        let is_below = |other: &String| name == ROOT || other.strip_prefix(name).is_some_and(|it| it.starts_with("::"));
+        let mut names: Vec<String> = self.all().into_keys().filter(is_below).chain([name.to_owned()]).collect();
+        names.sort();
+        names.dedup();
+        names.retain(|name| self.loggers.has_room_for([name.as_str()].into_iter()));
+        for name in &names {
+            self.loggers.set(name, Some(level));
+            self.modified_ms.lock().insert(name.clone(), Clock::system().now_ms());
+        }
+        names
+    }
+
+    /// Applies the levels that are set for all workers from now on. As in Apache's worker, a restart forgets them.
+    pub(super) async fn follow_cluster(self: Arc<Levels>, mut herders: watch::Receiver<Option<Arc<Herder>>>) {
+        let opened = herders.wait_for(Option::is_some).await.ok().and_then(|it| Some(it.as_ref()?.configs.subscribe()));
+        let Some(mut configs) = opened else { return };
+        // Holding the herder would keep it alive, and this loop ends when it is dropped.
+        drop(herders);
+        let mut since = configs.borrow().offset;
+        while configs.changed().await.is_ok() {
+            let state = configs.borrow_and_update();
+            let mut new: Vec<_> = state.loggers.iter().filter(|(_, (_, offset))| *offset >= since).collect();
+            new.sort_by_key(|(_, (_, offset))| offset);
+            for (name, (level, _)) in new {
+                level.parse().into_iter().for_each(|level| drop(self.set(name, level)));
+            }
+            since = state.offset;
+        }
+    }
+}
+
+pub(super) async fn list(call: &Call) -> Reply {
+    ok(&call.service.loggers.all().into_iter().collect())
+}
+
+pub(super) async fn get(call: &Call, name: &str) -> Reply {
+    ok(call.service.loggers.all().get(name).ok_or_else(|| ApiError::not_found(format!("Logger {name} not found.")))?)
+}
+
+pub(super) async fn set(call: &Call, name: &str) -> Reply {
+    let (body, levels) = (call.json()?, &call.service.loggers);
+    let level = body["level"]
+        .as_str()
+        .ok_or_else(|| ApiError::invalid("Desired 'level' parameter was not specified in request."))?;
+    let level: Level = level.to_uppercase().parse().map_err(ApiError::not_found)?;
+    if name.len() > MAX_NAME_BYTES || !name.chars().all(|it| it.is_ascii_alphanumeric() || "_-.:$".contains(it)) {
+        return Err(ApiError::invalid("A logger is `root` or a path of modules, such as `vltava_connect::group`"));
+    }
+    if !levels.loggers.has_room_for([name].into_iter()) {
+        return Err(ApiError::invalid("Too many loggers have a level of their own; set the level of a common parent"));
+    }
+    if !call.query.get("scope").is_some_and(|scope| scope.eq_ignore_ascii_case("cluster")) {
+        return ok(&levels.set(name, level).into());
+    }
+    if call.service.config.mode == Mode::Distributed {
+        call.herder().await?.set_cluster_logger(name, level.name()).await?;
+    }
+    levels.set(name, level);
+    empty(StatusCode::NO_CONTENT)
+}

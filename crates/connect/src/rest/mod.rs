@@ -1,0 +1,203 @@
+//! The REST API. This file takes a request through authentication, authorization, its handler and, if the handler
+//! needs the leader, forwarding. `routes.rs` lists the routes with their permissions.
+
+mod connectors;
+mod loggers;
+mod plugins;
+mod routes;
+mod status;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::{FromRequest, FromRequestParts, Request, State};
+use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
+use axum::response::{IntoResponse, Response};
+use serde_json::{Value, json};
+use tokio::sync::watch;
+use tokio::time::timeout;
+use vltava_http::{Body, Caller, HttpError, Query, json_response};
+
+use crate::WorkerConfig;
+use crate::catalog::Catalog;
+use crate::error::{ApiError, ApiResult};
+use crate::herder::peers::REQUEST_TIMEOUT;
+use crate::herder::{Health, Herder, Internal};
+
+/// How long a request waits for a worker that is still starting.
+const STARTUP_WAIT: Duration = Duration::from_secs(10);
+
+/// What all requests share.
+pub(crate) struct Service {
+    config: WorkerConfig,
+    catalog: Arc<Catalog>,
+    health: watch::Receiver<Health>,
+    herder: watch::Receiver<Option<Arc<Herder>>>,
+    loggers: Arc<loggers::Levels>,
+}
+
+impl Service {
+    pub(crate) fn new(
+        config: WorkerConfig,
+        catalog: Arc<Catalog>,
+        health: watch::Receiver<Health>,
+        herder: watch::Receiver<Option<Arc<Herder>>>,
+    ) -> Service {
+        let loggers = Arc::new(loggers::Levels::new(config.loggers.clone()));
+        tokio::spawn(loggers.clone().follow_cluster(herder.clone()));
+        Service { config, catalog, health, herder, loggers }
+    }
+
+    /// Returns `None` if the herder has ended.
+    pub(crate) async fn wait_until_healthy(&self) -> Option<Arc<Herder>> {
+        self.health.clone().wait_for(|health| *health == Health::Healthy).await.ok()?;
+        self.herder.borrow().clone()
+    }
+
+    async fn herder(&self) -> ApiResult<Arc<Herder>> {
+        let _ = timeout(STARTUP_WAIT, self.herder.clone().wait_for(Option::is_some)).await;
+        let herder = self.herder.borrow().clone();
+        herder.ok_or_else(|| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, self.health().2))
+    }
+
+    fn health(&self) -> (StatusCode, &'static str, String) {
+        match self.health.borrow().clone() {
+            Health::Healthy => {
+                (StatusCode::OK, "healthy", "Worker has completed startup and is ready to handle requests.".to_owned())
+            }
+            Health::Starting(reason) => (StatusCode::SERVICE_UNAVAILABLE, "starting", reason),
+            Health::Unhealthy(reason) => (StatusCode::INTERNAL_SERVER_ERROR, "unhealthy", reason),
+        }
+    }
+}
+
+/// An authenticated request.
+struct Call {
+    service: Arc<Service>,
+    caller: Caller,
+    method: Method,
+    uri: Uri,
+    headers: HeaderMap,
+    query: Query,
+    body: Body,
+}
+
+type Reply = ApiResult<Response>;
+
+fn ok(value: &Value) -> Reply {
+    Ok(json_response(StatusCode::OK, value))
+}
+
+fn empty(status: StatusCode) -> Reply {
+    Ok(status.into_response())
+}
+
+pub(crate) fn router(service: Arc<Service>) -> Router {
+    Router::new().fallback(serve).with_state(service)
+}
+
+async fn serve(State(service): State<Arc<Service>>, request: Request) -> Response {
+    let reply = timeout(REQUEST_TIMEOUT, respond(service, request)).await;
+    let reply = reply.unwrap_or_else(|_| Err(ApiError::internal("Request timed out")));
+    reply.unwrap_or_else(|error| HttpError::new(error.status.as_u16().into(), error.message).into_response())
+}
+
+/// The decoded segments of a path. Clients often add a slash at its end.
+fn segments(uri: &Uri) -> ApiResult<Vec<String>> {
+    let decode = |segment| percent_encoding::percent_decode_str(segment).decode_utf8().map(String::from);
+    let segments = uri.path().split_terminator('/').skip(1).map(decode).collect::<Result<_, _>>();
+    segments.map_err(|_| ApiError::invalid("The path is not valid UTF-8"))
+}
+
+async fn respond(service: Arc<Service>, request: Request) -> Reply {
+    let segments = segments(request.uri())?;
+    let path: Vec<&str> = segments.iter().map(String::as_str).collect();
+    let (method, uri, headers) = (request.method().clone(), request.uri().clone(), request.headers().clone());
+    match (method.as_str(), &path[..]) {
+        ("GET" | "HEAD", ["health"]) => {
+            let (code, status, message) = service.health();
+            return Ok(json_response(code, &json!({"status": status, "message": message})));
+        }
+        ("POST", ["connectors", name, action @ "tasks"])
+        | ("PUT", ["connectors", name, action @ ("fence" | "declare")]) => {
+            let (herder, body) = (service.herder().await?, Body::from_request(request, &()).await?);
+            herder.verify(uri.path(), &headers, body.bytes())?;
+            let request = match *action {
+                "tasks" => Internal::Tasks(body.json()?),
+                "declare" => Internal::Declare(body.json()?),
+                _ => Internal::Fence,
+            };
+            herder.execute(name, &request).await?;
+            return empty(StatusCode::NO_CONTENT);
+        }
+        _ => {}
+    }
+    let (mut parts, body) = request.into_parts();
+    let caller = Caller::from_request_parts(&mut parts, &()).await?;
+    let body = Body::from_request(Request::from_parts(parts, body), &()).await?;
+    let query = Query::parse(uri.query().unwrap_or_default());
+    let call = Call { service, caller, method, uri, headers, query, body };
+    // A write goes on when its client disconnects, so that it does not stop halfway.
+    let handling = tokio::spawn(timeout(REQUEST_TIMEOUT, async move { call.handle(&segments).await }));
+    let handled = handling.await.map_err(|_| ApiError::internal("Internal error; see the worker's log"))?;
+    handled.map_err(|_| ApiError::internal("Request timed out"))?
+}
+
+impl Call {
+    async fn handle(&self, segments: &[String]) -> Reply {
+        let path: Vec<&str> = segments.iter().map(String::as_str).collect();
+        let method = if self.method == Method::HEAD { "GET" } else { self.method.as_str() };
+        let Some((permission, handler)) = routes::find(self, method, &path) else {
+            let exists = ["GET", "POST", "PUT"].iter().any(|method| routes::find(self, method, &path).is_some());
+            let status = if exists { StatusCode::METHOD_NOT_ALLOWED } else { StatusCode::NOT_FOUND };
+            return Err(ApiError::new(status, format!("HTTP {status}")));
+        };
+        permission.check(&self.caller)?;
+        match handler.await {
+            Err(ApiError { leader: Some(leader), .. }) => self.forward(&leader).await,
+            reply => reply,
+        }
+    }
+
+    /// Sends the request to the leader. It takes at most two hops, which the parameter `forward` counts.
+    async fn forward(&self, leader: &str) -> Reply {
+        let forward = match self.query.get("forward") {
+            None => "forward=true",
+            Some(_) if self.query.flag("forward") => "forward=false",
+            Some(_) => return Err(ApiError::rebalancing()),
+        };
+        let parameters = self.uri.query().unwrap_or_default().split('&');
+        let kept = parameters.filter(|parameter| !parameter.is_empty() && !parameter.starts_with("forward="));
+        let target = format!("{}?{}", self.uri.path(), kept.chain([forward]).collect::<Vec<_>>().join("&"));
+        let mut headers = copied(&self.headers, &[header::CONTENT_TYPE]);
+        headers.extend(self.caller.authorization().map(|value| (header::AUTHORIZATION, value.clone())));
+        let (herder, body) = (self.service.herder().await?, self.body.bytes().clone());
+        let (status, headers, body) = herder.peers.send(self.method.clone(), leader, &target, headers, body).await?;
+        if status.is_success() {
+            // The caller's next request to this worker should see the write. It has succeeded in any case.
+            let _ = herder.configs.refresh().await;
+        }
+        let headers = copied(&headers, &[header::CONTENT_TYPE, header::LOCATION, header::WWW_AUTHENTICATE]);
+        Ok((status, headers, axum::body::Body::from(body)).into_response())
+    }
+
+    async fn herder(&self) -> ApiResult<Arc<Herder>> {
+        self.service.herder().await
+    }
+
+    fn json(&self) -> ApiResult<Value> {
+        let media_type = self.headers.get(header::CONTENT_TYPE).map(|value| value.to_str().unwrap_or_default());
+        let is_json =
+            |text: &str| text.split(';').next().is_some_and(|it| it.trim().eq_ignore_ascii_case("application/json"));
+        if !media_type.is_none_or(is_json) {
+            let message = "HTTP 415 Unsupported Media Type: send the header `Content-Type: application/json`";
+            return Err(ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
+        }
+        Ok(self.body.json()?)
+    }
+}
+
+fn copied(headers: &HeaderMap, names: &[header::HeaderName]) -> HeaderMap {
+    names.iter().filter_map(|name| Some((name.clone(), headers.get(name)?.clone()))).collect()
+}

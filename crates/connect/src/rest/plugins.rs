@@ -1,0 +1,75 @@
+//! The handlers that store nothing: the list of plug-ins, their keys, validation and trial runs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use connect_api::Properties;
+use serde_json::{Value, json};
+
+use super::{Call, Reply, ok};
+use crate::catalog::CLASS_KEY;
+use crate::error::ApiError;
+use crate::herder::{NewConnector, VERSION};
+use crate::plugins::PluginType;
+use crate::validate::definition;
+use crate::{Plugins, requests, trial};
+
+const DEFAULT_TRIAL_RECORDS: usize = 5;
+/// How long a trial waits for its first record.
+const TRIAL_WAIT: Duration = Duration::from_secs(10);
+const MAX_TRIAL_RECORDS: usize = 1000;
+
+pub(super) async fn list(call: &Call) -> Reply {
+    let shows_all = call.query.get("connectorsOnly").is_some() && !call.query.flag("connectorsOnly");
+    let mut plugins = call.service.catalog.plugins.list();
+    plugins.retain(|(kind, _)| shows_all || matches!(kind, PluginType::Source | PluginType::Sink));
+    ok(&plugins.iter().map(|(kind, it)| json!({"class": it.class, "type": kind.name(), "version": VERSION})).collect())
+}
+
+pub(super) async fn keys(call: &Call, name: &str) -> Reply {
+    let unknown = || ApiError::not_found(format!("Unknown plugin {name}. GET /connector-plugins lists the plug-ins"));
+    let description = call.service.catalog.plugins.any_description(name).ok_or_else(unknown)?;
+    ok(&description.keys.iter().map(|key| definition(key, None, None)).collect())
+}
+
+/// The stored configuration of the connector that `config` names, for its secrets.
+fn stored(call: &Call, config: &Properties) -> Arc<Properties> {
+    let herder = call.service.herder.borrow().clone();
+    herder.and_then(|herder| herder.connector(config.get("name")?).ok()).unwrap_or_default().config
+}
+
+pub(super) async fn validate(call: &Call, name: &str) -> Reply {
+    let (mut config, catalog) = (requests::properties(&call.json()?)?, &call.service.catalog);
+    let included = config.entry(CLASS_KEY.to_owned()).or_insert_with(|| name.to_owned());
+    let class_of =
+        |name: &str| catalog.plugins.connector(name).map(|it| it.description().class).map_err(ApiError::invalid);
+    if class_of(included)? != class_of(name)? {
+        return Err(ApiError::invalid(format!(
+            "Included connector type {included} does not match request type {name}"
+        )));
+    }
+    let stored = stored(call, &config);
+    ok(&catalog.validate(&mut config, &stored).await?.to_json())
+}
+
+pub(super) async fn try_connector(call: &Call) -> Reply {
+    let records = call.query.number("records")?.unwrap_or(DEFAULT_TRIAL_RECORDS);
+    if !(1..=MAX_TRIAL_RECORDS).contains(&records) {
+        return Err(ApiError::invalid(format!("`records` must be from 1 to {MAX_TRIAL_RECORDS}")));
+    }
+    let (mut config, catalog) = (NewConnector::parse(&call.json()?)?.config, &call.service.catalog);
+    let stored = stored(call, &config);
+    catalog.validate(&mut config, &stored).await?.into_result()?;
+    let mut secrets = catalog.masker(&config).secrets(&config);
+    // The trial resolves the placeholders too. Here that only collects their values.
+    catalog.resolve(&config, &mut secrets).await?;
+    let plugins = Plugins::clone(&catalog.plugins);
+    let samples = trial::try_connector(&call.service.config, plugins, &config, records, TRIAL_WAIT).await;
+    let samples = samples.map_err(|error| ApiError::invalid(secrets.scrub(&error.message)))?;
+    let step = |step: trial::TrialStep| match step.outcome {
+        Ok(record) => json!({"stage": step.stage, "record": record}),
+        Err(error) => json!({"stage": step.stage, "error": secrets.scrub(&error.message)}),
+    };
+    let samples: Vec<Value> = samples.into_iter().map(|steps| steps.into_iter().map(step).collect()).collect();
+    ok(&json!({"records": samples}))
+}

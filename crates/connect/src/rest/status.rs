@@ -1,0 +1,87 @@
+//! The handlers for statuses, restarts and active topics.
+
+use axum::http::StatusCode;
+use serde_json::{Value, json};
+use vltava_http::json_response;
+
+use super::{Call, Reply, empty, ok};
+use crate::error::{ApiError, ApiResult};
+use crate::herder::Herder;
+use crate::job::Job;
+use crate::stores::config_state::Restart;
+use crate::stores::status::state;
+
+/// A job that no worker has reported yet is UNASSIGNED.
+fn of_job(herder: &Herder, job: &Job) -> Value {
+    let mut status = herder.statuses.get(job).unwrap_or_else(|| json!({"state": state::UNASSIGNED, "worker_id": ""}));
+    if let Some(fields) = status.as_object_mut() {
+        fields.retain(|name, value| name != "generation" && !(name == "trace" && value.is_null()));
+        fields.entry("version").or_insert(Value::Null);
+        fields.extend(job.task.map(|task| ("id".to_owned(), task.into())));
+    }
+    status
+}
+
+pub(super) fn of_connector(herder: &Herder, name: &str) -> ApiResult<Value> {
+    let stored =
+        herder.connector(name).map_err(|_| ApiError::not_found(format!("No status found for connector {name}")))?;
+    let tasks: Vec<Value> = (0..stored.tasks.len() as u32).map(|task| of_job(herder, &Job::task(name, task))).collect();
+    let (connector, kind) = (of_job(herder, &Job::connector(name)), herder.catalog.type_name(&stored.config));
+    Ok(json!({"name": name, "connector": connector, "tasks": tasks, "type": kind}))
+}
+
+pub(super) async fn get(call: &Call, name: &str) -> Reply {
+    ok(&of_connector(&*call.herder().await?, name)?)
+}
+
+pub(super) async fn get_task(call: &Call, name: &str, task: &str) -> Reply {
+    let herder = call.herder().await?;
+    let job = task.parse().ok().map(|task| Job::task(name, task));
+    let job = job.filter(|job| herder.configs.read(|state| state.has_job(job)));
+    ok(&of_job(&herder, &job.ok_or_else(|| ApiError::not_found(format!("No status found for task {name}-{task}")))?))
+}
+
+pub(super) async fn restart(call: &Call, name: &str) -> Reply {
+    let (include_tasks, only_failed) = (call.query.flag("includeTasks"), call.query.flag("onlyFailed"));
+    let herder = call.herder().await?;
+    herder.check_is_leader().await?;
+    let before = of_connector(&herder, name);
+    herder.restart(name, Restart { include_tasks, only_failed, task: None }).await?;
+    if !include_tasks && !only_failed {
+        return empty(StatusCode::NO_CONTENT);
+    }
+    let mark = |status: &mut Value| {
+        if !only_failed || status["state"] == state::FAILED {
+            status["state"] = state::RESTARTING.into();
+        }
+    };
+    let mut status = before?;
+    mark(&mut status["connector"]);
+    status["tasks"].as_array_mut().into_iter().flatten().filter(|_| include_tasks).for_each(mark);
+    Ok(json_response(StatusCode::ACCEPTED, &status))
+}
+
+pub(super) async fn restart_task(call: &Call, name: &str, task: &str) -> Reply {
+    let task = task.parse().map_err(|_| ApiError::not_found(format!("Unknown task: {name}-{task}")))?;
+    call.herder().await?.restart(name, Restart { task: Some(task), ..Restart::default() }).await?;
+    empty(StatusCode::NO_CONTENT)
+}
+
+fn check_tracking(call: &Call) -> ApiResult<()> {
+    let is_enabled = call.service.config.tracks_topics();
+    if is_enabled { Ok(()) } else { Err(ApiError::forbidden("Topic tracking is disabled.")) }
+}
+
+pub(super) async fn topics(call: &Call, name: &str) -> Reply {
+    check_tracking(call)?;
+    ok(&json!({name: {"topics": call.herder().await?.statuses.topics(name)}}))
+}
+
+pub(super) async fn reset_topics(call: &Call, name: &str) -> Reply {
+    check_tracking(call)?;
+    if !call.service.config.values.flag("topic.tracking.allow.reset") {
+        return Err(ApiError::forbidden("Topic tracking reset is disabled."));
+    }
+    call.herder().await?.statuses.reset_topics(name);
+    empty(StatusCode::ACCEPTED)
+}

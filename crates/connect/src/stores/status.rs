@@ -1,0 +1,218 @@
+//! The store of statuses and active topics: the status topic in Apache's format, or memory for a standalone worker.
+//!
+//! A write never waits. It replaces the pending write of its key, so an unavailable cluster costs one entry per key.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use connect_api::{ConsumerRecord, Result};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tokio::sync::Notify;
+
+use super::log::{Entry, LogSettings, TopicLog};
+use crate::job::Job;
+
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+const TOPIC_PREFIX: &str = "status-topic-";
+
+/// The states in a status.
+pub(crate) mod state {
+    pub(crate) const UNASSIGNED: &str = "UNASSIGNED";
+    pub(crate) const RUNNING: &str = "RUNNING";
+    pub(crate) const PAUSED: &str = "PAUSED";
+    pub(crate) const STOPPED: &str = "STOPPED";
+    pub(crate) const FAILED: &str = "FAILED";
+    pub(crate) const RESTARTING: &str = "RESTARTING";
+}
+
+/// Values by the keys of their records. Null is a tombstone.
+#[derive(Default)]
+struct Tables {
+    stored: BTreeMap<String, Value>,
+    /// Writes that have not been read back yet. They take precedence.
+    pending: BTreeMap<String, Value>,
+    /// The statuses of this worker's jobs.
+    own: BTreeMap<String, Value>,
+}
+
+impl Tables {
+    fn get(&self, key: &str) -> Option<&Value> {
+        self.pending.get(key).or_else(|| self.stored.get(key)).filter(|value| !value.is_null())
+    }
+
+    fn store(&mut self, key: String, value: Value) {
+        if value.is_null() {
+            self.stored.remove(&key);
+        } else {
+            self.stored.insert(key, value);
+        }
+    }
+
+    /// Applies a record. A job's former worker may write after this one, so the status is then written again.
+    fn apply(&mut self, key: String, value: Value) {
+        if let Some(own) = self.own.get(&key)
+            && value["worker_id"] != own["worker_id"]
+            && (value["state"] == state::UNASSIGNED || value["generation"].as_i64() < own["generation"].as_i64())
+        {
+            self.pending.insert(key.clone(), own.clone());
+        }
+        self.store(key, value);
+    }
+}
+
+#[derive(Default)]
+struct Shared {
+    tables: Mutex<Tables>,
+    changed: Notify,
+}
+
+/// The statuses of all connectors and tasks of the group.
+#[derive(Default)]
+pub(crate) struct StatusStore {
+    shared: Arc<Shared>,
+    log: Option<TopicLog>,
+}
+
+impl StatusStore {
+    pub(crate) async fn in_topic(settings: LogSettings) -> Result<StatusStore> {
+        let shared = Arc::new(Shared::default());
+        let reader = shared.clone();
+        let apply = move |record: &ConsumerRecord| {
+            let key = String::from_utf8_lossy(record.key.as_deref().unwrap_or_default()).into_owned();
+            let value = record.value.as_deref().and_then(|bytes| serde_json::from_slice(bytes).ok());
+            reader.tables.lock().apply(key, value.filter(Value::is_object).unwrap_or_default());
+            reader.changed.notify_one();
+        };
+        Ok(StatusStore { shared, log: Some(TopicLog::open(settings, Box::new(apply)).await?) })
+    }
+
+    pub(crate) fn get(&self, job: &Job) -> Option<Value> {
+        self.shared.tables.lock().get(&job_key(job)).cloned()
+    }
+
+    /// Sets the status of a job that this worker runs.
+    pub(crate) fn put(&self, job: &Job, status: Value) {
+        let key = job_key(job);
+        let mut tables = self.shared.tables.lock();
+        if tables.own.insert(key.clone(), status.clone()).as_ref() != Some(&status) {
+            self.write(&mut tables, key, status);
+        }
+    }
+
+    /// Sets the last status of a job that has stopped on this worker. Null removes the status.
+    pub(crate) fn release(&self, job: &Job, status: Value) {
+        let key = job_key(job);
+        let mut tables = self.shared.tables.lock();
+        tables.own.remove(&key);
+        self.write(&mut tables, key, status);
+    }
+
+    /// Whether a task of this connector has not stopped yet.
+    pub(crate) fn has_running_task(&self, connector: &str) -> bool {
+        let prefix = format!("status-task-{connector}-");
+        let tables = self.shared.tables.lock();
+        let keys = tables.stored.keys().chain(tables.pending.keys());
+        let mut tasks = keys.filter(|key| key.strip_prefix(&prefix).is_some_and(|task| task.parse::<u32>().is_ok()));
+        tasks.any(|key| tables.get(key).is_some_and(|status| status["state"] != state::UNASSIGNED))
+    }
+
+    /// The topics that a connector has used since the last reset, in order.
+    pub(crate) fn topics(&self, connector: &str) -> Vec<String> {
+        let tables = self.shared.tables.lock();
+        let keys = tables.stored.keys().chain(tables.pending.keys()).filter(|key| tables.get(key).is_some());
+        let pairs = keys.filter_map(|key| key.strip_prefix(TOPIC_PREFIX)?.split_once(":connector-"));
+        let mut topics: Vec<String> = pairs.filter(|pair| pair.1 == connector).map(|pair| pair.0.to_owned()).collect();
+        topics.sort();
+        topics.dedup();
+        topics
+    }
+
+    pub(crate) fn add_topic(&self, task: &Job, topic: &str, now_ms: i64) {
+        let key = topic_key(&task.connector, topic);
+        let mut tables = self.shared.tables.lock();
+        if tables.get(&key).is_none() {
+            let value =
+                json!({"name": topic, "connector": task.connector, "task": task.task, "discoverTimestamp": now_ms});
+            self.write(&mut tables, key, json!({"topic": value}));
+        }
+    }
+
+    pub(crate) fn reset_topics(&self, connector: &str) {
+        for topic in self.topics(connector) {
+            self.write(&mut self.shared.tables.lock(), topic_key(connector, &topic), Value::Null);
+        }
+    }
+
+    fn write(&self, tables: &mut Tables, key: String, value: Value) {
+        if self.log.is_some() {
+            tables.pending.insert(key, value);
+            self.shared.changed.notify_one();
+        } else {
+            tables.store(key, value);
+        }
+    }
+
+    /// Sends the pending writes as they come. It never returns.
+    pub(crate) async fn keep_writing(&self) {
+        loop {
+            self.shared.changed.notified().await;
+            while let Err(error) = self.flush().await {
+                tracing::warn!(%error, "cannot write to the status topic; retrying");
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+        }
+    }
+
+    /// Sends the pending writes and reads them back.
+    pub(crate) async fn flush(&self) -> Result<()> {
+        let pending = self.shared.tables.lock().pending.clone();
+        let Some(log) = self.log.as_ref().filter(|_| !pending.is_empty()) else { return Ok(()) };
+        let entry = |(key, value): (&String, &Value)| -> Entry {
+            (key.clone().into(), (!value.is_null()).then(|| value.to_string().into()))
+        };
+        log.write(&pending.iter().map(entry).collect::<Vec<_>>()).await?;
+        log.read_to_end().await?;
+        let mut tables = self.shared.tables.lock();
+        tables.pending.retain(|key, value| pending.get(key) != Some(value));
+        // Another worker may have written one of these keys in the meantime.
+        for key in pending.into_keys() {
+            if !tables.pending.contains_key(&key) {
+                let latest = tables.stored.get(&key).cloned().unwrap_or_default();
+                tables.apply(key, latest);
+            }
+        }
+        self.shared.changed.notify_one();
+        Ok(())
+    }
+}
+
+fn job_key(job: &Job) -> String {
+    format!("status-{}-{job}", if job.task.is_some() { "task" } else { "connector" })
+}
+
+fn topic_key(connector: &str, topic: &str) -> String {
+    format!("{TOPIC_PREFIX}{topic}:connector-{connector}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn owner_writes_its_status_again_after_a_former_owner() {
+        let status = |state, worker, generation| json!({"state": state, "worker_id": worker, "generation": generation});
+        for (read, is_written_again) in [
+            (status("UNASSIGNED", "other", 9), true),
+            (status("RUNNING", "other", 4), true),
+            (Value::Null, true),
+            (status("RUNNING", "other", 6), false),
+            (status("PAUSED", "me", 4), false),
+        ] {
+            let mut tables = Tables { own: [("k".to_owned(), status("RUNNING", "me", 5))].into(), ..Tables::default() };
+            tables.apply("k".to_owned(), read.clone());
+            assert_eq!(tables.pending.contains_key("k"), is_written_again, "{read}");
+        }
+    }
+}

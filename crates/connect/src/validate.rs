@@ -1,0 +1,173 @@
+//! Checks a connector's configuration before it is stored, and describes its keys for user interfaces.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use connect_api::{Config, ConfigError, Connector, ConnectorContext, Error, Key, KeyType, Properties};
+use serde_json::{Value, json};
+
+use crate::catalog::{CLASS_KEY, Catalog, stages};
+use crate::error::{ApiError, ApiResult};
+use crate::plugins::PluginType;
+use crate::tasks::{catch_panic, check_pipeline, common_keys};
+
+/// A name must fit into the names of groups, transactional ids and the group protocol's strings.
+const MAX_NAME_BYTES: usize = 512;
+/// A configuration must fit into one record of the config topic, with a task's keys.
+const MAX_CONFIG_BYTES: usize = 512 << 10;
+/// How long a connector may take to check its configuration with the other system.
+const CONNECTOR_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The outcome of a validation. It contains no secret.
+pub(crate) struct Report {
+    class: String,
+    /// The definitions, each with its group.
+    keys: Vec<(Option<String>, Key)>,
+    values: Properties,
+    errors: Vec<ConfigError>,
+}
+
+impl Catalog {
+    /// Replaces the masks in `config` with the `stored` secrets, and finds the errors. An unknown class fails with 400.
+    pub(crate) async fn validate(&self, config: &mut Properties, stored: &Properties) -> ApiResult<Report> {
+        if config.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() > MAX_CONFIG_BYTES {
+            let remedy = "move long values into files, and refer to them through a config provider";
+            return Err(ApiError::invalid(format!("A configuration may have {MAX_CONFIG_BYTES} bytes; {remedy}")));
+        }
+        let connector = self.connector(config).map_err(ApiError::invalid)?;
+        let masker = self.masker(config);
+        let mut errors = masker.unmask(config, stored);
+        let mut secrets = masker.secrets(config);
+        match self.providers.resolve(config, &mut secrets).await {
+            Ok(resolved) if errors.is_empty() => errors = self.check(&*connector, &resolved).await,
+            Ok(_) => {}
+            Err(unresolved) => errors.extend(unresolved),
+        }
+        let mut unique: Vec<ConfigError> = Vec::new();
+        for error in errors.into_iter().map(|error| ConfigError::new(error.key, secrets.scrub(&error.message))) {
+            if !unique.contains(&error) {
+                unique.push(error);
+            }
+        }
+        let keys = self.all_keys(&*connector, config);
+        Ok(Report { class: connector.description().class, keys, values: masker.mask(config), errors: unique })
+    }
+
+    /// The connector's own check may contact the other system, so it runs only if its keys are valid.
+    async fn check(&self, connector: &dyn Connector, resolved: &Properties) -> Vec<ConfigError> {
+        let name = resolved.get("name").map_or("", String::as_str);
+        let mut errors = check_pipeline(&self.settings, &self.plugins, &*self.files, connector, resolved);
+        let keys = [common_keys(connector.connector_type()), connector.description().keys].concat();
+        let config = match Config::parse(&keys, resolved) {
+            Ok(config) => config,
+            Err(invalid) => return [invalid, errors].concat(),
+        };
+        if matches!(name, "" | "." | "..") || name.len() > MAX_NAME_BYTES || name.contains(char::is_control) {
+            let rule = format!("a name has 1 to {MAX_NAME_BYTES} bytes and no control characters, and is not . or ..");
+            errors.push(ConfigError::new("name", rule));
+        }
+        let context = ConnectorContext::new(name, config, self.files.clone());
+        let checking = catch_panic(async { Ok(connector.validate(&context).await) });
+        let timed_out = |_| Err(Error::failed("the connector's check has timed out; check the address of its system"));
+        match tokio::time::timeout(CONNECTOR_TIMEOUT, checking).await.unwrap_or_else(timed_out) {
+            Ok(found) => errors.extend(found),
+            Err(error) => errors.push(ConfigError::new(CLASS_KEY, error)),
+        }
+        errors
+    }
+
+    fn all_keys(&self, connector: &dyn Connector, config: &Properties) -> Vec<(Option<String>, Key)> {
+        let common = common_keys(connector.connector_type()).into_iter();
+        let mut keys: Vec<_> = common.map(|key| (Some(common_group(&key.name).to_owned()), key)).collect();
+        for (group, kind, prefix) in stages(config) {
+            let key = |name: &str, kind, doc| Key::new(&format!("{prefix}.{name}"), kind, doc);
+            let classes = self.plugins.list().into_iter().filter(|plugin| plugin.0 == kind);
+            let classes: Vec<&str> = classes.map(|(_, description)| description.class.as_str()).collect();
+            let mut own = vec![key("type", KeyType::Class, "The class of the plug-in.").required().one_of(&classes)];
+            if kind == PluginType::Transformation {
+                own.push(key("predicate", KeyType::String, "The predicate that selects the records to transform."));
+                own.push(key("negate", KeyType::Boolean, "Whether the predicate is inverted.").default("false"));
+            }
+            keys.extend(own.into_iter().map(|key| (Some(group.clone()), key)));
+        }
+        keys.extend(self.stage_keys(config).into_iter().map(|(group, key)| (Some(group), key)));
+        for key in connector.description().keys {
+            keys.retain(|(_, common)| common.name != key.name);
+            keys.push((None, key));
+        }
+        keys
+    }
+}
+
+/// The group under which Apache's worker shows a common key.
+fn common_group(name: &str) -> &'static str {
+    match name {
+        "transforms" => "Transforms",
+        "predicates" => "Predicates",
+        "offsets.storage.topic" => "offsets.topic",
+        _ if name.starts_with("errors.") => "Error Handling",
+        _ if name.starts_with("topic.creation.") => "Topic Creation",
+        _ if name.starts_with("transaction.") || name.starts_with("exactly.once.") => "Exactly Once Support",
+        _ => "Common",
+    }
+}
+
+/// A key's definition as the REST API has it. `order` counts from 1 within the group.
+pub(crate) fn definition(key: &Key, group: Option<&str>, order: Option<usize>) -> Value {
+    json!({
+        "name": key.name,
+        "type": format!("{:?}", key.kind).to_uppercase(),
+        "required": key.required,
+        "default_value": key.default,
+        "importance": format!("{:?}", key.importance).to_uppercase(),
+        "documentation": key.doc,
+        "group": group,
+        "width": "NONE",
+        "display_name": key.name,
+        "dependents": [],
+        "order": order.map_or(-1, |order| order as i64),
+    })
+}
+
+impl Report {
+    pub(crate) fn into_result(self) -> ApiResult<()> {
+        if self.errors.is_empty() {
+            return Ok(());
+        }
+        let lines: Vec<String> = self.errors.iter().map(ToString::to_string).collect();
+        Err(ApiError::invalid(format!(
+            "Connector configuration is invalid and contains the following {} error(s):\n{}\nYou can also find the \
+             above list of errors at the endpoint `/connector-plugins/{{connectorType}}/config/validate`",
+            lines.len(),
+            lines.join("\n")
+        )))
+    }
+
+    pub(crate) fn to_json(&self) -> Value {
+        let value = |name: &str, key: Option<&Key>| {
+            let errors: Vec<&String> = self.errors.iter().filter(|it| it.key == name).map(|it| &it.message).collect();
+            let value = self.values.get(name).or(key.and_then(|key| key.default.as_ref()));
+            let choices = key.map_or(&[][..], |key| &key.choices);
+            json!({"name": name, "value": value, "recommended_values": choices, "errors": errors, "visible": true})
+        };
+        let (mut groups, mut configs) = (Vec::<(&str, usize)>::new(), Vec::new());
+        for (group, key) in &self.keys {
+            let order = group.as_deref().map(|group| {
+                let index = groups.iter().position(|known| known.0 == group).unwrap_or_else(|| {
+                    groups.push((group, 0));
+                    groups.len() - 1
+                });
+                groups[index].1 += 1;
+                groups[index].1
+            });
+            configs.push(
+                json!({"definition": definition(key, group.as_deref(), order), "value": value(&key.name, Some(key))}),
+            );
+        }
+        let mut undefined: BTreeSet<&str> = self.errors.iter().map(|it| it.key.as_str()).collect();
+        self.keys.iter().for_each(|(_, key)| _ = undefined.remove(key.name.as_str()));
+        configs.extend(undefined.into_iter().map(|name| json!({"definition": null, "value": value(name, None)})));
+        let groups: Vec<&str> = groups.into_iter().map(|group| group.0).collect();
+        json!({"name": self.class, "error_count": self.errors.len(), "groups": groups, "configs": configs})
+    }
+}

@@ -1,0 +1,161 @@
+//! A running worker: its REST server and its herder.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use connect_api::ConfigError;
+use serde_json::{Value, json};
+use tokio::sync::watch;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::AbortOnDropHandle;
+use vltava_http::{Listener, Server};
+
+use crate::catalog::Catalog;
+use crate::herder::{self, Existing, Health, Internal, NewConnector, Setup};
+use crate::rest::{self, Service};
+use crate::{Mode, Plugins, WorkerConfig};
+
+/// How often [`Worker::create_connector`] sends its request while the group has no reachable leader.
+const MAX_CREATE_ATTEMPTS: u32 = 60;
+const CREATE_RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// Why a worker does not start or cannot go on, or why it rejects a connector.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum WorkerError {
+    /// The worker's configuration is invalid. The message names the key.
+    #[error("{0}")]
+    Config(String),
+    /// A listener cannot be opened.
+    #[error("{0}; set `listeners` to a free address")]
+    Listen(String),
+    /// A connector was not created.
+    #[error("{0}")]
+    Connector(String),
+    /// The worker has ended, for example because an internal topic is not compacted.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl WorkerError {
+    pub(crate) fn of_keys(errors: Vec<ConfigError>) -> WorkerError {
+        WorkerError::Config(errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))
+    }
+
+    pub(crate) fn config(error: impl ToString) -> WorkerError {
+        WorkerError::Config(error.to_string())
+    }
+}
+
+/// A worker. Dropping it aborts its tasks without a commit, as a crash would.
+pub struct Worker {
+    server: Server,
+    url: String,
+    service: Arc<Service>,
+    stop: CancellationToken,
+    /// Set when the herder has ended.
+    outcome: watch::Receiver<Option<Result<(), WorkerError>>>,
+    _herder: AbortOnDropHandle<()>,
+    _kill: DropGuard,
+}
+
+impl Worker {
+    /// Opens the REST API and returns. The worker connects to the cluster in the background, for as long as it takes.
+    pub async fn start(config: WorkerConfig, plugins: Plugins) -> Result<Worker, WorkerError> {
+        let catalog = Arc::new(Catalog::new(&config, plugins).await?);
+        let access = config.http.access().map_err(WorkerError::config)?;
+        let bound = Server::bind(config.http.server.clone()).await;
+        let bound = bound.map_err(|error| WorkerError::Listen(error.to_string()))?;
+        let url = advertised_url(&config, bound.listeners())?;
+        tracing::info!(url, mode = ?config.mode, "started a Connect worker");
+
+        let (stop, killed) = (CancellationToken::new(), CancellationToken::new());
+        let health = watch::Sender::new(Health::Starting("Worker is still starting up.".to_owned()));
+        let (opened, herders) = watch::channel(None);
+        let service = Arc::new(Service::new(config.clone(), catalog.clone(), health.subscribe(), herders));
+        let server = bound.serve(rest::router(service.clone()), access);
+        let setup =
+            Setup { config, catalog, url: url.clone(), health, opened, stop: stop.clone(), killed: killed.clone() };
+        let (ended, outcome) = watch::channel(None);
+        let herder = tokio::spawn(async move { drop(ended.send_replace(Some(herder::run(setup).await))) });
+        Ok(Worker {
+            server,
+            url,
+            service,
+            stop,
+            outcome,
+            _herder: AbortOnDropHandle::new(herder),
+            _kill: killed.drop_guard(),
+        })
+    }
+
+    /// The address of the first listener.
+    pub fn address(&self) -> SocketAddr {
+        self.server.address()
+    }
+
+    /// The URL that the worker advertises, without a slash at its end.
+    pub fn url(&self) -> &str {
+        &self.url
+    }
+
+    /// Creates a connector from an operator's file: `{"name": ..., "config": {...}, "initial_state": ...}`, or the flat
+    /// configuration with the key `name`. It waits until the worker has reached the cluster.
+    ///
+    /// A distributed worker replaces the connector of this name, which an earlier start has stored. A standalone worker
+    /// rejects a second connector of one name.
+    pub async fn create_connector(&self, connector: Value) -> Result<(), WorkerError> {
+        let rejected = |error: crate::error::ApiError| WorkerError::Connector(error.message);
+        let body = if connector["config"].is_object() { connector } else { json!({"config": connector}) };
+        let new = NewConnector::parse(&body).map_err(rejected)?;
+        let herder = tokio::select! {
+            Some(herder) = self.service.wait_until_healthy() => herder,
+            error = self.failed() => return Err(error),
+        };
+        if herder.config.mode == Mode::Standalone {
+            return herder.put_connector(new, Existing::Reject).await.map(drop).map_err(rejected);
+        }
+        let mut attempts = 1;
+        loop {
+            match herder.on_leader(&new.name, Internal::Declare(body.clone())).await {
+                Err(error) if error.status == StatusCode::CONFLICT && attempts < MAX_CREATE_ATTEMPTS => attempts += 1,
+                outcome => return outcome.map_err(rejected),
+            }
+            tokio::time::sleep(CREATE_RETRY_DELAY).await;
+        }
+    }
+
+    /// Completes when the worker cannot go on. An unavailable cluster is no such failure. It is safe to cancel.
+    pub async fn failed(&self) -> WorkerError {
+        match self.outcome.clone().wait_for(Option::is_some).await.as_deref() {
+            Ok(Some(Err(error))) => error.clone(),
+            _ => WorkerError::Failed("the worker has ended unexpectedly; see its log".to_owned()),
+        }
+    }
+
+    /// Stops the tasks, commits their offsets, leaves the group and closes the REST API.
+    pub async fn stop(mut self) {
+        self.stop.cancel();
+        let _ = self.outcome.wait_for(Option::is_some).await;
+        self.server.stop().await;
+    }
+}
+
+/// The URL at which the other workers reach this one.
+fn advertised_url(config: &WorkerConfig, listeners: &[Listener]) -> Result<String, WorkerError> {
+    let chosen = match config.values.get("rest.advertised.listener") {
+        Some(scheme) => listeners.iter().find(|listener| listener.is_https == (scheme == "https")),
+        None => listeners.iter().min_by_key(|listener| listener.is_https),
+    };
+    let missing = || WorkerError::config("`rest.advertised.listener` names a protocol that `listeners` does not have");
+    let mut listener = chosen.ok_or_else(missing)?.clone();
+    if let Some(host) = config.values.get("rest.advertised.host.name") {
+        host.trim_matches(['[', ']']).clone_into(&mut listener.host);
+    } else if listener.is_wildcard() {
+        listener.host = runtime::host_name().unwrap_or_else(|| "localhost".to_owned());
+    }
+    listener.port = config.values.integer("rest.advertised.port").map_or(listener.port, |port| port as u16);
+    Ok(listener.url())
+}

@@ -1,0 +1,270 @@
+//! A worker's configuration: Apache's keys, with a default for each.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use access::HttpSettings;
+use connect_api::{Config, ConfigError, Key, KeyType, Properties};
+use observe::{Loggers, Registry};
+use vltava_client::{AdminConfig, ClientConfig, NewTopic};
+
+use crate::WorkerError;
+use crate::providers::Providers;
+use crate::secrets::Secrets;
+use crate::tasks::TaskSettings;
+
+/// The directory with the manifests of subprocess connectors.
+pub(crate) const MANIFESTS_KEY: &str = "vltava.connector.manifests";
+const DEFAULT_LISTENER: &str = "http://localhost:8083";
+const JSON_CONVERTER: &str = "org.apache.kafka.connect.json.JsonConverter";
+/// The replication factor of the internal topics in a cluster with enough brokers.
+const REPLICATION_FACTOR: usize = 3;
+/// The internal topics: the start of their keys, their default names and their default numbers of partitions.
+const TOPICS: [(&str, &str, &str); 3] = [
+    ("config.storage", "connect-configs", "1"),
+    ("offset.storage", "connect-offsets", "25"),
+    ("status.storage", "connect-status", "5"),
+];
+
+/// Keys that other parts of the worker read, and Apache's keys that need no counterpart here. An entry that ends in a
+/// dot stands for all keys that begin with it.
+const OTHER_KEYS: &[&str] = &[
+    "admin.",
+    "config.providers",
+    "config.providers.",
+    "config.storage.",
+    "connect.protocol",
+    "consumer.",
+    "header.converter",
+    "header.converter.",
+    "inter.worker.",
+    "internal.",
+    "key.converter.",
+    "listeners",
+    "offset.flush.timeout.ms",
+    "offset.storage.",
+    "plugin.discovery",
+    "plugin.path",
+    "producer.",
+    "rest.extension.classes",
+    "sasl.",
+    "status.storage.",
+    "value.converter.",
+    MANIFESTS_KEY,
+    "worker.sync.timeout.ms",
+    "worker.unsync.backoff.ms",
+];
+
+/// Where a worker keeps its state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// In Kafka topics. The workers with the same `group.id` share the connectors.
+    Distributed,
+    /// Connectors in memory, and source offsets in a file.
+    Standalone,
+}
+
+/// The checked configuration of a worker.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct WorkerConfig {
+    /// The file that the properties were read from. Connectors may use its directory, unless
+    /// `vltava.allowed.directories` is set, but not the file itself.
+    pub properties_file: Option<PathBuf>,
+    /// Further files and directories that connectors and config providers must not use, such as a broker's.
+    pub denied_paths: Vec<PathBuf>,
+    /// The loggers that `/admin/loggers` shows and changes.
+    pub loggers: Loggers,
+    /// The registry of the worker's metrics, which `/metrics` prints.
+    pub metrics: Registry,
+    pub(crate) mode: Mode,
+    pub(crate) values: Config,
+    pub(crate) client: ClientConfig,
+    pub(crate) http: HttpSettings,
+    pub(crate) tasks: TaskSettings,
+}
+
+fn keys(mode: Mode) -> Vec<Key> {
+    let text = |name: &str, default: &str| Key::new(name, KeyType::String, "").default(default);
+    let flag = |name: &str| Key::new(name, KeyType::Boolean, "").default("true");
+    let int = |name: &str, least: i64| Key::new(name, KeyType::Int, "").within(least..=i32::MAX.into());
+    let mut keys = vec![
+        text("bootstrap.servers", "localhost:9092"),
+        text("key.converter", JSON_CONVERTER),
+        text("value.converter", JSON_CONVERTER),
+        text("rest.advertised.host.name", ""),
+        int("rest.advertised.port", 1).within(1..=65535),
+        Key::new("rest.advertised.listener", KeyType::String, "").one_of(&["http", "https"]),
+        flag("topic.tracking.enable"),
+        flag("topic.tracking.allow.reset"),
+    ];
+    if mode == Mode::Standalone {
+        keys.push(text("offset.storage.file.filename", "connect.offsets"));
+        return keys;
+    }
+    keys.extend([
+        text("group.id", "connect-cluster"),
+        text("exactly.once.source.support", "disabled").one_of(&["disabled", "preparing", "enabled"]),
+        int("session.timeout.ms", 1).default("6000"),
+        int("heartbeat.interval.ms", 1).default("1000"),
+        int("rebalance.timeout.ms", 1).default("60000"),
+        int("scheduled.rebalance.max.delay.ms", 0).default("0"),
+        int("inter.worker.key.ttl.ms", 0).default("3600000"),
+    ]);
+    for (prefix, topic, partitions) in TOPICS {
+        keys.push(text(&format!("{prefix}.topic"), topic));
+        keys.push(int(&format!("{prefix}.partitions"), -1).default(partitions));
+        keys.push(Key::new(&format!("{prefix}.replication.factor"), KeyType::Short, "").within(-1..=i16::MAX.into()));
+    }
+    keys
+}
+
+impl WorkerConfig {
+    /// Checks a worker's properties and resolves their placeholders. Also returns a warning for each unknown key.
+    pub fn from_properties<K: AsRef<str>, V: AsRef<str>>(
+        mode: Mode,
+        pairs: impl IntoIterator<Item = (K, V)>,
+    ) -> Result<(WorkerConfig, Vec<String>), WorkerError> {
+        let owned = |(key, value): (K, V)| (key.as_ref().to_owned(), value.as_ref().to_owned());
+        WorkerConfig::parse(mode, pairs.into_iter().map(owned).collect())
+    }
+
+    fn parse(mode: Mode, given: Properties) -> Result<(WorkerConfig, Vec<String>), WorkerError> {
+        let providers = Providers::new(&given, &[]);
+        providers.check().map_err(WorkerError::config)?;
+        let mut secrets = Secrets::default();
+        let mut given = providers.resolve_blocking(given, &mut secrets).map_err(WorkerError::of_keys)?;
+        let warnings = unknown_keys(&given);
+        if mode == Mode::Standalone
+            && given.remove("exactly.once.source.support").is_some_and(|it| it.trim() == "enabled")
+        {
+            let message = "exactly-once sources need a distributed worker; remove the key, or start one";
+            return Err(WorkerError::config(ConfigError::new("exactly.once.source.support", message)));
+        }
+        let config = WorkerConfig::check(mode, &given);
+        Ok((config.map_err(|error| WorkerError::Config(secrets.scrub(&error.to_string())))?, warnings))
+    }
+
+    fn check(mode: Mode, given: &Properties) -> Result<WorkerConfig, WorkerError> {
+        let values =
+            Config::parse(&[keys(mode), TaskSettings::keys()].concat(), given).map_err(WorkerError::of_keys)?;
+        let (admin, _) = AdminConfig::from_properties(values.properties()).map_err(WorkerError::config)?;
+        let tasks = TaskSettings::parse(values.properties()).map_err(WorkerError::of_keys)?;
+        let http = HttpSettings::from_properties(values.properties(), DEFAULT_LISTENER, &admin.client)
+            .map_err(WorkerError::config)?;
+        let (loggers, metrics) = Default::default();
+        let denied_paths = Vec::new();
+        let config = WorkerConfig {
+            properties_file: None,
+            denied_paths,
+            loggers,
+            metrics,
+            mode,
+            values,
+            client: admin.client,
+            http,
+            tasks,
+        };
+        if mode == Mode::Distributed {
+            config.check_group().map_err(WorkerError::config)?;
+        }
+        Ok(config)
+    }
+
+    fn check_group(&self) -> Result<(), ConfigError> {
+        if self.group().is_empty() {
+            return Err(ConfigError::new("group.id", "it must not be empty"));
+        }
+        if self.heartbeat_interval() >= self.session_timeout() {
+            return Err(ConfigError::new("heartbeat.interval.ms", "it must be less than `session.timeout.ms`"));
+        }
+        let mut names = vec![""];
+        for (prefix, ..) in TOPICS {
+            let key = format!("{prefix}.topic");
+            if names.contains(&self.values.text(&key)) {
+                return Err(ConfigError::new(key, "each of the three internal topics needs a name of its own"));
+            }
+            names.push(self.values.text(&key));
+        }
+        Ok(())
+    }
+
+    /// An internal topic as it is created in a cluster with this number of brokers. `prefix` is the start of its keys.
+    pub(crate) fn topic(&self, prefix: &str, brokers: usize) -> NewTopic {
+        let mut settings = self.values.with_prefix(&format!("{prefix}."));
+        let mut number = |key: &str| settings.remove(key).and_then(|value| value.parse::<i32>().ok());
+        let partitions = number("partitions").filter(|_| prefix != "config.storage").unwrap_or(1);
+        let replicas = number("replication.factor").unwrap_or(brokers.clamp(1, REPLICATION_FACTOR) as i32);
+        let topic = NewTopic::new(settings.remove("topic").unwrap_or_default(), partitions, replicas as i16);
+        settings.retain(|key, _| key != "cleanup.policy" && key != "file.filename");
+        settings.into_iter().fold(topic, |topic, (key, value)| topic.config(key, value))
+    }
+
+    /// The files that config providers must not read for a connector.
+    pub(crate) fn private_files(&self) -> Vec<PathBuf> {
+        let named = self.values.properties().iter().filter_map(|(key, value)| crate::files::named_file(key, value));
+        named.map(PathBuf::from).chain(self.properties_file.clone()).chain(self.denied_paths.clone()).collect()
+    }
+
+    pub(crate) fn group(&self) -> &str {
+        self.values.text("group.id")
+    }
+
+    pub(crate) fn session_timeout(&self) -> Duration {
+        self.values.millis("session.timeout.ms")
+    }
+
+    pub(crate) fn heartbeat_interval(&self) -> Duration {
+        self.values.millis("heartbeat.interval.ms")
+    }
+
+    pub(crate) fn rebalance_timeout(&self) -> Duration {
+        self.values.millis("rebalance.timeout.ms")
+    }
+
+    pub(crate) fn max_rebalance_delay(&self) -> Duration {
+        self.values.millis("scheduled.rebalance.max.delay.ms")
+    }
+
+    pub(crate) fn tracks_topics(&self) -> bool {
+        self.values.flag("topic.tracking.enable")
+    }
+
+    /// The transactional id with which the leader writes the config topic, if it uses transactions.
+    pub(crate) fn leader_transactional_id(&self) -> Option<String> {
+        let is_fenced = matches!(self.values.text("exactly.once.source.support"), "preparing" | "enabled");
+        is_fenced.then(|| format!("connect-cluster-{}", self.group()))
+    }
+}
+
+fn unknown_keys(given: &Properties) -> Vec<String> {
+    let defined = [keys(Mode::Distributed), TaskSettings::keys()].concat();
+    let known = || defined.iter().map(|key| key.name.as_str()).chain(OTHER_KEYS.iter().copied());
+    let is_known = |key: &str| {
+        vltava_client::config::is_known_key(key)
+            || access::is_http_key(key)
+            || known().any(|known| key == known || (known.ends_with('.') && key.starts_with(known)))
+    };
+    let warning = |key: &String| match config::nearest_of(known(), key) {
+        Some(nearest) => format!("the key `{key}` is unknown: did you mean `{nearest}`?"),
+        None => format!("the key `{key}` has no effect in this worker"),
+    };
+    given.keys().filter(|key| !is_known(key)).map(warning).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn defaults_fit_the_cluster_and_mistakes_name_their_key() {
+        let parse = |pairs: &[(&str, &str)]| WorkerConfig::from_properties(Mode::Distributed, pairs.iter().copied());
+        let (config, warnings) = parse(&[("plugin.path", "/x"), ("listners", "x")]).unwrap();
+        assert_eq!(warnings, ["the key `listners` is unknown: did you mean `listeners`?"]);
+        assert_eq!(config.topic("offset.storage", 1), NewTopic::new("connect-offsets", 25, 1));
+        assert_eq!(config.topic("config.storage", 5), NewTopic::new("connect-configs", 1, 3));
+        for (key, value) in [("status.storage.topic", "connect-configs"), ("heartbeat.interval.ms", "9000")] {
+            assert!(parse(&[(key, value)]).err().unwrap().to_string().contains(key));
+        }
+    }
+}

@@ -1,0 +1,10 @@
+//! Workers in the test's process, against a broker in the same process, driven through their REST API.
+
+#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
+
+mod counter;
+mod group;
+mod harness;
+mod rest;
+mod security;
+mod takeover;
