@@ -144,7 +144,7 @@ impl Capture {
     }
 
     async fn publish(&self) -> Result<()> {
-        if let Some(statement) = publication::plan(&self.catalog, &self.settings).await?? {
+        for statement in publication::plan(&self.catalog, &self.settings).await?? {
             let context = format!("cannot set up the publication {}", self.settings.publication());
             self.catalog.execute(&statement).await.map_err(|error| error.context(context))?;
         }

@@ -18,7 +18,7 @@ const TABLES: &str = "
         c.relreplident = 'f' OR EXISTS (
             SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisvalid AND i.indimmediate
             AND (c.relreplident = 'd' AND i.indisprimary OR c.relreplident = 'i' AND i.indisreplident)),
-        greatest(c.reltuples, 0)::int8
+        greatest(c.reltuples, 0)::int8, c.relreplident = 'f'
     FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
     WHERE c.relkind IN ('r', 'p') AND c.relpersistence <> 't' AND n.nspname NOT IN ('pg_catalog', 'information_schema')
     ORDER BY n.nspname, c.relname";
@@ -32,7 +32,8 @@ const COLUMNS: &str = "
 const UNIQUE_KEYS: &str = "
     SELECT array_agg(a.attname::text ORDER BY k.n),
         array_agg(format_type(a.atttypid, a.atttypmod)
-            || coalesce(' COLLATE ' || o.collnamespace::regnamespace || '.' || quote_ident(o.collname), '') ORDER BY k.n),
+            || coalesce(' COLLATE ' || o.collnamespace::regnamespace || '.' || quote_ident(o.collname), '')
+            ORDER BY k.n),
         bool_and(a.attnotnull AND i.indpred IS NULL)
     FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
     CROSS JOIN unnest(i.indkey) WITH ORDINALITY k(attnum, n)
@@ -59,6 +60,7 @@ pub(super) struct Listed {
     pub ancestors: Vec<u32>,
     pub has_identity: bool,
     pub estimated_rows: i64,
+    pub has_full_identity: bool,
 }
 
 impl Listed {
@@ -180,6 +182,7 @@ impl Catalog {
                 ancestors: get(row, 5)?,
                 has_identity: get(row, 6)?,
                 estimated_rows: get(row, 7)?,
+                has_full_identity: get(row, 8)?,
             })
         };
         self.query(TABLES, &[]).await?.iter().map(listed).collect()

@@ -21,7 +21,6 @@ const UNSUPPORTED: &[(&str, &[&str])] = &[
     ("lsn.flush.mode", &["connector", "connector_and_driver"]),
     ("notification.enabled.channels", &["log", "jmx"]),
     ("post.processors", &[]),
-    ("replica.identity.autoset.values", &[]),
     ("signal.data.collection", &[]),
     ("signal.enabled.channels", &["source"]),
     ("slot.stream.params", &[]),
@@ -86,6 +85,7 @@ fn replication_keys() -> Vec<Key> {
             &["all_tables", "filtered", "no_tables", "disabled"],
             "The tables of the publication that the connector creates if there is none.",
         ),
+        text("replica.identity.autoset.values", "Tables to give a full replica identity, as `SCHEMA.TABLE:FULL,…`."),
         flag("publish.via.partition.root", "false", "Creates a publication that reports partitions as their root."),
         choice(
             "snapshot.mode",

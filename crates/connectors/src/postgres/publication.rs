@@ -42,12 +42,20 @@ pub(super) fn captured(tables: &[Listed], settings: &Settings) -> Result<Vec<Lis
     Ok(captured)
 }
 
-/// The statement that creates or changes the publication, if one is needed. The inner error says why there is none.
-pub(super) async fn plan(catalog: &Catalog, settings: &Settings) -> Result<Result<Option<String>, ConfigError>> {
-    let (existing, tables) = (find(catalog, settings).await?, catalog.tables().await?);
+/// The statements that set replica identities and the publication. The inner error says why they must not run.
+pub(super) async fn plan(catalog: &Catalog, settings: &Settings) -> Result<Result<Vec<String>, ConfigError>> {
+    let (existing, mut tables) = (find(catalog, settings).await?, catalog.tables().await?);
+    let mut statements = Vec::new();
+    for table in tables.iter_mut().filter(|table| !table.has_full_identity) {
+        let selection = &settings.selection;
+        if selection.wants_full_identity(&table.id())? && selection.captures(&table.schema, &table.name)? {
+            statements.push(format!("ALTER TABLE {} REPLICA IDENTITY FULL", table.sql()));
+            table.has_identity = true;
+        }
+    }
     let mut captured = captured(&tables, settings)?;
     captured.retain(|table| table.is_logged);
-    Ok(statement(existing, &tables, &captured, settings))
+    Ok(statement(existing, &tables, &captured, settings).map(|last| statements.into_iter().chain(last).collect()))
 }
 
 fn statement(
@@ -94,7 +102,8 @@ fn check_identities<'a>(tables: impl Iterator<Item = &'a Listed>, alternative: &
     let Some(names) = names(at_risk.map(Listed::id).collect()) else { return Ok(()) };
     let message = format!(
         "PostgreSQL would reject updates and deletes on these tables once they are published, because they have no \
-         replica identity: {names}. Give each a primary key, or run ALTER TABLE … REPLICA IDENTITY FULL, or {alternative}"
+         replica identity: {names}. Give each a primary key, or run ALTER TABLE … REPLICA IDENTITY FULL, or \
+         {alternative}"
     );
     Err(ConfigError::new(MODE, message))
 }

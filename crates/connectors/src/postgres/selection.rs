@@ -67,6 +67,7 @@ pub(super) struct Selection {
     pub columns: Filter,
     pub messages: Filter,
     snapshots: Patterns,
+    full_identities: Patterns,
     keys: Vec<Patterns>,
     masks: Vec<(Patterns, Mask)>,
 }
@@ -85,6 +86,7 @@ impl Selection {
             columns: Filter::new(config, "column")?,
             messages: Filter::new(config, "message.prefix")?,
             snapshots: Patterns::of(config, "snapshot.include.collection.list")?,
+            full_identities: identity_patterns(config)?,
             keys: key_patterns(config)?,
             masks,
         })
@@ -98,6 +100,10 @@ impl Selection {
 
     pub(super) fn snapshots(&self, table: &str) -> Result<bool> {
         self.snapshots.includes(table)
+    }
+
+    pub(super) fn wants_full_identity(&self, table: &str) -> Result<bool> {
+        self.full_identities.matches(table)
     }
 
     /// The positions of the configured key columns among `columns`, which are `SCHEMA.TABLE.COLUMN`.
@@ -122,6 +128,15 @@ impl Selection {
         }
         Ok(None)
     }
+}
+
+fn identity_patterns(config: &Config) -> Result<Patterns, ConfigError> {
+    const KEY: &str = "replica.identity.autoset.values";
+    let table = |entry| match str::rsplit_once(entry, ':') {
+        Some((table, identity)) if identity.trim().eq_ignore_ascii_case("FULL") => Ok(table),
+        _ => Err(ConfigError::new(KEY, "only SCHEMA.TABLE:FULL is supported; set other identities with ALTER TABLE")),
+    };
+    Patterns::parse(KEY, &config.list(KEY).into_iter().map(table).collect::<Result<Vec<_>, _>>()?.join(","))
 }
 
 fn key_patterns(config: &Config) -> Result<Vec<Patterns>, ConfigError> {

@@ -127,6 +127,11 @@ impl Table {
                     None => self.unrepresentable(conversion, is_strict)?,
                 },
                 Some(Cell::Null) => conversion.absent.clone(),
+                // A sink must still recognize the placeholder, so it is not truncated or hashed.
+                Some(Cell::Unchanged) if !matches!(conversion.mask, Some(Mask::Replace(_))) => {
+                    values.push(conversion.placeholder.clone());
+                    continue;
+                }
                 Some(Cell::Unchanged) => conversion.placeholder.clone(),
                 None => return Err(Error::failed(format!("a row of {} has fewer columns than the table", self.id))),
             };
@@ -176,6 +181,9 @@ impl Conversion {
             && matches!(&column.sql, SqlType::Named(name) if name == "varchar" || name == "bpchar");
         let length = usize::try_from(column.modifier - 4).ok().filter(|_| has_length).unwrap_or(usize::MAX);
         if let Some(mask) = &mask {
+            if schema.kind != Type::String && !matches!(mask, Mask::Truncate(_)) {
+                tracing::warn!(column = column.name, "masks apply only to strings; exclude the column instead");
+            }
             schema = mask.describe(schema, length);
         }
         let default = column.default.as_ref().and_then(|text| codec.default_value(&column.sql, text, &schema));

@@ -155,7 +155,8 @@ impl Reader {
         if self.buffer.capacity() - self.buffer.len() < MIN_READ_BYTES {
             self.buffer.reserve(READ_BYTES.max(self.buffer.len()));
         }
-        if self.socket.read_buf(&mut self.buffer).await.wire()? == 0 {
+        let read = self.socket.read_buf(&mut self.buffer).await;
+        if read.as_ref().is_err_and(|error| error.kind() == std::io::ErrorKind::UnexpectedEof) || read.wire()? == 0 {
             return Err(Error::failed("PostgreSQL closed the connection"));
         }
         while self.buffer.len() < self.buffer.capacity() {

@@ -4,8 +4,8 @@ use super::{Fixture, at, lines};
 
 #[tokio::test]
 async fn snapshot_marks_the_first_and_last_rows() {
-    let sql = "CREATE TABLE a (id int PRIMARY KEY); CREATE TABLE b (LIKE a INCLUDING ALL); CREATE TABLE c (LIKE a INCLUDING ALL);
-        INSERT INTO a VALUES (3), (2), (1); INSERT INTO b VALUES (1), (2)";
+    let sql = "CREATE TABLE a (id int PRIMARY KEY); CREATE TABLE b (LIKE a INCLUDING ALL);
+        CREATE TABLE c (LIKE a INCLUDING ALL); INSERT INTO a VALUES (3), (2), (1); INSERT INTO b VALUES (1), (2)";
     let Some(mut fixture) = Fixture::new(sql, &[("max.batch.size", "1")]).await else { return };
     fixture.start().await.unwrap();
     let records = fixture.take(5).await;
@@ -48,13 +48,16 @@ async fn updates_deletes_key_changes_and_truncates() {
 
 #[tokio::test]
 async fn unchanged_toast_value_is_a_placeholder_unless_the_old_row_has_it() {
-    let sql = "CREATE TABLE t (id int PRIMARY KEY, n int, big text); ALTER TABLE t ALTER big SET STORAGE EXTERNAL";
-    let Some(mut fixture) = Fixture::new(sql, &[]).await else { return };
+    let sql = "CREATE TABLE t (id int PRIMARY KEY, n int, big text, cut text);
+        ALTER TABLE t ALTER big SET STORAGE EXTERNAL, ALTER cut SET STORAGE EXTERNAL";
+    let Some(mut fixture) = Fixture::new(sql, &[("column.truncate.to.2.chars", ".*cut")]).await else { return };
     fixture.stream().await;
-    let sql = "INSERT INTO t VALUES (1, 0, repeat('x', 700000)); UPDATE t SET n = 1;
+    let sql = "INSERT INTO t VALUES (1, 0, repeat('x', 700000), repeat('y', 9000)); UPDATE t SET n = 1;
         ALTER TABLE t REPLICA IDENTITY FULL; UPDATE t SET n = 2";
     fixture.db.execute(sql).await;
-    let values: Vec<String> = fixture.drain().await.iter().map(|record| at(record, "after.big")).collect();
+    let records = fixture.drain().await;
+    assert_eq!([0, 1].map(|index| at(&records[index], "after.cut")), ["yy", "__debezium_unavailable_value"]);
+    let values: Vec<String> = records.iter().map(|record| at(record, "after.big")).collect();
     assert!(values == [&"x".repeat(700_000), "__debezium_unavailable_value", &"x".repeat(700_000)]);
 }
 

@@ -29,7 +29,8 @@ async fn interrupted_snapshot(key_type: &str, is_exact: bool) {
     let tables = ["a", "b", "c"];
     let for_all = |sql: String| tables.map(|table| sql.replace("TBL", table)).join(";");
     let create = format!(
-        "CREATE TABLE TBL (id {key_type} PRIMARY KEY, v int); INSERT INTO TBL SELECT g, 0 FROM generate_series(1, 100) g"
+        "CREATE TABLE TBL (id {key_type} PRIMARY KEY, v int);
+         INSERT INTO TBL SELECT g, 0 FROM generate_series(1, 100) g"
     );
     let Some(mut fixture) = Fixture::new(&for_all(create), &[("max.batch.size", "20")]).await else { return };
     let mut records = Vec::new();
@@ -46,7 +47,8 @@ async fn interrupted_snapshot(key_type: &str, is_exact: bool) {
         let changes = format!(
             "UPDATE TBL SET v = v + 1 WHERE id::int % 7 = {round}; DELETE FROM TBL WHERE id::int % 19 = {round};
              INSERT INTO TBL VALUES (-{round}, 0), (900 + {round}, 0);
-             UPDATE TBL SET id = -10 * id::int WHERE id::int = 90 + {round}; UPDATE TBL SET id = 990 + {round} WHERE id::int = 10 + {round}"
+             UPDATE TBL SET id = -10 * id::int WHERE id::int = 90 + {round};
+             UPDATE TBL SET id = 990 + {round} WHERE id::int = 10 + {round}"
         );
         fixture.db.execute(&for_all(changes)).await;
     }
@@ -223,5 +225,6 @@ async fn memory_stays_flat_through_a_large_table_and_transaction() {
             fixture.db.execute(&insert(ROWS)).await;
         }
     }
+    println!("peak memory: {before} KB before, {} KB after", peak_kb());
     assert!(peak_kb() - before < 64 * 1024, "the peak grew from {before} to {} KB", peak_kb());
 }

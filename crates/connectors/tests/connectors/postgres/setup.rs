@@ -19,6 +19,10 @@ async fn publication_that_would_break_updates_is_not_created() {
     fixture.set(&[("table.include.list", "public.keyed")]);
     fixture.stream().await;
     fixture.db.execute("DELETE FROM bare; DELETE FROM parted").await;
+    fixture.set(&[("table.include.list", "public.bare"), ("replica.identity.autoset.values", "public.b.*:FULL")]);
+    fixture.stream().await;
+    fixture.db.execute("INSERT INTO keyed VALUES (1); INSERT INTO bare VALUES (1); UPDATE bare SET id = 2").await;
+    assert_eq!(lines(&fixture.drain().await), ["c null null {id=1}", "u null {id=1} {id=2}"]);
 }
 
 #[tokio::test]
@@ -92,5 +96,22 @@ async fn sslmode_decides_what_is_verified() {
         fixture.set(&[("database.sslmode", mode), ("database.hostname", host), ("database.sslrootcert", &roots)]);
         let outcome = fixture.start().await;
         assert_eq!(outcome.is_ok(), connects, "{mode} {host}: {outcome:?}");
+    }
+}
+
+#[tokio::test]
+async fn user_without_superuser_rights_authenticates_with_scram_or_md5() {
+    for method in ["scram-sha-256", "md5"] {
+        let user = method.replace('-', "_");
+        let sql = format!(
+            "{ONE_ROW}; ALTER TABLE t ADD secret text; CREATE PUBLICATION dbz_publication FOR TABLE t;
+             SET password_encryption = '{method}'; CREATE USER {user} REPLICATION PASSWORD 'own';
+             GRANT SELECT (id) ON t TO {user}"
+        );
+        let config = [("database.user", &*user), ("database.password", "own"), ("column.exclude.list", ".*secret")];
+        let Some(mut fixture) = Fixture::new(&sql, &config).await else { return };
+        fixture.start().await.unwrap();
+        assert_eq!(lines(&fixture.take(1).await), ["r {id=1} null {id=1}"]);
+        assert_eq!(fixture.drain().await, []);
     }
 }

@@ -14,6 +14,8 @@ pub const USER: &str = "postgres";
 pub const PASSWORD: &str = "secret";
 
 /// Starts the server, and stops it when standard input closes. That happens however the test process ends.
+///
+/// The superuser authenticates with MD5, because SCRAM is slow in unoptimized builds. Other users get SCRAM by default.
 const SUPERVISOR: &str = r#"
 bin=$1 port=$2 password=$3
 directory=$(mktemp -d) && cd "$directory" || exit
@@ -22,7 +24,9 @@ trap exit HUP INT TERM PIPE
 umask 077
 echo "$password" >password
 printf %s "$SERVER_PEM" >server.pem
-"$bin/initdb" -D data -N -U postgres -E UTF8 --locale=C -A scram-sha-256 --pwfile=password >log 2>&1 &&
+"$bin/initdb" -D data -N -U postgres -E UTF8 --locale=C -A md5 --pwfile=password >log 2>&1 &&
+echo "SET password_encryption = md5; ALTER USER postgres PASSWORD '$password'" |
+  "$bin/postgres" --single -F -D data >log 2>&1 &&
 "$bin/pg_ctl" -D data -w -l log start -o "-p $port -h 127.0.0.1 -k '' -c fsync=off -c wal_level=logical \
   -c max_replication_slots=100 -c max_wal_senders=40 -c wal_sender_timeout=4s -c wal_writer_delay=10ms \
   -c autovacuum=off -c ssl=on -c ssl_cert_file=../server.pem -c ssl_key_file=../server.pem" >/dev/null ||
