@@ -29,6 +29,7 @@ mod rest;
 mod schema_cache;
 mod secrets;
 mod stores;
+mod subprocess;
 mod tasks;
 mod transforms;
 mod trial;

@@ -1,12 +1,13 @@
 //! The plug-ins of a worker: connectors, converters, transforms and predicates, and their lookup by name.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use connect_api::{
     Config, ConfigError, Connector, ConnectorType, Converter, Description, Predicate, Properties, Role, Transform,
 };
 
-use crate::{converters, transforms};
+use crate::{converters, subprocess, transforms};
 
 /// Ends the message about an unknown class.
 const JAVA_HINT: &str = "This worker cannot load Java plug-ins; Apache Kafka's own Connect worker can, and it runs \
@@ -145,6 +146,13 @@ impl Plugins {
         new: impl Fn(&Config) -> Result<Box<dyn Predicate>, ConfigError> + Send + Sync + 'static,
     ) {
         self.add(PluginType::Predicate, description, Factory::Predicate(Arc::new(new)));
+    }
+
+    /// Adds a subprocess connector for each `*.json` manifest in `directory`, which is the value of the worker's key
+    /// `vltava.connector.manifests`. The directory must never come from a request: manifests name commands.
+    pub async fn add_subprocess_connectors(&mut self, directory: &Path) -> Result<(), ConfigError> {
+        subprocess::load(directory).await?.into_iter().for_each(|connector| self.add_connector(connector));
+        Ok(())
     }
 
     /// Records the class names and aliases of a connector that this build lacks, and the Cargo feature that adds it.

@@ -187,7 +187,9 @@ async fn client_verifies_the_certificate_against_its_trust_store() {
         .with_no_client_auth()
         .with_single_cert(vec![own.cert.der().clone()], PrivateKeyDer::Pkcs8(own.signing_key.serialize_der().into()))
         .unwrap();
-    let server = Server::start(&[("GET /mode?defaultToGlobal=true", json!({"mode": "IMPORT"}))], Some(Arc::new(config).into())).await;
+    let server =
+        Server::start(&[("GET /mode?defaultToGlobal=true", json!({"mode": "IMPORT"}))], Some(Arc::new(config).into()))
+            .await;
     let trusting = |pem: String| {
         let url = format!("https://{}", server.address);
         let properties = [

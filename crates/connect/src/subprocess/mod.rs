@@ -1,0 +1,86 @@
+//! Connectors in other languages. Each task is a process that exchanges JSON lines with the worker on its standard
+//! input and output. docs/connectors/custom.md specifies the protocol.
+//!
+//! The command comes only from a manifest in the operator's directory. A connector's configuration reaches the process
+//! as data on standard input, never as arguments or environment variables.
+
+mod manifest;
+mod process;
+mod sink;
+mod source;
+#[cfg(test)]
+mod tests;
+
+use std::path::Path;
+use std::sync::Arc;
+
+use connect_api::{
+    Config, ConfigError, Connector, ConnectorContext, ConnectorType, Description, Error, Properties, Result, Task,
+    TaskContext, async_trait,
+};
+use serde_json::json;
+
+use self::manifest::Manifest;
+use self::process::Process;
+
+/// The worker's key that names the directory of manifests.
+const MANIFESTS_KEY: &str = "vltava.connector.manifests";
+/// The version of the protocol.
+const PROTOCOL: u64 = 1;
+/// The key in a task's configuration that holds the number of tasks.
+const TASK_COUNT: &str = "vltava.task.count";
+
+/// A connector for each `*.json` file in `directory`.
+pub(crate) async fn load(directory: &Path) -> Result<Vec<Arc<dyn Connector>>, ConfigError> {
+    let manifests = manifest::read_all(directory).await.map_err(|why| ConfigError::new(MANIFESTS_KEY, why))?;
+    Ok(manifests.into_iter().map(|manifest| Arc::new(Subprocess(manifest)) as _).collect())
+}
+
+struct Subprocess(Manifest);
+
+#[async_trait]
+impl Connector for Subprocess {
+    fn description(&self) -> Description {
+        self.0.description.clone()
+    }
+
+    fn connector_type(&self) -> ConnectorType {
+        self.0.connector_type
+    }
+
+    async fn tasks(&self, _context: &ConnectorContext, max_tasks: usize) -> Result<Vec<Properties>> {
+        let count = if self.0.is_parallel { max_tasks } else { 1 };
+        Ok(vec![Properties::from([(TASK_COUNT.to_owned(), count.to_string())]); count])
+    }
+
+    fn supports_exactly_once(&self, _config: &Config) -> bool {
+        self.0.supports_exactly_once
+    }
+
+    async fn start(&self, context: TaskContext) -> Result<Task> {
+        let mut process = Process::spawn(&self.0, &context)?;
+        let ConnectorContext { name, config, .. } = &context.connector;
+        // The other keys may hold the credentials of the worker's Kafka clients.
+        let own = self.0.description.keys.iter().filter_map(|key| config.properties().get_key_value(&key.name));
+        let request = json!({
+            "op": "start",
+            "protocol": PROTOCOL,
+            "connector": name,
+            "task": context.task,
+            "tasks": config.count(TASK_COUNT).max(1),
+            "trial": context.is_trial,
+            "config": own.collect::<std::collections::BTreeMap<_, _>>(),
+        });
+        let response = process.call_json(&request).await?;
+        if response.json("protocol")? != PROTOCOL {
+            return Err(Error::fatal(format!(
+                "the connector's process must respond to `start` with {{\"protocol\":{PROTOCOL}}}, the only version \
+                 that this worker supports"
+            )));
+        }
+        Ok(match self.0.connector_type {
+            ConnectorType::Source => Task::Source(source::new(process)),
+            ConnectorType::Sink => Task::Sink(sink::new(process, context.host, self.0.sends_schemas)),
+        })
+    }
+}
