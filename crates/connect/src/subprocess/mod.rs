@@ -22,9 +22,8 @@ use serde_json::json;
 
 use self::manifest::Manifest;
 use self::process::Process;
+use crate::worker_config::MANIFESTS_KEY;
 
-/// The worker's key that names the directory of manifests.
-const MANIFESTS_KEY: &str = "vltava.connector.manifests";
 /// The version of the protocol.
 const PROTOCOL: u64 = 1;
 /// The key in a task's configuration that holds the number of tasks.
