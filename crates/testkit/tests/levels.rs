@@ -8,7 +8,7 @@ use std::path::Path;
 const LEVELS: &[(u8, &[&str])] = &[
     (0, &["types", "schema"]),
     (1, &["wire", "batch", "config", "runtime", "observe", "machine"]),
-    (2, &["records", "security", "tls"]),
+    (2, &["records", "security", "tls", "streams-plan"]),
     (3, &["quorum", "metadata", "replication", "groups", "transactions", "storage", "net", "oauth"]),
     (4, &["client", "http"]),
     (5, &["formats", "access"]),
@@ -28,6 +28,7 @@ const PURE: &[&str] = &[
     "records",
     "security",
     "tls",
+    "streams-plan",
     "quorum",
     "metadata",
     "replication",

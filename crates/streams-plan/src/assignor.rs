@@ -1,0 +1,208 @@
+//! The sticky assignor. Members' active task counts differ by at most one, and tasks move only to reach that balance.
+//!
+//! An active task goes to its previous owner, else to a previous standby, else to the least loaded member. Standbys are
+//! placed in the same way. A process never gets a task twice.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::Tasks;
+
+/// One partition of one subtopology.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct TaskId {
+    /// The position of the subtopology in the list given to [`assign`].
+    pub subtopology: usize,
+    /// The partition.
+    pub partition: i32,
+}
+
+/// The tasks of one member.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Assignment {
+    /// The tasks that it runs.
+    pub active: BTreeSet<TaskId>,
+    /// The tasks whose changelogs it follows.
+    pub standby: BTreeSet<TaskId>,
+}
+
+/// A member of the group, usually one thread.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Member {
+    /// Members with the same process id share their local state.
+    pub process_id: String,
+    /// Its previous assignment. Tasks that no longer exist are ignored.
+    pub previous: Assignment,
+}
+
+/// Returns the assignment of each member, in the order of `members`. A stateful task gets `standby_replicas` standbys,
+/// or fewer if there are not enough processes.
+pub fn assign(subtopologies: &[Tasks], members: &[Member], standby_replicas: usize) -> Vec<Assignment> {
+    if members.is_empty() {
+        return Vec::new();
+    }
+    let ids = |(subtopology, tasks): (usize, &Tasks)| {
+        (0..tasks.count).map(move |partition| TaskId { subtopology, partition })
+    };
+    let mut tasks: Vec<TaskId> = subtopologies.iter().enumerate().flat_map(ids).collect();
+    let previous_active = owners(members, |it| &it.active);
+    let previous_standby = owners(members, |it| &it.standby);
+    let mut state = State::new(members);
+    state.assign_active(&tasks, [&previous_active, &previous_standby]);
+
+    let active_count = tasks.len();
+    let replicas = standby_replicas.min(state.process_tasks.len() - 1);
+    tasks.retain(|task| subtopologies[task.subtopology].is_stateful);
+    let quota = (active_count + tasks.len() * replicas).div_ceil(members.len());
+    state.assign_standbys(&tasks, replicas, quota, [&previous_standby, &previous_active]);
+    state.assignments
+}
+
+/// The members that had each task in one role.
+type Owners = BTreeMap<TaskId, Vec<usize>>;
+
+fn owners(members: &[Member], role: fn(&Assignment) -> &BTreeSet<TaskId>) -> Owners {
+    let mut owners = Owners::new();
+    for (index, member) in members.iter().enumerate() {
+        role(&member.previous).iter().for_each(|task| owners.entry(*task).or_default().push(index));
+    }
+    owners
+}
+
+/// The assignment so far. Members and processes are indexes.
+struct State {
+    assignments: Vec<Assignment>,
+    /// Each member's process, and its rank among the members of that process.
+    positions: Vec<(usize, usize)>,
+    process_tasks: Vec<BTreeSet<TaskId>>,
+    /// (load, rank, member). The rank spreads tasks over processes before it fills the threads of one.
+    by_load: BTreeSet<(usize, usize, usize)>,
+}
+
+impl State {
+    fn new(members: &[Member]) -> State {
+        let mut processes: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
+        let mut positions = Vec::with_capacity(members.len());
+        for member in members {
+            let next = processes.len();
+            let position = processes.entry(&member.process_id).or_insert((next, 0));
+            positions.push(*position);
+            position.1 += 1;
+        }
+        State {
+            assignments: vec![Assignment::default(); members.len()],
+            process_tasks: vec![BTreeSet::new(); processes.len()],
+            by_load: positions.iter().enumerate().map(|(member, &(_, rank))| (0, rank, member)).collect(),
+            positions,
+        }
+    }
+
+    fn load(&self, member: usize) -> usize {
+        self.assignments[member].active.len() + self.assignments[member].standby.len()
+    }
+
+    fn may_take(&self, member: usize, task: TaskId) -> bool {
+        !self.process_tasks[self.positions[member].0].contains(&task)
+    }
+
+    fn give(&mut self, member: usize, task: TaskId, is_active: bool) {
+        let ((process, rank), load) = (self.positions[member], self.load(member));
+        self.by_load.remove(&(load, rank, member));
+        self.by_load.insert((load + 1, rank, member));
+        self.process_tasks[process].insert(task);
+        let assignment = &mut self.assignments[member];
+        if is_active { &mut assignment.active } else { &mut assignment.standby }.insert(task);
+    }
+
+    /// Gives the task to the least loaded of its previous owners that have fewer tasks than `quota`.
+    fn give_back(&mut self, task: TaskId, owners: &Owners, quota: usize, is_active: bool) -> Option<usize> {
+        let candidates = owners.get(&task)?.iter().copied();
+        let member = candidates
+            .filter(|&it| self.load(it) < quota && self.may_take(it, task))
+            .min_by_key(|&it| self.load(it))?;
+        self.give(member, task, is_active);
+        Some(member)
+    }
+
+    fn give_to_least_loaded(&mut self, task: TaskId, is_active: bool) {
+        let member = self.by_load.iter().map(|&(_, _, member)| member).find(|&member| self.may_take(member, task));
+        if let Some(member) = member {
+            self.give(member, task, is_active);
+        }
+    }
+
+    fn assign_active(&mut self, tasks: &[TaskId], preferred: [&Owners; 2]) {
+        let share = tasks.len() / self.assignments.len();
+        // The number of members that may still exceed the share by one.
+        let mut spare = tasks.len() % self.assignments.len();
+        // A member above its quota keeps its low partitions, so it gives up tasks of every subtopology.
+        let mut left = tasks.to_vec();
+        left.sort_by_key(|task| (task.partition, task.subtopology));
+        for owners in preferred {
+            left.retain(|&task| {
+                let Some(member) = self.give_back(task, owners, share + spare.min(1), true) else { return true };
+                spare -= usize::from(self.load(member) > share);
+                false
+            });
+        }
+        left.sort();
+        left.into_iter().for_each(|task| self.give_to_least_loaded(task, true));
+    }
+
+    fn assign_standbys(&mut self, tasks: &[TaskId], replicas: usize, quota: usize, preferred: [&Owners; 2]) {
+        let mut left: Vec<TaskId> = tasks.iter().flat_map(|&task| std::iter::repeat_n(task, replicas)).collect();
+        for owners in preferred {
+            left.retain(|&task| self.give_back(task, owners, quota, false).is_none());
+        }
+        left.into_iter().for_each(|task| self.give_to_least_loaded(task, false));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TOPOLOGY: [Tasks; 2] = [Tasks { count: 7, is_stateful: false }, Tasks { count: 7, is_stateful: true }];
+
+    fn members(processes: &[usize], previous: &[Assignment]) -> Vec<Member> {
+        let member = |(index, process): (usize, &usize)| Member {
+            process_id: process.to_string(),
+            previous: previous.get(index).cloned().unwrap_or_default(),
+        };
+        processes.iter().enumerate().map(member).collect()
+    }
+
+    #[test]
+    fn growing_group_stays_balanced_and_moves_tasks_only_to_the_new_member() {
+        let mut previous: Vec<Assignment> = Vec::new();
+        for size in 1..=16 {
+            let processes: Vec<usize> = (0..size).map(|member| member / 2).collect();
+            let next = assign(&TOPOLOGY, &members(&processes, &previous), 2);
+            assert_eq!(next.iter().flat_map(|it| &it.active).collect::<BTreeSet<_>>().len(), 14);
+            assert!(next.iter().all(|it| (14 / size..=14_usize.div_ceil(size)).contains(&it.active.len())));
+            assert!(previous.iter().zip(&next).all(|(before, after)| after.active.is_subset(&before.active)));
+
+            let replicas = processes[size - 1].min(2);
+            let copies = next
+                .iter()
+                .zip(&processes)
+                .flat_map(|(it, process)| it.active.iter().chain(&it.standby).map(move |task| (*process, *task)));
+            assert_eq!(copies.collect::<BTreeSet<_>>().len(), 14 + 7 * replicas);
+            assert!(next.iter().flat_map(|it| &it.standby).all(|task| task.subtopology == 1));
+            previous = next;
+        }
+    }
+
+    #[test]
+    fn standby_takes_over_from_a_lost_member() {
+        let task = |partition| TaskId { subtopology: 0, partition };
+        let had = |active, standby| Assignment { active: [task(active)].into(), standby: [task(standby)].into() };
+        let next = assign(&[Tasks { count: 3, is_stateful: true }], &members(&[0, 1], &[had(0, 1), had(1, 2)]), 1);
+        assert_eq!(next[1].active, [task(1), task(2)].into());
+    }
+
+    #[test]
+    fn few_tasks_spread_over_processes() {
+        let next = assign(&[Tasks { count: 2, is_stateful: true }], &members(&[0, 0, 1, 1], &[]), 0);
+        assert_eq!(next.iter().map(|it| it.active.len()).collect::<Vec<_>>(), [1, 0, 1, 0]);
+    }
+}
