@@ -1,6 +1,6 @@
 //! The worker's plug-ins, and what it takes to use a connector's configuration with them. None of it needs the cluster.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use connect_api::{
@@ -25,9 +25,10 @@ pub(crate) struct Catalog {
 }
 
 impl Catalog {
-    pub(crate) async fn new(config: &WorkerConfig, plugins: Plugins) -> Result<Catalog, WorkerError> {
+    pub(crate) async fn new(config: &WorkerConfig, mut plugins: Plugins) -> Result<Catalog, WorkerError> {
         let (properties, mut denied) = (config.values.properties(), config.denied_paths.clone());
         if let Some(directory) = config.values.get(MANIFESTS_KEY).map(str::trim) {
+            plugins.add_subprocess_connectors(Path::new(directory)).await.map_err(WorkerError::config)?;
             // A connector that could write a manifest could run any command.
             denied.push(PathBuf::from(directory));
         }
@@ -102,7 +103,7 @@ impl Catalog {
     }
 }
 
-/// The transforms and predicates that `config` lists: the group of their keys, their type, and the prefix of their keys.
+/// The transforms and predicates that `config` lists, each with its group of keys, its type and its keys' prefix.
 pub(crate) fn stages(config: &Properties) -> Vec<(String, PluginType, String)> {
     let lists =
         [("Transforms", PluginType::Transformation, "transforms"), ("Predicates", PluginType::Predicate, "predicates")];

@@ -1,8 +1,8 @@
 //! The leader's incremental cooperative assignment. It does no I/O, and the time is an argument.
 //!
 //! Connectors and tasks are balanced separately. A job moves in two rounds: its worker stops it in the first, and
-//! another worker gets it in the second. The jobs of a lost worker wait for `scheduled.rebalance.max.delay.ms`, or until
-//! a worker with the same URL joins.
+//! another worker gets it in the second. The jobs of a lost worker wait for `scheduled.rebalance.max.delay.ms`, or
+//! until a worker with the same URL joins.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

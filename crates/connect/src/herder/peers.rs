@@ -1,4 +1,4 @@
-//! Requests to the leader: a user's request that is forwarded, and a worker's own, which is signed with the session key.
+//! Requests to the leader: forwarded requests of users, and a worker's own, which are signed with the session key.
 
 use std::sync::OnceLock;
 use std::time::Duration;

@@ -123,3 +123,11 @@ async fn failed_task_shows_its_reason_and_its_restarts() {
     assert_eq!([&plan["connector"]["state"], &plan["tasks"][0]["state"]], ["RUNNING", "RESTARTING"]);
     api.send(404, "POST /connectors/c/tasks/1/restart").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn worker_lists_the_connectors_of_its_manifests() {
+    let (broker, manifests) = (broker().await, concat!(env!("CARGO_MANIFEST_DIR"), "/examples/python"));
+    let api =
+        Api::start(config(Mode::Distributed, broker.address(), &[("vltava.connector.manifests", manifests)])).await;
+    assert_eq!(api.send(200, "GET /connector-plugins/sum/config").await[0]["name"], "field");
+}
