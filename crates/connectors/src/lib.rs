@@ -1,16 +1,21 @@
 //! The built-in connectors. Each module uses only `connect-api`, as a custom connector would.
 
+mod features;
 mod file;
 mod http;
 mod mirror;
 mod mqtt;
 mod net;
 mod postgres;
+#[cfg(feature = "s3")]
+mod s3;
+mod sql;
 
 use std::sync::Arc;
 
 use connect_api::Connector;
 
+pub use features::{LeftOut, left_out};
 pub use mirror::{MirrorWorker, mirror_workers};
 
 /// All connectors of this build.
@@ -24,5 +29,9 @@ pub fn all() -> Vec<Arc<dyn Connector>> {
         Arc::new(mirror::MirrorSource),
         Arc::new(mqtt::MqttSource),
         Arc::new(postgres::PostgresConnector),
+        #[cfg(feature = "s3")]
+        Arc::new(s3::S3Sink),
+        Arc::new(sql::SqlSink),
+        Arc::new(sql::SqlSource),
     ]
 }

@@ -6,7 +6,13 @@ mod http;
 mod mirror;
 mod mqtt;
 mod postgres;
+#[cfg(feature = "s3")]
+mod s3;
 mod servers;
+#[cfg(any(feature = "s3", all(feature = "mysql", feature = "sqlite")))]
+mod sinks;
+#[cfg(all(feature = "mysql", feature = "sqlite"))]
+mod sql;
 
 /// The built-in connector with this short name.
 fn connector(name: &str) -> std::sync::Arc<dyn connect_api::Connector> {

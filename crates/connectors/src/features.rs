@@ -1,0 +1,36 @@
+//! What this build does not support: connectors behind Cargo features, and keys of the original connectors.
+
+use connect_api::{Config, ConfigError};
+
+/// The class and the short name of the S3 sink.
+pub(crate) const S3_SINK_NAMES: &[&str] = &["io.confluent.connect.s3.S3SinkConnector", "s3-sink"];
+
+/// A connector that this build lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LeftOut {
+    /// Its class name, then its short name.
+    pub names: &'static [&'static str],
+    /// The Cargo feature that adds it. The feature `all-connectors` of the binary adds all.
+    pub feature: &'static str,
+}
+
+/// The connectors that this build lacks.
+pub fn left_out() -> Vec<LeftOut> {
+    let optional = [(cfg!(feature = "s3"), LeftOut { names: S3_SINK_NAMES, feature: "s3" })];
+    optional.into_iter().filter(|(is_built, _)| !is_built).map(|(_, connector)| connector).collect()
+}
+
+/// An error for each key in `table` whose value is not among the supported ones beside it.
+pub(crate) fn unsupported_keys(config: &Config, table: &[(&str, &[&str])]) -> Vec<ConfigError> {
+    let check = |(key, supported): &(&str, &[&str])| {
+        let value = config.get(key)?.trim();
+        let message = match supported.first() {
+            _ if supported.iter().any(|choice| choice.eq_ignore_ascii_case(value)) => return None,
+            Some(choice) => format!("this value is not supported; remove the key or set it to `{choice}`"),
+            None => "this key is not supported; remove it".to_owned(),
+        };
+        Some(ConfigError::new(*key, message))
+    };
+    table.iter().filter_map(check).collect()
+}

@@ -1,0 +1,238 @@
+//! The formats of objects, and the buffer of one object's rows.
+//!
+//! Rows are encoded when they arrive, so that they take little memory and a bad record is found at once. Avro and
+//! Parquet rows without a schema are buffered as JSON, because their shape is known only when the file ends.
+
+use std::io::Write;
+use std::sync::Arc;
+
+use apache_avro::{Codec, DeflateSettings};
+use connect_api::{Bytes, Config, ConfigError, Data, Error, Result, Schema, Value, json};
+use flate2::write::GzEncoder;
+use parquet::basic::Compression;
+
+use super::config::{Compatibility, name_part};
+use super::infer::Inference;
+use super::shape::Shape;
+use super::{avro, parquet as parquet_writer};
+
+/// A block ends at this many bytes.
+const BLOCK_BYTES: usize = 64 << 10;
+
+#[derive(Clone)]
+pub(super) enum Format {
+    Json { gzip: Option<flate2::Compression>, numeric_decimals: bool },
+    Bytes { gzip: Option<flate2::Compression>, extension: String, separator: Vec<u8> },
+    Avro(Codec),
+    Parquet(Compression),
+}
+
+impl Format {
+    pub(super) fn new(config: &Config, key: &str) -> Result<Format, ConfigError> {
+        let level = config.integer("s3.compression.level").and_then(|level| level.try_into().ok());
+        let level = level.map(flate2::Compression::new).unwrap_or_default();
+        let gzip = (config.text("s3.compression.type") == "gzip").then_some(level);
+        Ok(match config.text(key).trim_start_matches("io.confluent.connect.s3.format.") {
+            "json.JsonFormat" | "JsonFormat" | "json" => {
+                Format::Json { gzip, numeric_decimals: config.text("json.decimal.format") == "NUMERIC" }
+            }
+            "bytearray.ByteArrayFormat" | "ByteArrayFormat" | "bytearray" => Format::Bytes {
+                gzip,
+                extension: name_part(config, "format.bytearray.extension")?,
+                separator: separator(config)?,
+            },
+            "avro.AvroFormat" | "AvroFormat" | "avro" => Format::Avro(match config.text("avro.codec") {
+                "deflate" => Codec::Deflate(DeflateSettings::default()),
+                "snappy" => Codec::Snappy,
+                _ => Codec::Null,
+            }),
+            "parquet.ParquetFormat" | "ParquetFormat" | "parquet" => {
+                Format::Parquet(match config.text("parquet.codec") {
+                    "snappy" => Compression::SNAPPY,
+                    "gzip" => Compression::GZIP(Default::default()),
+                    "zstd" => Compression::ZSTD(Default::default()),
+                    _ => Compression::UNCOMPRESSED,
+                })
+            }
+            other => {
+                let message = format!("`{other}` is not supported; use json, avro, parquet or bytearray");
+                return Err(ConfigError::new(key, message));
+            }
+        })
+    }
+
+    pub(super) fn extension(&self) -> String {
+        let suffix = |gzip: &Option<_>| if gzip.is_some() { ".gz" } else { "" };
+        match self {
+            Format::Json { gzip, .. } => format!(".json{}", suffix(gzip)),
+            Format::Bytes { gzip, extension, .. } => format!("{extension}{}", suffix(gzip)),
+            Format::Avro(_) => ".avro".to_owned(),
+            Format::Parquet(Compression::SNAPPY) => ".snappy.parquet".to_owned(),
+            Format::Parquet(Compression::GZIP(_)) => ".gz.parquet".to_owned(),
+            Format::Parquet(Compression::ZSTD(_)) => ".zstd.parquet".to_owned(),
+            Format::Parquet(_) => ".parquet".to_owned(),
+        }
+    }
+
+    fn is_typed(&self) -> bool {
+        matches!(self, Format::Avro(_) | Format::Parquet(_))
+    }
+
+    /// Appends the row of `data` in a file with this layout.
+    pub(super) fn encode(&self, layout: Option<&Layout>, data: &Data, out: &mut Vec<u8>) -> Result<()> {
+        match (self, layout) {
+            (Format::Bytes { separator, .. }, _) => {
+                out.extend_from_slice(match &data.value {
+                    Value::Bytes(bytes) => bytes,
+                    Value::String(text) => text.as_bytes(),
+                    Value::Null => &[],
+                    _ => {
+                        return Err(Error::data("ByteArrayFormat needs the ByteArrayConverter or the StringConverter"));
+                    }
+                });
+                out.extend_from_slice(separator);
+            }
+            (Format::Json { numeric_decimals, .. }, _) => {
+                write_json(data.schema.as_ref(), &data.value, *numeric_decimals, out)?;
+                out.push(b'\n');
+            }
+            _ if data.value.is_null() => return Err(Error::data("Avro and Parquet files cannot contain a null key")),
+            (_, Some(layout)) => avro::encode(&layout.shape, &data.value, out)?,
+            (_, None) => {
+                write_json(None, &data.value, true, out)?;
+                out.push(b'\n');
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The separator, with the escapes of a JSON string. Reading the key would otherwise trim a line break.
+fn separator(config: &Config) -> Result<Vec<u8>, ConfigError> {
+    let key = "format.bytearray.separator";
+    let text = config.get(key).unwrap_or("\\n").replace('"', "\\\"");
+    let parsed = serde_json::from_str::<String>(&format!("\"{text}\""));
+    parsed.map(String::into_bytes).map_err(|_| ConfigError::new(key, "use only the escapes of JSON, such as \\n"))
+}
+
+pub(super) fn write_json(schema: Option<&Schema>, value: &Value, numeric: bool, out: &mut Vec<u8>) -> Result<()> {
+    let options = json::Options { numeric_decimals: numeric, replace_null_with_default: false };
+    json::write_payload(out, schema, value, options)
+}
+
+/// The schema of a file.
+pub(super) struct Layout {
+    pub schema: Schema,
+    shape: Shape,
+}
+
+impl Layout {
+    pub(super) fn new(schema: &Schema) -> Arc<Layout> {
+        Arc::new(Layout { schema: schema.clone(), shape: Shape::of(schema).into_root() })
+    }
+}
+
+/// Whole rows.
+#[derive(Default)]
+pub(super) struct Block {
+    pub rows: usize,
+    pub bytes: Vec<u8>,
+}
+
+/// The rows of one object.
+pub(super) struct Buffer {
+    pub layout: Option<Arc<Layout>>,
+    inference: Inference,
+    blocks: Vec<Block>,
+    /// The length of all rows.
+    pub length: usize,
+}
+
+impl Buffer {
+    pub(super) fn new(layout: Option<Arc<Layout>>) -> Buffer {
+        Buffer { layout, inference: Inference::default(), blocks: Vec::new(), length: 0 }
+    }
+
+    /// Whether `data` belongs in this object, as far as its schema decides.
+    pub(super) fn accepts(&self, data: &Data, compatibility: Compatibility) -> bool {
+        match (self.layout.as_ref().map(|layout| &layout.schema), &data.schema) {
+            _ if data.value.is_null() => true,
+            (None, None) => true,
+            (Some(own), Some(other)) if own == other => true,
+            (Some(own), Some(other)) if own.name == other.name => match (compatibility, own.version, other.version) {
+                (Compatibility::Older, Some(own), Some(other)) => other < own,
+                (Compatibility::Newer, Some(own), Some(other)) => other > own,
+                _ => false,
+            },
+            _ => false,
+        }
+    }
+
+    /// Adds the `row` that [`Format::encode`] has made of `value`.
+    pub(super) fn push(&mut self, format: &Format, value: &Value, row: &[u8]) {
+        if self.layout.is_none() && format.is_typed() {
+            self.inference.add(value);
+        }
+        self.length += row.len();
+        push_row(&mut self.blocks, row);
+    }
+
+    /// An estimate of its memory.
+    pub(super) fn memory(&self) -> usize {
+        let spare = self.blocks.last().map_or(0, |block| block.bytes.capacity() - block.bytes.len());
+        size_of::<Buffer>() + self.length + spare + self.inference.bytes()
+    }
+
+    /// The content of the object with this name.
+    pub(super) fn finish(self, format: &Format, name: &str) -> Result<Vec<Bytes>> {
+        match format {
+            Format::Json { gzip: None, .. } | Format::Bytes { gzip: None, .. } => {
+                Ok(self.blocks.into_iter().map(|block| block.bytes.into()).collect())
+            }
+            Format::Json { gzip: Some(level), .. } | Format::Bytes { gzip: Some(level), .. } => {
+                let mut encoder = GzEncoder::new(Vec::new(), *level);
+                let written = self.blocks.into_iter().try_for_each(|block| encoder.write_all(&block.bytes));
+                Ok(vec![written.and_then(|()| encoder.finish()).map_err(Error::failed)?.into()])
+            }
+            Format::Avro(codec) => {
+                let (shape, blocks) = self.into_avro_rows()?;
+                avro::container(&shape, blocks, *codec, name)
+            }
+            Format::Parquet(compression) => {
+                let (shape, blocks) = self.into_avro_rows()?;
+                Ok(vec![parquet_writer::file(&shape, blocks, *compression).map_err(Error::failed)?.into()])
+            }
+        }
+    }
+
+    fn into_avro_rows(self) -> Result<(Shape, Vec<Block>)> {
+        if let Some(layout) = self.layout {
+            return Ok((layout.shape.clone(), self.blocks));
+        }
+        let (shape, mut blocks, mut row) = (self.inference.finish(), Vec::new(), Vec::new());
+        for block in self.blocks {
+            let lines = Bytes::from(block.bytes);
+            for line in lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
+                row.clear();
+                avro::encode(&shape, &json::parse(&lines.slice_ref(line))?, &mut row)?;
+                push_row(&mut blocks, &row);
+            }
+        }
+        Ok((shape, blocks))
+    }
+}
+
+fn push_row(blocks: &mut Vec<Block>, row: &[u8]) {
+    match blocks.last_mut() {
+        Some(block) if block.bytes.len() + row.len() <= BLOCK_BYTES => {
+            block.rows += 1;
+            block.bytes.extend_from_slice(row);
+        }
+        full => {
+            if let Some(block) = full {
+                block.bytes.shrink_to_fit();
+            }
+            blocks.push(Block { rows: 1, bytes: row.to_vec() });
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Infers one shape for all values of a file that has no schema.
+//!
+//! Every field is optional. Integers and floats together give doubles. Any other mixture gives strings, which contain
+//! the JSON of the values that are not strings.
+
+use connect_api::{Text, Value};
+
+use super::shape::{Kind, Shape};
+
+/// The most fields of a file. An object that would add more becomes a string of JSON.
+const MAX_FIELDS: usize = 2000;
+
+#[derive(Default)]
+pub(super) struct Inference {
+    root: Shape,
+    fields: usize,
+}
+
+impl Inference {
+    pub(super) fn add(&mut self, value: &Value) {
+        widen(&mut self.root, value, &mut self.fields);
+    }
+
+    /// An estimate of its memory.
+    pub(super) fn bytes(&self) -> usize {
+        self.fields * size_of::<(Text, Shape)>()
+    }
+
+    pub(super) fn finish(mut self) -> Shape {
+        replace_empty_records(&mut self.root);
+        self.root.into_root()
+    }
+}
+
+fn widen(shape: &mut Shape, value: &Value, field_count: &mut usize) {
+    shape.optional = true;
+    let seen = match value {
+        Value::Null => return,
+        Value::Boolean(_) => Kind::Boolean,
+        Value::Int8(_) | Value::Int16(_) | Value::Int32(_) | Value::Int64(_) => Kind::Long,
+        Value::Float32(number) if number.is_finite() => Kind::Double,
+        Value::Float64(number) if number.is_finite() => Kind::Double,
+        Value::Date(_) => Kind::Date,
+        Value::Time(_) => Kind::Time,
+        Value::Timestamp(_) => Kind::Timestamp,
+        Value::Array(items) => {
+            if shape.kind == Kind::Unknown {
+                shape.kind = Kind::List(Box::new(Shape { optional: true, ..Shape::default() }));
+            }
+            match &mut shape.kind {
+                Kind::List(item) => return items.iter().for_each(|value| widen(item, value, field_count)),
+                _ => Kind::Text,
+            }
+        }
+        Value::Map(entries) => match widen_record(shape, entries, field_count) {
+            Some(()) => return,
+            None => Kind::Text,
+        },
+        _ => Kind::Text,
+    };
+    shape.kind = match (&shape.kind, seen) {
+        (Kind::Unknown, seen) => seen,
+        (Kind::Long | Kind::Double, Kind::Double) | (Kind::Double, Kind::Long) => Kind::Double,
+        (known, seen) if *known == seen => return,
+        _ => Kind::Text,
+    };
+}
+
+/// Returns `None` if the shape cannot be a record with these entries.
+fn widen_record(shape: &mut Shape, entries: &[(Value, Value)], field_count: &mut usize) -> Option<()> {
+    if shape.kind == Kind::Unknown {
+        shape.kind = Kind::Record { name: None, fields: Vec::new() };
+    }
+    let Kind::Record { fields, .. } = &mut shape.kind else { return None };
+    for (position, (key, value)) in entries.iter().enumerate() {
+        let key = key.as_str()?;
+        let is_match = |(name, _): &(Text, Shape)| **name == *key;
+        let known = fields.get(position).is_some_and(is_match).then_some(position);
+        let index = match known.or_else(|| fields.iter().position(is_match)) {
+            Some(index) => index,
+            None if *field_count >= MAX_FIELDS => return None,
+            None => {
+                *field_count += 1;
+                // The name is copied, because the key may share the buffer of a whole fetch.
+                fields.push((key.to_owned().into(), Shape::default()));
+                fields.len() - 1
+            }
+        };
+        widen(&mut fields[index].1, value, field_count);
+    }
+    Some(())
+}
+
+/// Parquet has no groups without fields.
+fn replace_empty_records(shape: &mut Shape) {
+    match &mut shape.kind {
+        Kind::Record { fields, .. } if fields.is_empty() => shape.kind = Kind::Text,
+        Kind::Record { fields, .. } => fields.iter_mut().for_each(|(_, field)| replace_empty_records(field)),
+        Kind::List(item) => replace_empty_records(item),
+        _ => {}
+    }
+}

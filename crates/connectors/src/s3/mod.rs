@@ -1,0 +1,54 @@
+//! The S3 sink, with the keys and object names of Confluent's.
+//!
+//! A task buffers the records of each Kafka partition in a [`window`], which has one file for each directory that the
+//! [`partitioner`] chooses. All files of a window are uploaded together. [`plan`] explains exactly-once delivery.
+
+mod avro;
+mod budget;
+mod config;
+mod format;
+mod infer;
+mod parquet;
+mod partitioner;
+mod plan;
+mod shape;
+mod store;
+mod task;
+mod window;
+
+use connect_api::{
+    ConfigError, Connector, ConnectorContext, ConnectorType, Description, Result, Task, TaskContext, async_trait,
+};
+
+use self::config::Settings;
+use self::store::Store;
+use crate::features::S3_SINK_NAMES;
+
+pub(crate) struct S3Sink;
+
+#[async_trait]
+impl Connector for S3Sink {
+    fn description(&self) -> Description {
+        Description::new(S3_SINK_NAMES[0], &S3_SINK_NAMES[1..], config::keys())
+    }
+
+    fn connector_type(&self) -> ConnectorType {
+        ConnectorType::Sink
+    }
+
+    async fn validate(&self, context: &ConnectorContext) -> Vec<ConfigError> {
+        let mut errors = config::unsupported(&context.config);
+        errors.extend(Settings::new(&context.config).err());
+        if errors.is_empty() {
+            errors.extend(Store::check(&context.config).await.err());
+        }
+        errors
+    }
+
+    async fn start(&self, context: TaskContext) -> Result<Task> {
+        let config = &context.connector.config;
+        let budget = budget::Account::open(&context.connector.name, config.count("buffer.memory.bytes"));
+        let task = task::S3Task::new(Settings::new(config)?, Store::new(config)?, budget, context.host);
+        Ok(Task::Sink(Box::new(task)))
+    }
+}

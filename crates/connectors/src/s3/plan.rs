@@ -1,0 +1,80 @@
+//! The plan of an upload, which makes delivery exactly once under any rotation rule.
+//!
+//! Before a task uploads a window, it commits the window's first offset with the plan as the metadata. After the upload
+//! it commits the window's end. A task that finds a plan ignores the rotation rules until the plan's end and uses the
+//! plan's clock. So it builds the same objects again, and overwrites those that exist. A fenced task cannot commit a
+//! plan, and therefore uploads nothing that its successor would not.
+
+use connect_api::CommittedOffset;
+
+const PREFIX: &str = "s3-plan-1 ";
+/// Brokers accept 4096 bytes of metadata by default.
+const MAX_METADATA_BYTES: usize = 4000;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Plan {
+    pub start: i64,
+    /// The offset after the last record.
+    pub end: i64,
+    /// The wall-clock time of all records.
+    pub clock_ms: i64,
+    /// The hash of each file's directory, and the offset in its name. Compaction may remove the record at that offset
+    /// before a replay. The metadata has only as many entries as fit.
+    pub files: Vec<(u32, i64)>,
+}
+
+impl Plan {
+    pub(super) fn parse(committed: &CommittedOffset) -> Option<Plan> {
+        let start = committed.offset;
+        let mut words = committed.metadata.strip_prefix(PREFIX)?.split(' ');
+        let (end, clock_ms) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+        // A tool that changes the offset may keep the metadata.
+        if words.next()?.parse() != Ok(start) {
+            return None;
+        }
+        let file = |word: &str| {
+            let (hash, distance) = word.split_once('+')?;
+            Some((u32::from_str_radix(hash, 16).ok()?, start.checked_add(distance.parse().ok()?)?))
+        };
+        Some(Plan { start, end, clock_ms, files: words.map(file).collect::<Option<_>>()? })
+    }
+
+    pub(super) fn to_commit(&self) -> CommittedOffset {
+        let mut metadata = format!("{PREFIX}{} {} {}", self.end, self.clock_ms, self.start);
+        for (hash, offset) in &self.files {
+            if metadata.len() > MAX_METADATA_BYTES {
+                break;
+            }
+            metadata += &format!(" {hash:x}+{}", offset - self.start);
+        }
+        CommittedOffset { metadata, ..CommittedOffset::new(self.start) }
+    }
+
+    /// The offset in the name of the directory's file whose first record is now at `offset`.
+    pub(super) fn name_offset(&self, directory: &str, offset: i64) -> i64 {
+        let wanted = hash(directory);
+        let planned = self.files.iter().rfind(|(hash, first)| *hash == wanted && *first <= offset);
+        planned.map_or(offset, |(_, first)| *first)
+    }
+}
+
+/// FNV-1a. Plans store it, so it must not change.
+pub(super) fn hash(text: &str) -> u32 {
+    text.bytes().fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plan_fits_the_metadata_and_belongs_to_its_offset() {
+        let files = (0..2000).map(|number| (hash(&number.to_string()), 70 + number)).collect();
+        let plan = Plan { start: 70, end: 9000, clock_ms: 5, files };
+        let committed = plan.to_commit();
+        assert!(committed.metadata.len() <= 4096);
+        let parsed = Plan::parse(&committed).unwrap();
+        assert_eq!((parsed.end, parsed.clock_ms, parsed.name_offset("3", 500)), (9000, 5, 73));
+        assert_eq!(Plan::parse(&CommittedOffset { offset: 0, ..committed }), None);
+    }
+}

@@ -1,0 +1,256 @@
+//! The task of the S3 sink: rotation, uploads and offsets.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use connect_api::{
+    CommittedOffset, Error, ErrorKind, Result, SinkOffsets, SinkRecord, SinkTask, TaskHost, TopicPartition, async_trait,
+};
+use futures_util::future::try_join_all;
+
+use super::budget::{Account, Usage};
+use super::config::{Settings, Tombstones};
+use super::plan::Plan;
+use super::store::{Object, Store};
+use super::window::{Encoder, Entry, Window};
+
+const MAX_CONCURRENT_UPLOADS: usize = 8;
+/// How often an idle task with buffered records checks the schedule and the budget.
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
+#[derive(Default)]
+struct Partition {
+    window: Window,
+    /// The offset after the last record that was buffered or skipped. Earlier records are repeats after an error.
+    next_offset: i64,
+    /// The wall-clock time at which the window is uploaded.
+    deadline_ms: Option<i64>,
+    /// The plan that is being replayed or uploaded. It overrides the rotation rules.
+    plan: Option<Plan>,
+    /// The plan's objects that are built but not yet uploaded.
+    objects: Vec<Object>,
+}
+
+impl Partition {
+    fn is_due(&self, now_ms: i64) -> bool {
+        match &self.plan {
+            Some(plan) => self.next_offset >= plan.end,
+            None => self.deadline_ms.is_some_and(|deadline| now_ms >= deadline),
+        }
+    }
+
+    /// The memory that an upload would release now.
+    fn releasable(&self) -> usize {
+        if self.plan.is_some() { 0 } else { self.window.memory }
+    }
+}
+
+pub(super) struct S3Task {
+    partitions: BTreeMap<TopicPartition, Partition>,
+    writer: Writer,
+    budget: Account,
+}
+
+/// What all partitions of a task share.
+struct Writer {
+    settings: Settings,
+    store: Store,
+    host: Arc<dyn TaskHost>,
+    encoder: Encoder,
+    /// The directory of the current record.
+    directory: String,
+    /// The memory added since the last report to the budget.
+    unreported: usize,
+}
+
+impl S3Task {
+    pub(super) fn new(settings: Settings, store: Store, budget: Account, host: Arc<dyn TaskHost>) -> S3Task {
+        let (encoder, directory) = Default::default();
+        let writer = Writer { settings, store, host, encoder, directory, unreported: 0 };
+        S3Task { partitions: BTreeMap::new(), writer, budget }
+    }
+
+    async fn upload_due(&mut self, now_ms: i64) -> Result<()> {
+        for (name, partition) in self.partitions.iter_mut().filter(|(_, partition)| partition.is_due(now_ms)) {
+            self.writer.upload(name, partition).await?;
+        }
+        Ok(())
+    }
+
+    fn usage(&self) -> Usage {
+        let built = |object: &Object| object.content.content_length();
+        let memory =
+            |partition: &Partition| partition.window.memory + partition.objects.iter().map(built).sum::<usize>();
+        Usage {
+            total: self.partitions.values().map(memory).sum(),
+            largest: self.partitions.values().map(Partition::releasable).max().unwrap_or(0),
+        }
+    }
+
+    async fn keep_budget(&mut self) -> Result<()> {
+        self.writer.unreported = 0;
+        while self.budget.report(self.usage()) {
+            let largest = self.partitions.iter_mut().max_by_key(|(_, partition)| partition.releasable());
+            let Some((name, partition)) = largest else { break };
+            self.writer.upload(name, partition).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Writer {
+    async fn write(&mut self, record: &SinkRecord, partition: &mut Partition, now_ms: i64) -> Result<()> {
+        let (name, offset) = (&record.origin.partition, record.origin.offset);
+        if partition.plan.as_ref().is_some_and(|plan| offset >= plan.end) {
+            self.upload(name, partition).await?;
+        }
+        let mut directory = std::mem::take(&mut self.directory);
+        match self.buffer(record, partition, now_ms, &mut directory).await {
+            Err(error) if error.kind == ErrorKind::Data => self.host.reject(record, error).await?,
+            outcome => outcome?,
+        }
+        self.directory = directory;
+        partition.next_offset = offset + 1;
+        let reaches = |limit: Option<i64>, amount: usize| limit.is_some_and(|limit| amount as i64 >= limit);
+        let (rotation, window) = (&self.settings.rotation, &partition.window);
+        let is_full = reaches(rotation.records, window.records) || reaches(rotation.bytes, window.largest_file);
+        if is_full && partition.plan.is_none() {
+            self.upload(name, partition).await?;
+        }
+        Ok(())
+    }
+
+    /// Adds a record to the window. If the record must start a new window, it uploads the present one first.
+    async fn buffer(
+        &mut self,
+        record: &SinkRecord,
+        partition: &mut Partition,
+        now_ms: i64,
+        directory: &mut String,
+    ) -> Result<()> {
+        match self.settings.tombstones {
+            _ if !record.record.value.value.is_null() => {}
+            Tombstones::Write => {}
+            Tombstones::Skip => return Ok(()),
+            Tombstones::Reject => {
+                return Err(Error::data("the value is null; set behavior.on.null.values to `ignore` or `write`"));
+            }
+        }
+        let clock_ms = partition.plan.as_ref().map_or(now_ms, |plan| plan.clock_ms);
+        let time_ms = self.settings.partitioner.time(record, clock_ms)?;
+        self.settings.partitioner.directory(record, time_ms, directory)?;
+        let parts = Entry::parts_of(&record.record, &self.settings);
+        let entry = Entry { offset: record.origin.offset, time_ms, directory, parts };
+        if partition.plan.is_none() && self.starts_window(&entry, &partition.window, now_ms) {
+            self.upload(&record.origin.partition, partition).await?;
+        }
+        let before = partition.window.memory;
+        partition.window.add(&entry, &self.settings, &mut self.encoder, partition.plan.as_ref())?;
+        self.unreported += partition.window.memory.saturating_sub(before);
+        if partition.window.records == 1 {
+            partition.window.clock_ms = clock_ms;
+            partition.deadline_ms = self.deadline(now_ms);
+        }
+        Ok(())
+    }
+
+    fn starts_window(&self, entry: &Entry<'_>, window: &Window, now_ms: i64) -> bool {
+        let elapsed = entry.time_ms.saturating_sub(window.first_time_ms);
+        window.records > 0
+            && (self.settings.rotation.interval_ms.is_some_and(|interval| elapsed >= interval)
+                || self.settings.partitioner.clock_changes_directory(window.clock_ms, now_ms)
+                || window.changes_schema(entry, &self.settings))
+    }
+
+    fn deadline(&self, now_ms: i64) -> Option<i64> {
+        let Settings { rotation, partitioner, .. } = &self.settings;
+        let scheduled = rotation.schedule_ms.map(|interval| partitioner.next_scheduled(now_ms, interval));
+        let elapsed = rotation.interval_ms.filter(|_| partitioner.uses_clock()).map(|ms| now_ms.saturating_add(ms));
+        scheduled.into_iter().chain(elapsed).min()
+    }
+
+    /// Commits the plan, uploads the window and commits its end. After an error, the next call continues.
+    async fn upload(&self, name: &TopicPartition, partition: &mut Partition) -> Result<()> {
+        let Some(plan) = partition.plan.take().or_else(|| partition.window.plan()) else { return Ok(()) };
+        let plan = partition.plan.insert(plan);
+        self.host.commit([(name.clone(), plan.to_commit())].into()).await?;
+        if partition.window.records > 0 {
+            let build = std::mem::take(&mut partition.window).finish(name, &self.settings);
+            partition.objects =
+                tokio::task::spawn_blocking(build).await.map_err(Error::failed)?.map_err(Error::failed)?;
+        }
+        while !partition.objects.is_empty() {
+            let rest = partition.objects.len().saturating_sub(MAX_CONCURRENT_UPLOADS);
+            try_join_all(partition.objects[rest..].iter().map(|object| self.store.upload(object))).await?;
+            partition.objects.truncate(rest);
+        }
+        self.host.commit([(name.clone(), CommittedOffset::new(plan.end))].into()).await?;
+        (partition.plan, partition.deadline_ms) = (None, None);
+        Ok(())
+    }
+}
+
+fn now_ms() -> i64 {
+    jiff::Timestamp::now().as_millisecond()
+}
+
+#[async_trait]
+impl SinkTask for S3Task {
+    async fn open(&mut self, partitions: &[(TopicPartition, Option<CommittedOffset>)]) -> Result<()> {
+        for (name, committed) in partitions {
+            let plan = committed.as_ref().and_then(Plan::parse);
+            self.partitions.insert(name.clone(), Partition { plan, ..Partition::default() });
+        }
+        Ok(())
+    }
+
+    async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
+        let now_ms = now_ms();
+        self.upload_due(now_ms).await?;
+        for record in records {
+            let partition = self.partitions.entry(record.origin.partition.clone()).or_default();
+            if record.origin.offset >= partition.next_offset {
+                self.writer.write(record, partition, now_ms).await?;
+            }
+            if self.writer.unreported > self.budget.report_interval() {
+                self.keep_budget().await?;
+            }
+        }
+        self.upload_due(now_ms).await?;
+        self.keep_budget().await
+    }
+
+    async fn flush(&mut self, mut consumed: SinkOffsets) -> Result<SinkOffsets> {
+        for (name, offset) in &mut consumed {
+            let Some(partition) = self.partitions.get_mut(name) else { continue };
+            match (&partition.plan, partition.window.first_offset()) {
+                (Some(plan), _) => {
+                    // The plan's last records may be gone, or filtered out. The next `put` then uploads the rest.
+                    partition.next_offset = partition.next_offset.max(offset.offset.min(plan.end));
+                    *offset = plan.to_commit();
+                }
+                (None, Some(first)) => *offset = CommittedOffset::new(first),
+                // While the worker repeats a batch, `consumed` is the batch's start, which may be uploaded already.
+                (None, None) if offset.offset < partition.next_offset => {
+                    *offset = CommittedOffset::new(partition.next_offset);
+                }
+                (None, None) => {}
+            }
+        }
+        Ok(consumed)
+    }
+
+    async fn close(&mut self, partitions: &[TopicPartition]) -> Result<()> {
+        for name in partitions {
+            self.partitions.remove(name);
+        }
+        self.budget.report(self.usage());
+        Ok(())
+    }
+
+    fn wake_after(&self) -> Option<Duration> {
+        let is_waiting = |partition: &Partition| partition.window.records > 0 || partition.plan.is_some();
+        self.partitions.values().any(is_waiting).then_some(CHECK_INTERVAL)
+    }
+}

@@ -1,0 +1,89 @@
+//! JDBC URLs.
+
+use std::collections::BTreeMap;
+
+use connect_api::{Config, ConfigError};
+use percent_encoding::percent_decode_str;
+use reqwest::Url;
+
+use super::dialect::Dialect;
+
+pub(super) const URL_KEY: &str = "connection.url";
+
+/// Parameters of the Java drivers that would change the results or the security, in lower case.
+const UNSUPPORTED: &[&str] = &[
+    "options",
+    "sslfactory",
+    "socketfactory",
+    "sessionvariables",
+    "initsql",
+    "truststore",
+    "keystore",
+    "trustcertificatekeystoreurl",
+    "clientcertificatekeystoreurl",
+];
+
+pub(super) struct Address {
+    pub dialect: Dialect,
+    pub host: String,
+    pub port: Option<u16>,
+    /// The name of the database, or SQLite's path.
+    pub database: String,
+    /// The URL's parameters and the `connection.*` keys, with names in lower case.
+    parameters: BTreeMap<String, String>,
+}
+
+impl Address {
+    /// Errors do not quote the URL, which may contain a password.
+    pub(super) fn parse(config: &Config) -> Result<Address, ConfigError> {
+        let text = config.text(URL_KEY);
+        let text = text.strip_prefix("jdbc:").unwrap_or(text);
+        let (dialect, rest) = match text.split_once(':') {
+            Some(("postgresql" | "postgres", rest)) => (Dialect::Postgres, rest),
+            Some(("mysql" | "mariadb", rest)) => (Dialect::MySql, rest),
+            Some(("sqlite", rest)) => (Dialect::Sqlite, rest),
+            _ => return Err(invalid("use jdbc:postgresql://, jdbc:mysql://, jdbc:mariadb:// or jdbc:sqlite:")),
+        };
+        if !dialect.is_built() {
+            return Err(dialect.left_out());
+        }
+        let mut address = match dialect {
+            Dialect::Sqlite => Address::of_file(rest)?,
+            _ => Address::of_server(dialect, text)?,
+        };
+        let keys = config.with_prefix("connection.").into_iter().filter(|(_, value)| !value.is_empty());
+        address.parameters.extend(keys.map(|(name, value)| (name.to_lowercase(), value)));
+        match UNSUPPORTED.iter().find(|name| address.parameter(name).is_some()) {
+            Some(name) => Err(invalid(format!("the driver parameter `{name}` is not supported; remove it"))),
+            None => Ok(address),
+        }
+    }
+
+    fn of_file(path: &str) -> Result<Address, ConfigError> {
+        if path.is_empty() || path.starts_with(':') || path.starts_with("file:") || path.contains('?') {
+            return Err(invalid("use jdbc:sqlite:PATH with the path of a file, without `file:` and parameters"));
+        }
+        let (host, parameters) = Default::default();
+        Ok(Address { dialect: Dialect::Sqlite, host, port: None, database: path.to_owned(), parameters })
+    }
+
+    fn of_server(dialect: Dialect, text: &str) -> Result<Address, ConfigError> {
+        let url = Url::parse(text).ok().filter(|url| url.host_str().is_some_and(|host| !host.contains(',')));
+        let url = url.ok_or_else(|| invalid("use jdbc:KIND://HOST[:PORT]/DATABASE[?PARAMETERS] with one host"))?;
+        let decode = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
+        let credentials = [("user", url.username()), ("password", url.password().unwrap_or_default())];
+        let mut parameters: BTreeMap<String, String> =
+            credentials.into_iter().map(|(name, value)| (name.to_owned(), decode(value))).collect();
+        parameters.extend(url.query_pairs().map(|(name, value)| (name.to_lowercase(), value.into_owned())));
+        let (host, database) = (url.host_str().unwrap_or_default(), url.path().trim_start_matches('/'));
+        Ok(Address { dialect, host: host.to_owned(), port: url.port(), database: decode(database), parameters })
+    }
+
+    pub(super) fn parameter(&self, lower_case_name: &str) -> Option<&str> {
+        self.parameters.get(lower_case_name).map(String::as_str).filter(|value| !value.is_empty())
+    }
+}
+
+pub(super) fn invalid(message: impl ToString) -> ConfigError {
+    ConfigError::new(URL_KEY, message)
+}

@@ -1,0 +1,113 @@
+//! What the source and the sink need of a driver.
+
+use std::fmt::{self, Display, Formatter};
+
+use connect_api::{Result, Value, async_trait};
+use tokio::sync::mpsc;
+
+/// The rows between a driver and their reader.
+const MAX_QUEUED_ROWS: usize = 64;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Access {
+    Read,
+    Write,
+}
+
+/// The type of a column.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Boolean,
+    /// An integer of this many bits.
+    Integer(u8),
+    Float,
+    Double,
+    /// It has a precision and a scale, unless it is unconstrained.
+    Decimal(Option<(i32, i32)>),
+    /// Text, and every type that has no variant of its own.
+    Text,
+    Json,
+    Uuid,
+    Bytes,
+    Date,
+    /// A time of day with this many digits after the seconds.
+    Time(u8),
+    Timestamp {
+        has_zone: bool,
+        digits: u8,
+    },
+    Interval,
+    Array(Box<Kind>),
+    /// A column of SQLite without a declared type.
+    #[cfg_attr(not(feature = "sqlite"), allow(dead_code, reason = "only SQLite has such columns"))]
+    Any,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Column {
+    pub name: String,
+    pub kind: Kind,
+    pub nullable: bool,
+    /// Whether it is part of the primary key.
+    pub is_key: bool,
+}
+
+impl Column {
+    pub(super) fn new(name: &str, kind: Kind) -> Column {
+        Column { name: name.to_owned(), kind, nullable: true, is_key: false }
+    }
+}
+
+/// The position of the column with this name. An exact match precedes one that ignores case.
+pub(super) fn find_column(columns: &[Column], name: &str) -> Option<usize> {
+    let exact = columns.iter().position(|column| column.name == name);
+    exact.or_else(|| columns.iter().position(|column| column.name.eq_ignore_ascii_case(name)))
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct TableName {
+    /// PostgreSQL's schema, or MySQL's database.
+    pub schema: Option<String>,
+    pub name: String,
+}
+
+impl Display for TableName {
+    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
+        match &self.schema {
+            Some(schema) => write!(out, "{schema}.{}", self.name),
+            None => out.write_str(&self.name),
+        }
+    }
+}
+
+/// Parameters or cells. Each is null, a string, bytes, an int64 or a float64.
+pub(super) type Row = Vec<Value>;
+
+/// A connection. An error is `Data` if a value caused it, and `Retriable` if a new connection may succeed.
+#[async_trait]
+pub(super) trait Database: Send {
+    /// Runs a statement, and returns the number of rows that it matched.
+    async fn execute(&mut self, sql: &str, parameters: Row) -> Result<u64>;
+
+    /// The columns of a query, without running it. It fails unless `sql` is one statement.
+    async fn describe(&mut self, sql: &str) -> Result<Vec<Column>>;
+
+    /// Runs a query and sends its rows as they arrive, until the receiver is dropped.
+    async fn select(&mut self, sql: &str, rows: mpsc::Sender<Row>) -> Result<()>;
+
+    /// The columns of a table, if it exists.
+    async fn table(&mut self, name: &TableName) -> Result<Option<Vec<Column>>>;
+}
+
+pub(super) fn row_channel() -> (mpsc::Sender<Row>, mpsc::Receiver<Row>) {
+    mpsc::channel(MAX_QUEUED_ROWS)
+}
+
+/// All rows of a query with a small result.
+pub(super) async fn all_rows(database: &mut dyn Database, sql: &str) -> Result<Vec<Row>> {
+    let (sender, mut receiver) = row_channel();
+    let mut rows = Vec::new();
+    let collect = async { while receiver.recv_many(&mut rows, MAX_QUEUED_ROWS).await > 0 {} };
+    tokio::join!(database.select(sql, sender), collect).0?;
+    Ok(rows)
+}

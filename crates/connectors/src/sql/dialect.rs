@@ -1,0 +1,161 @@
+//! The SQL that differs between the databases.
+
+use std::fmt::Write;
+
+use connect_api::{ConfigError, Error, Result};
+
+use super::address;
+use super::database::{Column, Kind, TableName};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Dialect {
+    Postgres,
+    MySql,
+    Sqlite,
+}
+
+impl Dialect {
+    pub(super) fn is_built(self) -> bool {
+        (self != Dialect::MySql || cfg!(feature = "mysql")) && (self != Dialect::Sqlite || cfg!(feature = "sqlite"))
+    }
+
+    pub(super) fn left_out(self) -> ConfigError {
+        let feature = if self == Dialect::MySql { "mysql" } else { "sqlite" };
+        address::invalid(format!(
+            "this build lacks the Cargo feature `{feature}`; build with `cargo build --release --features all-connectors`"
+        ))
+    }
+
+    pub(super) fn quote(self, name: &str) -> String {
+        match self {
+            Dialect::MySql => format!("`{}`", name.replace('`', "``")),
+            _ => format!("\"{}\"", name.replace('"', "\"\"")),
+        }
+    }
+
+    pub(super) fn table(self, table: &TableName) -> String {
+        table.schema.iter().chain([&table.name]).map(|part| self.quote(part)).collect::<Vec<_>>().join(".")
+    }
+
+    /// Rejects a name from a record that the database would truncate or cannot store.
+    pub(super) fn check_name(self, name: &str) -> Result<()> {
+        let (length, limit) = match self {
+            Dialect::Postgres => (name.len(), 63),
+            Dialect::MySql => (name.chars().count(), 64),
+            Dialect::Sqlite => (name.len(), 1000),
+        };
+        if length == 0 || length > limit || name.contains('\0') {
+            let start: String = name.chars().take(80).collect();
+            return Err(Error::data(format!("the name {start:?} must have 1 to {limit} characters, and no NUL")));
+        }
+        Ok(())
+    }
+
+    /// Appends the placeholder of the parameter with this number, from 1.
+    pub(super) fn placeholder(self, number: usize, sql: &mut String) {
+        match self {
+            Dialect::Postgres => _ = write!(sql, "${number}"),
+            _ => sql.push('?'),
+        }
+    }
+
+    pub(super) fn begin_read(self) -> &'static str {
+        if self == Dialect::Sqlite { "BEGIN" } else { "START TRANSACTION READ ONLY" }
+    }
+
+    pub(super) fn begin_write(self) -> &'static str {
+        if self == Dialect::Sqlite { "BEGIN IMMEDIATE" } else { "START TRANSACTION" }
+    }
+
+    /// A query for the schema, the name and JDBC's type of all tables and views.
+    pub(super) fn list_tables(self) -> &'static str {
+        match self {
+            Dialect::Postgres => {
+                "SELECT nspname, relname, CASE relkind WHEN 'r' THEN 'TABLE' WHEN 'p' THEN 'PARTITIONED TABLE'
+                    WHEN 'v' THEN 'VIEW' WHEN 'm' THEN 'MATERIALIZED VIEW' ELSE 'FOREIGN TABLE' END
+                FROM pg_catalog.pg_class JOIN pg_catalog.pg_namespace n ON n.oid = relnamespace
+                WHERE relkind IN ('r', 'p', 'v', 'm', 'f') AND nspname !~ '^pg_' AND nspname <> 'information_schema'"
+            }
+            Dialect::MySql => {
+                "SELECT table_schema, table_name, IF(table_type = 'VIEW', 'VIEW', 'TABLE') FROM information_schema.tables
+                WHERE table_type <> 'SEQUENCE'
+                    AND table_schema NOT IN ('information_schema', 'mysql', 'performance_schema', 'sys')"
+            }
+            Dialect::Sqlite => {
+                "SELECT NULL, name, upper(type) FROM sqlite_master
+                WHERE type IN ('table', 'view') AND substr(name, 1, 7) <> 'sqlite_'"
+            }
+        }
+    }
+
+    /// A query for the time, in UTC, before which no more rows should appear.
+    pub(super) fn horizon(self) -> &'static str {
+        match self {
+            // `now()` is the start of a transaction, so an open one that has written may still commit rows of that time.
+            Dialect::Postgres => {
+                "SELECT least(now(), min(xact_start)) FROM pg_catalog.pg_stat_activity
+                WHERE datname = current_database() AND backend_xid IS NOT NULL"
+            }
+            Dialect::MySql => "SELECT UTC_TIMESTAMP(6)",
+            Dialect::Sqlite => "SELECT strftime('%Y-%m-%d %H:%M:%f', 'now')",
+        }
+    }
+
+    /// The clause that makes an insert an upsert. Both lists have quoted names, and there is at least one key.
+    pub(super) fn on_conflict(self, keys: &[&str], others: &[&str]) -> String {
+        let assign = |names: &[&str], value: fn(&str) -> String| {
+            names.iter().map(|name| format!("{name} = {}", value(name))).collect::<Vec<_>>().join(", ")
+        };
+        match self {
+            Dialect::MySql => {
+                let names = if others.is_empty() { keys } else { others };
+                format!(" ON DUPLICATE KEY UPDATE {}", assign(names, |name| format!("VALUES({name})")))
+            }
+            _ if others.is_empty() => format!(" ON CONFLICT ({}) DO NOTHING", keys.join(", ")),
+            _ => {
+                let changes = assign(others, |name| format!("excluded.{name}"));
+                format!(" ON CONFLICT ({}) DO UPDATE SET {changes}", keys.join(", "))
+            }
+        }
+    }
+
+    pub(super) fn column_definition(self, column: &Column) -> String {
+        let constraint = if column.nullable { "" } else { " NOT NULL" };
+        format!("{} {}{constraint}", self.quote(&column.name), self.type_name(&column.kind, column.is_key))
+    }
+
+    fn type_name(self, kind: &Kind, is_key: bool) -> String {
+        let [postgres, mysql, sqlite] = match (kind, self) {
+            (Kind::Array(item), Dialect::Postgres) => return self.type_name(item, false) + "[]",
+            (Kind::Decimal(Some((_, scale))), Dialect::MySql) => {
+                return format!("DECIMAL(65,{})", (*scale).clamp(0, 30));
+            }
+            (Kind::Boolean, _) => ["BOOLEAN", "TINYINT", "BOOLEAN"],
+            (Kind::Integer(..=8), _) => ["SMALLINT", "TINYINT", "INTEGER"],
+            (Kind::Integer(..=16), _) => ["SMALLINT", "SMALLINT", "INTEGER"],
+            (Kind::Integer(..=32), _) => ["INT", "INT", "INTEGER"],
+            (Kind::Integer(_), _) => ["BIGINT", "BIGINT", "INTEGER"],
+            (Kind::Float, _) => ["REAL", "FLOAT", "REAL"],
+            (Kind::Double, _) => ["DOUBLE PRECISION", "DOUBLE", "REAL"],
+            (Kind::Decimal(_), _) => ["DECIMAL", "DECIMAL(65,30)", "DECIMAL"],
+            // MySQL's default collations would make one row of keys that differ in case.
+            (Kind::Text | Kind::Any, _) if is_key => ["TEXT", "VARCHAR(256) COLLATE utf8mb4_bin", "TEXT"],
+            (Kind::Text | Kind::Any, _) => ["TEXT", "LONGTEXT", "TEXT"],
+            (Kind::Json | Kind::Array(_), _) => ["JSONB", "JSON", "TEXT"],
+            (Kind::Uuid, _) => ["UUID", "CHAR(36)", "TEXT"],
+            (Kind::Bytes, _) if is_key => ["BYTEA", "VARBINARY(1024)", "BLOB"],
+            (Kind::Bytes, _) => ["BYTEA", "LONGBLOB", "BLOB"],
+            (Kind::Date, _) => ["DATE"; 3],
+            (Kind::Time(_), _) => ["TIME", "TIME(6)", "TIME"],
+            (Kind::Timestamp { has_zone: true, .. }, _) => ["TIMESTAMPTZ", "DATETIME(6)", "TIMESTAMP"],
+            (Kind::Timestamp { .. }, _) => ["TIMESTAMP", "DATETIME(6)", "TIMESTAMP"],
+            (Kind::Interval, _) => ["INTERVAL", "BIGINT", "INTEGER"],
+        };
+        match self {
+            Dialect::Postgres => postgres,
+            Dialect::MySql => mysql,
+            Dialect::Sqlite => sqlite,
+        }
+        .to_owned()
+    }
+}

@@ -1,0 +1,68 @@
+//! The SQL source and sink, with the keys of the JDBC connectors.
+//!
+//! [`database::Database`] hides the drivers, and [`dialect::Dialect`] the differences between their SQL.
+
+mod address;
+mod database;
+mod dialect;
+#[cfg(feature = "mysql")]
+mod mysql;
+mod postgres;
+mod sink;
+mod source;
+#[cfg(feature = "sqlite")]
+mod sqlite;
+
+use connect_api::{Config, ConfigError, ConnectorContext, Key, KeyType, Result};
+use jiff::tz::TimeZone;
+
+use self::address::{Address, URL_KEY};
+use self::database::{Access, Database};
+use self::dialect::Dialect;
+pub(crate) use self::sink::SqlSink;
+pub(crate) use self::source::SqlSource;
+
+/// The keys that the source and the sink share.
+fn connection_keys() -> Vec<Key> {
+    vec![
+        Key::new(URL_KEY, KeyType::String, "A JDBC URL for PostgreSQL, MySQL, MariaDB or SQLite.").required(),
+        Key::new("connection.user", KeyType::String, "The user.").alias("connection.username"),
+        Key::new("connection.password", KeyType::Password, "The user's password."),
+        Key::new("db.timezone", KeyType::String, "The time zone of timestamp columns that have none.")
+            .alias("use.time.zone")
+            .alias("database.time_zone")
+            .default("UTC"),
+        Key::new("quote.sql.identifiers", KeyType::String, "With `never`, PostgreSQL's names are in lower case.")
+            .one_of(&["always", "never"])
+            .default("always"),
+    ]
+}
+
+fn time_zone(config: &Config, dialect: Dialect) -> Result<TimeZone, ConfigError> {
+    match config.text("db.timezone") {
+        "" | "UTC" => Ok(TimeZone::UTC),
+        _ if dialect == Dialect::Sqlite => {
+            Err(ConfigError::new("db.timezone", "SQLite's times are UTC; remove the key"))
+        }
+        name => TimeZone::get(name).map_err(|error| ConfigError::new("db.timezone", error)),
+    }
+}
+
+/// Opens a connection. The error is retriable unless the configuration is invalid.
+async fn connect(context: &ConnectorContext, access: Access) -> Result<Box<dyn Database>> {
+    let address = Address::parse(&context.config)?;
+    match address.dialect {
+        Dialect::Postgres => postgres::connect(&address, &*context.files, access).await,
+        #[cfg(feature = "mysql")]
+        Dialect::MySql => mysql::connect(&address, &*context.files, access).await,
+        #[cfg(feature = "sqlite")]
+        Dialect::Sqlite => sqlite::connect(&address, &*context.files, access).await,
+        #[allow(unreachable_patterns, reason = "a build may have all drivers")]
+        other => Err(other.left_out().into()),
+    }
+}
+
+/// A failed connection as a validation error.
+fn connection_error(error: connect_api::Error) -> ConfigError {
+    ConfigError::new(URL_KEY, error.message.trim_start_matches("`connection.url`: "))
+}

@@ -1,0 +1,205 @@
+//! The driver for MySQL and MariaDB. It has no handler for `LOAD DATA LOCAL`, so it never sends a file to the server.
+
+use std::time::Duration;
+
+use connect_api::{Bytes, Error, FileAccess, Result, Text, Value, async_trait};
+use mysql_async::consts::{ColumnFlags, ColumnType};
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, DriverError, OptsBuilder, SslOpts};
+use tokio::sync::mpsc;
+
+use super::address::{Address, URL_KEY, invalid};
+use super::database::{Access, Column, Database, Kind, Row, TableName};
+use super::dialect::Dialect;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
+const MAX_CACHED_STATEMENTS: usize = 8;
+const BINARY_CHARSET: u16 = 63;
+const NO_SUCH_TABLE: u16 = 1146;
+
+/// Strict mode rejects values that the server would otherwise truncate. The timeout lets a source wait for Kafka.
+const SESSION: &str = "SET NAMES utf8mb4, time_zone = '+00:00', net_write_timeout = 86400,
+    sql_mode = CONCAT_WS(',', NULLIF(@@sql_mode, ''), 'STRICT_ALL_TABLES', 'NO_AUTO_VALUE_ON_ZERO')";
+
+struct MySql {
+    connection: Conn,
+    access: Access,
+}
+
+pub(super) async fn connect(address: &Address, files: &dyn FileAccess, access: Access) -> Result<Box<dyn Database>> {
+    let (mode, port) = (ssl_mode(address), address.port.unwrap_or(3306));
+    let options = OptsBuilder::default()
+        .ip_or_hostname(address.host.trim_matches(['[', ']']))
+        .tcp_port(port)
+        .user(address.parameter("user"))
+        .pass(address.parameter("password"))
+        .db_name(Some(&address.database).filter(|name| !name.is_empty()))
+        .prefer_socket(false)
+        .tcp_keepalive(Some(KEEPALIVE_INTERVAL))
+        .client_found_rows(true)
+        .stmt_cache_size(MAX_CACHED_STATEMENTS)
+        .init(vec![SESSION])
+        .ssl_opts(ssl_options(&mode, address, files)?);
+    let open = async {
+        match Conn::new(options.clone()).await {
+            Err(mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer)) if mode == "preferred" => {
+                Conn::new(options.ssl_opts(None)).await
+            }
+            outcome => outcome,
+        }
+    };
+    let reason = match tokio::time::timeout(CONNECT_TIMEOUT, open).await {
+        Ok(Ok(connection)) => return Ok(Box::new(MySql { connection, access })),
+        Ok(Err(error)) => classify(error, access).message,
+        Err(_) => format!("no response within {CONNECT_TIMEOUT:?}"),
+    };
+    Err(Error::retriable(format!("cannot connect to MySQL at {}:{port}: {reason}", address.host)))
+}
+
+/// `sslMode` in lower case, or the mode that the older parameters stand for.
+fn ssl_mode(address: &Address) -> String {
+    let is = |name, value: &str| address.parameter(name).is_some_and(|given| given.eq_ignore_ascii_case(value));
+    let mode = match address.parameter("sslmode") {
+        Some(mode) => mode,
+        None if is("usessl", "false") => "disabled",
+        None if is("verifyservercertificate", "true") => "verify-ca",
+        None if is("requiressl", "true") || is("usessl", "true") => "required",
+        None => "preferred",
+    };
+    mode.to_lowercase().replace('_', "-")
+}
+
+fn ssl_options(mode: &str, address: &Address, files: &dyn FileAccess) -> Result<Option<SslOpts>> {
+    let mut options = SslOpts::default();
+    if let Some(path) = address.parameter("serversslcert") {
+        options = options.with_root_certs(vec![files.resolve(URL_KEY, path)?.into()]).with_disable_built_in_roots(true);
+    }
+    Ok(Some(match mode {
+        "disabled" | "disable" => return Ok(None),
+        "preferred" | "required" | "trust" => options.with_danger_accept_invalid_certs(true),
+        "verify-ca" => options.with_danger_skip_domain_validation(true),
+        "verify-identity" | "verify-full" => options,
+        _ => return Err(invalid("sslMode must be DISABLED, PREFERRED, REQUIRED, VERIFY_CA or VERIFY_IDENTITY").into()),
+    }))
+}
+
+fn classify(error: mysql_async::Error, access: Access) -> Error {
+    let server = match error {
+        mysql_async::Error::Server(server) => server,
+        mysql_async::Error::Driver(error @ DriverError::PacketTooLarge) => return Error::data(error),
+        mysql_async::Error::Io(error) => return Error::retriable(error),
+        mysql_async::Error::Driver(error @ DriverError::ConnectionClosed) => return Error::retriable(error),
+        other => return Error::failed(other),
+    };
+    let message = format!("{} (error {})", server.message, server.code);
+    match (server.code, server.state.get(..2).unwrap_or_default()) {
+        // Too many columns, a long row, an invalid column name, truncation, no default, an invalid value, a check.
+        (1117 | 1118 | 1166 | 1265 | 1364 | 1366 | 3819, _) | (_, "22" | "23" | "45") => Error::data(message),
+        // A full disk, a lock timeout, an interrupted query, a killed or idle connection.
+        (1021 | 1205 | 1317 | 1927 | 4031, _) | (_, "08" | "40") => Error::retriable(message),
+        // After a failover, a writer may still be connected to the read-only server.
+        (1290, _) if access == Access::Write => Error::retriable(message),
+        _ => Error::failed(message),
+    }
+}
+
+impl MySql {
+    async fn columns(&mut self, sql: &str) -> mysql_async::Result<Vec<Column>> {
+        let statement = self.connection.prep(sql).await?;
+        let columns = statement.columns().iter().map(column).collect();
+        // A cached statement would keep these columns after the table changes.
+        self.connection.close(statement).await?;
+        Ok(columns)
+    }
+
+    async fn stream(&mut self, sql: &str, rows: mpsc::Sender<Row>) -> mysql_async::Result<()> {
+        let mut result = self.connection.query_iter(sql).await?;
+        let is_binary: Vec<bool> = result.columns_ref().iter().map(|column| kind(column) == Kind::Bytes).collect();
+        while let Some(row) = result.next().await? {
+            let cell = |(value, is_binary): (mysql_async::Value, &bool)| match value {
+                mysql_async::Value::Bytes(bytes) if *is_binary => Value::Bytes(bytes.into()),
+                mysql_async::Value::Bytes(bytes) => {
+                    let bytes = Bytes::from(bytes);
+                    Text::try_from(bytes.clone()).map_or(Value::Bytes(bytes), Value::String)
+                }
+                _ => Value::Null,
+            };
+            if rows.send(row.unwrap().into_iter().zip(&is_binary).map(cell).collect()).await.is_err() {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Database for MySql {
+    async fn execute(&mut self, sql: &str, parameters: Row) -> Result<u64> {
+        let parameter = |value| match value {
+            Value::Int64(number) => mysql_async::Value::Int(number),
+            Value::Float64(number) => mysql_async::Value::Double(number),
+            Value::String(text) => mysql_async::Value::Bytes(text.into_bytes().into()),
+            Value::Bytes(bytes) => mysql_async::Value::Bytes(bytes.into()),
+            _ => mysql_async::Value::NULL,
+        };
+        let outcome = match parameters.is_empty() {
+            true => self.connection.query_drop(sql).await,
+            false => self.connection.exec_drop(sql, parameters.into_iter().map(parameter).collect::<Vec<_>>()).await,
+        };
+        outcome.map(|()| self.connection.affected_rows()).map_err(|error| classify(error, self.access))
+    }
+
+    async fn describe(&mut self, sql: &str) -> Result<Vec<Column>> {
+        let columns = self.columns(sql).await.map_err(|error| classify(error, self.access))?;
+        Ok(columns.into_iter().map(|column| Column::new(&column.name, column.kind)).collect())
+    }
+
+    async fn select(&mut self, sql: &str, rows: mpsc::Sender<Row>) -> Result<()> {
+        self.stream(sql, rows).await.map_err(|error| classify(error, self.access))
+    }
+
+    async fn table(&mut self, name: &TableName) -> Result<Option<Vec<Column>>> {
+        match self.columns(&format!("SELECT * FROM {}", Dialect::MySql.table(name))).await {
+            Err(mysql_async::Error::Server(error)) if error.code == NO_SUCH_TABLE => Ok(None),
+            outcome => outcome.map(Some).map_err(|error| classify(error, self.access)),
+        }
+    }
+}
+
+fn column(column: &mysql_async::Column) -> Column {
+    Column {
+        nullable: !column.flags().contains(ColumnFlags::NOT_NULL_FLAG),
+        is_key: column.flags().contains(ColumnFlags::PRI_KEY_FLAG),
+        ..Column::new(&column.name_str(), kind(column))
+    }
+}
+
+fn kind(column: &mysql_async::Column) -> Kind {
+    use ColumnType::*;
+    let is_unsigned = column.flags().contains(ColumnFlags::UNSIGNED_FLAG);
+    let integer = |bits: u8| Kind::Integer(if is_unsigned { bits * 2 } else { bits });
+    let digits = column.decimals();
+    match column.column_type() {
+        MYSQL_TYPE_TINY => integer(8),
+        MYSQL_TYPE_SHORT => integer(16),
+        MYSQL_TYPE_INT24 | MYSQL_TYPE_YEAR => Kind::Integer(32),
+        MYSQL_TYPE_LONG => integer(32),
+        MYSQL_TYPE_LONGLONG => Kind::Integer(64),
+        MYSQL_TYPE_FLOAT => Kind::Float,
+        MYSQL_TYPE_DOUBLE => Kind::Double,
+        MYSQL_TYPE_DECIMAL | MYSQL_TYPE_NEWDECIMAL => {
+            // The length includes the sign and the point.
+            let precision = column.column_length() as i32 - i32::from(!is_unsigned) - i32::from(digits > 0);
+            Kind::Decimal(Some((precision, digits.into())))
+        }
+        MYSQL_TYPE_DATE | MYSQL_TYPE_NEWDATE => Kind::Date,
+        MYSQL_TYPE_TIME => Kind::Time(digits),
+        MYSQL_TYPE_DATETIME => Kind::Timestamp { has_zone: false, digits },
+        MYSQL_TYPE_TIMESTAMP => Kind::Timestamp { has_zone: true, digits },
+        MYSQL_TYPE_JSON => Kind::Json,
+        MYSQL_TYPE_BIT => Kind::Bytes,
+        _ if column.character_set() == BINARY_CHARSET => Kind::Bytes,
+        _ => Kind::Text,
+    }
+}

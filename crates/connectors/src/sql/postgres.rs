@@ -1,0 +1,177 @@
+//! The driver for PostgreSQL. Values travel as text, so the server converts them to and from every type.
+
+use std::fmt::Write;
+use std::pin::pin;
+
+use bytes::BytesMut;
+use connect_api::{Error, FileAccess, Result, Value, async_trait};
+use futures_util::TryStreamExt;
+use tokio::sync::mpsc;
+use tokio_postgres::error::SqlState;
+use tokio_postgres::types::{self, Format, IsNull, ToSql, Type, to_sql_checked};
+use tokio_postgres::{Client, SimpleQueryMessage};
+
+use super::address::{Address, URL_KEY, invalid};
+use super::database::{Access, Column, Database, Kind, Row, TableName};
+use super::dialect::Dialect;
+use crate::net::{ConfiguredFile, TlsFiles};
+use crate::postgres::connection::{Endpoint, Tls, describe};
+
+const SESSION: &str =
+    "SET TimeZone = 'UTC'; SET DateStyle = 'ISO'; SET bytea_output = 'hex'; SET extra_float_digits = 3";
+
+struct Postgres {
+    client: Client,
+    access: Access,
+}
+
+pub(super) async fn connect(address: &Address, files: &dyn FileAccess, access: Access) -> Result<Box<dyn Database>> {
+    let file = |name| address.parameter(name).map(|path| ConfiguredFile { key: URL_KEY, path });
+    let tls = TlsFiles {
+        roots: file("sslrootcert"),
+        certificate: file("sslcert"),
+        private_key: file("sslkey"),
+        key_password: address.parameter("sslpassword"),
+        ..TlsFiles::default()
+    };
+    let default_mode = if address.parameter("ssl") == Some("true") { "verify-full" } else { "prefer" };
+    let user = address.parameter("user").ok_or_else(|| invalid("PostgreSQL needs a user; set connection.user"))?;
+    let endpoint = Endpoint {
+        host: address.host.clone(),
+        port: address.port.unwrap_or(5432),
+        user: user.to_owned(),
+        password: address.parameter("password").map(Into::into),
+        database: if address.database.is_empty() { user.to_owned() } else { address.database.clone() },
+        tls: Tls::load(URL_KEY, address.parameter("sslmode").unwrap_or(default_mode), tls, files).await?,
+    };
+    let mut database = Postgres { client: endpoint.connect().await.map_err(Error::retriable)?, access };
+    database.execute(SESSION, Vec::new()).await?;
+    if let Some(path) = address.parameter("currentschema") {
+        database.execute("SELECT set_config('search_path', $1, false)", vec![path.into()]).await?;
+    }
+    Ok(Box::new(database))
+}
+
+impl Postgres {
+    fn error(&self, error: &tokio_postgres::Error) -> Error {
+        let Some(code) = error.code().map(SqlState::code) else { return Error::retriable(describe(error)) };
+        let is_in = |prefixes: &[&str]| prefixes.iter().any(|prefix| code.starts_with(prefix));
+        // After a failover, a writer may still be connected to the standby.
+        let is_on_standby = code == "25006" && self.access == Access::Write;
+        if is_in(&["21", "22", "23", "44", "54", "P0001"]) {
+            Error::data(describe(error))
+        } else if is_on_standby || is_in(&["08", "40", "53", "55P03", "57"]) {
+            Error::retriable(describe(error))
+        } else {
+            Error::failed(describe(error))
+        }
+    }
+
+    async fn columns(&self, sql: &str) -> Result<Vec<Column>, tokio_postgres::Error> {
+        let statement = self.client.prepare(sql).await?;
+        let columns = statement.columns().iter();
+        Ok(columns.map(|column| Column::new(column.name(), kind(column.type_(), column.type_modifier()))).collect())
+    }
+}
+
+#[async_trait]
+impl Database for Postgres {
+    async fn execute(&mut self, sql: &str, parameters: Row) -> Result<u64> {
+        if parameters.is_empty() {
+            return self.client.batch_execute(sql).await.map(|()| 0).map_err(|error| self.error(&error));
+        }
+        let texts: Vec<AsText> = parameters.into_iter().map(AsText).collect();
+        let untyped: Vec<_> = texts.iter().map(|text| (text as &(dyn ToSql + Sync), Type::UNKNOWN)).collect();
+        self.client.execute_typed(sql, &untyped).await.map_err(|error| self.error(&error))
+    }
+
+    async fn describe(&mut self, sql: &str) -> Result<Vec<Column>> {
+        self.columns(sql).await.map_err(|error| self.error(&error))
+    }
+
+    async fn select(&mut self, sql: &str, rows: mpsc::Sender<Row>) -> Result<()> {
+        let mut messages = pin!(self.client.simple_query_raw(sql).await.map_err(|error| self.error(&error))?);
+        while let Some(message) = messages.try_next().await.map_err(|error| self.error(&error))? {
+            let SimpleQueryMessage::Row(row) = message else { continue };
+            let cells = (0..row.len()).map(|index| row.try_get(index).map(Value::from)).collect::<Result<_, _>>();
+            if rows.send(cells.map_err(Error::failed)?).await.is_err() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    async fn table(&mut self, name: &TableName) -> Result<Option<Vec<Column>>> {
+        const CONSTRAINTS: &str = "SELECT attname::text, attnotnull, EXISTS (SELECT FROM pg_catalog.pg_index
+                WHERE indrelid = attrelid AND indisprimary AND attnum = ANY (indkey))
+            FROM pg_catalog.pg_attribute WHERE attrelid = to_regclass($1) AND attnum > 0";
+        let table = Dialect::Postgres.table(name);
+        let mut columns = match self.columns(&format!("SELECT * FROM {table}")).await {
+            Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => return Ok(None),
+            outcome => outcome.map_err(|error| self.error(&error))?,
+        };
+        let rows = self.client.query_typed(CONSTRAINTS, &[(&table, Type::TEXT)]).await;
+        for row in rows.map_err(|error| self.error(&error))? {
+            if let Some(column) = columns.iter_mut().find(|column| column.name == row.get::<_, &str>(0)) {
+                (column.nullable, column.is_key) = (!row.get::<_, bool>(1), row.get(2));
+            }
+        }
+        Ok(Some(columns))
+    }
+}
+
+fn kind(column_type: &Type, modifier: i32) -> Kind {
+    let digits = u8::try_from(modifier).unwrap_or(6);
+    match (column_type, column_type.kind()) {
+        (_, types::Kind::Array(item)) => Kind::Array(Box::new(kind(item, modifier))),
+        (_, types::Kind::Domain(base)) => kind(base, modifier),
+        (&Type::BOOL, _) => Kind::Boolean,
+        (&Type::INT2, _) => Kind::Integer(16),
+        (&Type::INT4, _) => Kind::Integer(32),
+        (&Type::INT8 | &Type::OID, _) => Kind::Integer(64),
+        (&Type::FLOAT4, _) => Kind::Float,
+        (&Type::FLOAT8, _) => Kind::Double,
+        // The modifier is 4 plus the precision in its upper half and the signed scale in its lowest 11 bits.
+        (&Type::NUMERIC, _) => {
+            Kind::Decimal((modifier >= 4).then(|| ((modifier - 4) >> 16, (modifier - 4) << 21 >> 21)))
+        }
+        (&Type::JSON | &Type::JSONB, _) => Kind::Json,
+        (&Type::UUID, _) => Kind::Uuid,
+        (&Type::BYTEA, _) => Kind::Bytes,
+        (&Type::DATE, _) => Kind::Date,
+        (&Type::TIME, _) => Kind::Time(digits),
+        (&Type::TIMESTAMP, _) => Kind::Timestamp { has_zone: false, digits },
+        (&Type::TIMESTAMPTZ, _) => Kind::Timestamp { has_zone: true, digits },
+        (&Type::INTERVAL, _) => Kind::Interval,
+        _ => Kind::Text,
+    }
+}
+
+/// A parameter in text format, whose type the server infers from the statement.
+#[derive(Debug)]
+struct AsText(Value);
+
+impl ToSql for AsText {
+    fn to_sql(&self, _: &Type, out: &mut BytesMut) -> Result<IsNull, Box<dyn std::error::Error + Sync + Send>> {
+        match &self.0 {
+            Value::Null => return Ok(IsNull::Yes),
+            Value::Bytes(bytes) => {
+                out.extend_from_slice(b"\\x");
+                let hex = |digit: u8| b"0123456789abcdef"[usize::from(digit)];
+                out.extend(bytes.iter().flat_map(|byte| [hex(byte >> 4), hex(byte & 15)]));
+            }
+            value => write!(out, "{value}")?,
+        }
+        Ok(IsNull::No)
+    }
+
+    fn accepts(_: &Type) -> bool {
+        true
+    }
+
+    fn encode_format(&self, _: &Type) -> Format {
+        Format::Text
+    }
+
+    to_sql_checked!();
+}

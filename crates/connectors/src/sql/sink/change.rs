@@ -1,0 +1,229 @@
+//! Reads what a record asks of the database. A value is a struct, a map or Debezium's change event.
+
+use std::borrow::Cow;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use connect_api::{Error, Result, Schema, SinkRecord, Value};
+
+use super::config::{Action, Deletes, KeyMode, Naming, Settings};
+use crate::sql::database::TableName;
+
+/// The placeholders of `table.name.format`.
+pub(super) const PLACEHOLDERS: [&str; 4] = ["${topic}", "${source.db}", "${source.schema}", "${source.table}"];
+
+pub(super) struct Field<'a> {
+    pub name: &'a str,
+    pub schema: Option<&'a Schema>,
+    pub value: Cow<'a, Value>,
+}
+
+pub(super) struct Change<'a> {
+    pub table: TableName,
+    pub action: Action,
+    /// The primary key's fields, then the others.
+    pub fields: Vec<Field<'a>>,
+    pub key_count: usize,
+    /// Whether the fields come from a change event.
+    pub is_event: bool,
+}
+
+impl<'a> Change<'a> {
+    /// Returns `None` for a record that the configuration skips.
+    pub(super) fn of(record: &'a SinkRecord, settings: &'a Settings) -> Result<Option<Change<'a>>> {
+        let value = &record.record.value.value;
+        let operation = operation(value);
+        let part = |name| value.get(name).unwrap_or(&Value::Null);
+        let (mut action, row) = match operation {
+            None if value.is_null() => (Action::Delete, value),
+            None => (settings.action, value),
+            Some("d") => (Action::Delete, part("before")),
+            Some("t") if settings.truncates => (Action::Truncate, &Value::Null),
+            Some("t" | "m") => return Ok(None),
+            Some(_) => (settings.action, part("after")),
+        };
+        match settings.deletes {
+            _ if action != Action::Delete => {}
+            // The delete event before this tombstone has named the table.
+            Deletes::Apply if value.is_null() && settings.naming.needs_source() => return Ok(None),
+            Deletes::Apply => {}
+            Deletes::Skip => return Ok(None),
+            Deletes::Reject => {
+                return Err(Error::data(
+                    "the record is a delete; set delete.enabled to true, or to false to skip deletes",
+                ));
+            }
+        }
+        let is_event = operation.is_some();
+        let mut fields = if action == Action::Truncate { Vec::new() } else { key_fields(record, row, settings)? };
+        let key_count = fields.len();
+        if !matches!(action, Action::Delete | Action::Truncate) {
+            let is_complete = add_values(&mut fields, row, &record.record.topic, is_event, settings)?;
+            action = if action == Action::Upsert && !is_complete { Action::Patch } else { action };
+        }
+        let table = settings.naming.table(&record.record.topic, value.get("source"))?;
+        Ok(Some(Change { table, action, fields, key_count, is_event }))
+    }
+}
+
+/// The `op` of a change event.
+fn operation(value: &Value) -> Option<&str> {
+    let operation = value.get("op")?.as_str().filter(|code| ["c", "r", "u", "d", "t", "m"].contains(code))?;
+    let has_source = matches!(value.get("source"), Some(Value::Struct(_) | Value::Map(_)));
+    let has_row = value.get("after").or(value.get("before")).is_some();
+    (has_row && (has_source || value.get("after").and(value.get("before")).is_some())
+        || has_source && matches!(operation, "t" | "m"))
+    .then_some(operation)
+}
+
+/// The fields of a struct, or of a map whose keys are strings.
+fn fields_of(value: &Value) -> Option<Vec<Field<'_>>> {
+    let field = |name, schema, value| Field { name, schema, value: Cow::Borrowed(value) };
+    match value {
+        Value::Struct(row) => {
+            let pairs = row.schema.fields().iter().zip(&row.values);
+            Some(pairs.map(|(known, value)| field(&known.name, Some(&known.schema), value)).collect())
+        }
+        Value::Map(entries) => entries.iter().map(|(name, value)| Some(field(name.as_str()?, None, value))).collect(),
+        _ => None,
+    }
+}
+
+fn key_fields<'a>(record: &'a SinkRecord, row: &'a Value, settings: &'a Settings) -> Result<Vec<Field<'a>>> {
+    let (names, key) = (&settings.key_fields, &record.record.key);
+    let (source, place) = match settings.key_mode {
+        KeyMode::None => return Ok(Vec::new()),
+        KeyMode::Kafka => {
+            let origin = &record.origin;
+            let values = [(*origin.partition.topic).into(), origin.partition.partition.into(), origin.offset.into()];
+            let field = |(name, value): (&'a String, Value)| Field { name, schema: None, value: Cow::Owned(value) };
+            return Ok(names.iter().zip(values).map(field).collect());
+        }
+        KeyMode::RecordValue if !row.is_null() => (row, "value"),
+        KeyMode::RecordKey | KeyMode::RecordValue => (&key.value, "key"),
+    };
+    let mut fields = match (fields_of(source), &names[..]) {
+        (Some(fields), _) => fields,
+        (None, [name]) if place == "key" => {
+            vec![Field { name, schema: key.schema.as_ref(), value: Cow::Borrowed(source) }]
+        }
+        (None, _) => {
+            let found = source.type_name();
+            return Err(Error::data(format!(
+                "the {place} is a {found}, which has no fields; check pk.mode and pk.fields"
+            )));
+        }
+    };
+    if !names.is_empty() {
+        let take = |name: &String| {
+            let index = fields.iter().position(|field| field.name == name);
+            let missing = || Error::data(format!("the {place} has no field `{name}`, which pk.fields names"));
+            index.map(|index| fields.swap_remove(index)).ok_or_else(missing)
+        };
+        fields = names.iter().map(take).collect::<Result<_>>()?;
+    }
+    match fields.iter().find(|field| field.value.is_null()) {
+        Some(field) => Err(Error::data(format!("the primary key's field `{}` is null in the {place}", field.name))),
+        None if fields.is_empty() => Err(Error::data(format!("the {place} has no fields for the primary key"))),
+        None => Ok(fields),
+    }
+}
+
+/// Appends the row's selected fields after the keys. Returns false if it left out a TOAST placeholder.
+fn add_values<'a>(
+    fields: &mut Vec<Field<'a>>,
+    row: &'a Value,
+    topic: &str,
+    is_event: bool,
+    settings: &Settings,
+) -> Result<bool> {
+    let values = fields_of(row).ok_or_else(|| {
+        Error::data(format!("the value is a {}, not a struct or a JSON object; check value.converter", row.type_name()))
+    })?;
+    let (key_count, mut is_complete) = (fields.len(), true);
+    let included: Vec<&str> = for_topic(&settings.included, topic).collect();
+    for mut field in values {
+        let is_selected = (included.is_empty() || included.contains(&field.name))
+            && !for_topic(&settings.excluded, topic).any(|name| name == field.name)
+            && !fields[..key_count].iter().any(|key| key.name == field.name);
+        if !is_selected {
+            continue;
+        }
+        if settings.unavailable.matches(&field.value) {
+            is_complete = false;
+            continue;
+        }
+        let default = field.schema.and_then(|schema| schema.default.as_ref());
+        if let Some(default) = default.filter(|_| field.value.is_null() && settings.uses_defaults && !is_event) {
+            field.value = Cow::Borrowed(default);
+        }
+        fields.push(field);
+    }
+    Ok(is_complete)
+}
+
+/// The names in a list of `FIELD` and `TOPIC:FIELD` that apply to a topic.
+fn for_topic<'a>(entries: &'a [String], topic: &'a str) -> impl Iterator<Item = &'a str> {
+    entries.iter().filter_map(move |entry| match entry.split_once(':') {
+        Some((scope, name)) => (scope == topic).then_some(name),
+        None => Some(entry),
+    })
+}
+
+/// Recognizes the placeholder of a TOAST value that an update did not change.
+pub(super) struct Unavailable {
+    text: String,
+    /// The placeholder of a binary column in JSON without a schema.
+    base64: String,
+}
+
+impl Unavailable {
+    pub(super) fn new(text: &str) -> Unavailable {
+        Unavailable { text: text.to_owned(), base64: BASE64_STANDARD.encode(text) }
+    }
+
+    fn matches(&self, value: &Value) -> bool {
+        match value {
+            _ if self.text.is_empty() => false,
+            Value::String(text) => **text == self.text || **text == self.base64,
+            Value::Bytes(bytes) => *bytes == self.text.as_bytes(),
+            Value::Array(items) if items.len() == 1 => self.matches(&items[0]),
+            Value::Array(items) => items.iter().map(Value::as_i64).eq(self.text.bytes().map(|byte| Some(byte.into()))),
+            Value::Map(entries) => matches!(&entries[..], [(key, value)] if self.matches(key) && self.matches(value)),
+            _ => false,
+        }
+    }
+}
+
+impl Naming {
+    fn needs_source(&self) -> bool {
+        self.schema_format.iter().chain([&self.table_format]).any(|format| format.contains("${source."))
+    }
+
+    pub(super) fn fold_case(&self, name: &str) -> String {
+        if self.is_lower_case { name.to_ascii_lowercase() } else { name.to_owned() }
+    }
+
+    /// A placeholder's value stays within one name, whatever it contains.
+    fn table(&self, topic: &str, source: Option<&Value>) -> Result<TableName> {
+        let expand = |format: &String| {
+            let mut pieces = format.split("${");
+            let mut name = pieces.next().unwrap_or_default().to_owned();
+            for (placeholder, rest) in pieces.filter_map(|piece| piece.split_once('}')) {
+                match (placeholder.strip_prefix("source."), self.by_topic.get(topic)) {
+                    (None, Some(mapped)) => name += mapped,
+                    (None, None) => name += &topic.replace(self.replaced, "_"),
+                    (Some(field), _) => {
+                        let missing = || Error::data(format!("table.name.format needs the field {placeholder}"));
+                        name += source.and_then(|source| source.get(field)?.as_str()).ok_or_else(missing)?;
+                    }
+                }
+                name += rest;
+            }
+            Ok::<_, Error>(self.fold_case(&name))
+        };
+        Ok(TableName {
+            schema: self.schema_format.as_ref().map(expand).transpose()?,
+            name: expand(&self.table_format)?,
+        })
+    }
+}

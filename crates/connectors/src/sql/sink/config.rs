@@ -1,0 +1,212 @@
+//! The keys of the SQL sink, and the settings that they give.
+
+use std::collections::BTreeMap;
+
+use connect_api::KeyType::{Boolean, Int, List, String as Text};
+use connect_api::{Config, ConfigError, Key};
+use jiff::tz::TimeZone;
+
+use super::DEBEZIUM_CLASS;
+use super::change::{PLACEHOLDERS, Unavailable};
+use crate::sql::address::Address;
+use crate::sql::dialect::Dialect;
+
+/// Keys of the JDBC sinks that would change the results, with the values that are supported.
+const UNSUPPORTED: &[(&str, &[&str])] = &[
+    ("collection.naming.strategy", &["io.debezium.sink.naming.DefaultCollectionNamingStrategy"]),
+    ("table.naming.strategy", &["io.debezium.connector.jdbc.naming.DefaultTableNamingStrategy"]),
+    ("column.naming.strategy", &["io.debezium.connector.jdbc.naming.DefaultColumnNamingStrategy"]),
+    ("date.timezone", &["DB_TIMEZONE", "UTC"]),
+    ("timestamp.precision.mode", &[]),
+    ("jdbc.credentials.provider.class", &["io.confluent.connect.jdbc.util.DefaultJdbcCredentialsProvider"]),
+];
+
+pub(super) fn keys() -> Vec<Key> {
+    let own = vec![
+        Key::new("insert.mode", Text, "The statement for a record. `multi` is the same as `insert`.")
+            .one_of(&["insert", "upsert", "update", "multi"])
+            .default("insert"),
+        Key::new("pk.mode", Text, "Where the primary key comes from.")
+            .one_of(&["none", "kafka", "record_key", "record_value"])
+            .alias("primary.key.mode")
+            .default("none"),
+        Key::new("pk.fields", List, "The fields of the primary key.").alias("primary.key.fields"),
+        Key::new("delete.enabled", Boolean, "Whether tombstones and delete events delete rows or are skipped."),
+        Key::new("truncate.enabled", Boolean, "Whether truncate events delete all rows.").default("false"),
+        Key::new("auto.create", Boolean, "Whether to create missing tables.").default("false"),
+        Key::new("auto.evolve", Boolean, "Whether to add missing columns.").default("false"),
+        Key::new("schema.evolution", Text, "`basic` sets auto.create and auto.evolve.").one_of(&["none", "basic"]),
+        Key::new("table.name.format", Text, "The table, as `NAME` or `SCHEMA.NAME`, with placeholders.")
+            .alias("collection.name.format")
+            .default("${topic}"),
+        Key::new("table.name.normalize", Boolean, "Whether `_` replaces all but letters and digits in the topic."),
+        Key::new("topics.to.tables.mapping", List, "Pairs `TOPIC:NAME`. The name replaces the topic."),
+        Key::new("fields.whitelist", List, "The value's fields to write, as `FIELD` or `TOPIC:FIELD`.")
+            .alias("field.include.list"),
+        Key::new("field.exclude.list", List, "The value's fields to leave out, as `FIELD` or `TOPIC:FIELD`."),
+        Key::new(
+            "replace.null.with.default",
+            Boolean,
+            "Whether a schema's default replaces null, except in change events.",
+        )
+        .default("true"),
+        Key::new("unavailable.value.placeholder", Text, "The value that stands for an unchanged TOAST column.")
+            .default("__debezium_unavailable_value"),
+        Key::new("batch.size", Int, "The most rows in one statement.").within(0..=i32::MAX.into()).default("3000"),
+    ];
+    [crate::sql::connection_keys(), own].concat()
+}
+
+pub(super) fn unsupported(config: &Config) -> Vec<ConfigError> {
+    crate::features::unsupported_keys(config, UNSUPPORTED)
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Action {
+    Insert,
+    Upsert,
+    Update,
+    /// An upsert that lacks some columns. An insert could violate NOT NULL even if the row exists, so it updates first.
+    Patch,
+    Delete,
+    Truncate,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum KeyMode {
+    None,
+    Kafka,
+    RecordKey,
+    RecordValue,
+}
+
+/// What happens to tombstones and delete events.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Deletes {
+    Apply,
+    Skip,
+    Reject,
+}
+
+pub(super) struct Settings {
+    pub dialect: Dialect,
+    pub zone: TimeZone,
+    pub action: Action,
+    pub key_mode: KeyMode,
+    pub key_fields: Vec<String>,
+    pub deletes: Deletes,
+    pub truncates: bool,
+    pub creates_tables: bool,
+    pub adds_columns: bool,
+    pub naming: Naming,
+    pub included: Vec<String>,
+    pub excluded: Vec<String>,
+    pub uses_defaults: bool,
+    pub unavailable: Unavailable,
+    pub max_rows: usize,
+}
+
+pub(super) struct Naming {
+    pub schema_format: Option<String>,
+    pub table_format: String,
+    pub by_topic: BTreeMap<String, String>,
+    /// The characters of a topic that `_` replaces.
+    pub replaced: &'static [char],
+    pub is_lower_case: bool,
+}
+
+impl Settings {
+    pub(super) fn new(config: &Config) -> Result<Settings, ConfigError> {
+        let dialect = Address::parse(config)?.dialect;
+        let is_debezium = config.text("connector.class") == DEBEZIUM_CLASS;
+        let list = |key| config.list(key).into_iter().map(Into::into).collect();
+        let evolves = config.text("schema.evolution") == "basic";
+        let mut settings = Settings {
+            dialect,
+            zone: crate::sql::time_zone(config, dialect)?,
+            action: match config.text("insert.mode") {
+                "upsert" => Action::Upsert,
+                "update" => Action::Update,
+                _ => Action::Insert,
+            },
+            key_mode: match config.text("pk.mode") {
+                "kafka" => KeyMode::Kafka,
+                "record_key" => KeyMode::RecordKey,
+                "record_value" => KeyMode::RecordValue,
+                _ => KeyMode::None,
+            },
+            key_fields: list("pk.fields"),
+            deletes: match config.get("delete.enabled") {
+                Some("true") => Deletes::Apply,
+                None if !is_debezium => Deletes::Reject,
+                _ => Deletes::Skip,
+            },
+            truncates: config.flag("truncate.enabled"),
+            creates_tables: evolves || config.flag("auto.create"),
+            adds_columns: evolves || config.flag("auto.evolve"),
+            naming: Naming::new(config, dialect, is_debezium)?,
+            included: list("fields.whitelist"),
+            excluded: list("field.exclude.list"),
+            uses_defaults: config.flag("replace.null.with.default"),
+            unavailable: Unavailable::new(config.text("unavailable.value.placeholder")),
+            max_rows: config.count("batch.size").max(1),
+        };
+        if settings.key_mode == KeyMode::Kafka && settings.key_fields.is_empty() {
+            settings.key_fields = ["__connect_topic", "__connect_partition", "__connect_offset"].map(Into::into).into();
+        }
+        settings.check()?;
+        Ok(settings)
+    }
+
+    fn check(&self) -> Result<(), ConfigError> {
+        let (key, message) = match self.key_mode {
+            KeyMode::None if self.action != Action::Insert => ("pk.mode", "upserts and updates need a primary key"),
+            KeyMode::None | KeyMode::Kafka if self.deletes == Deletes::Apply => {
+                ("pk.mode", "delete.enabled needs `record_key` or `record_value`")
+            }
+            KeyMode::Kafka if self.key_fields.len() != 3 => {
+                ("pk.fields", "pk.mode=kafka needs three names, for the topic, the partition and the offset")
+            }
+            _ => return Ok(()),
+        };
+        Err(ConfigError::new(key, message))
+    }
+}
+
+impl Naming {
+    fn new(config: &Config, dialect: Dialect, is_debezium: bool) -> Result<Naming, ConfigError> {
+        let invalid = |message: &str| ConfigError::new("table.name.format", message);
+        // Only dots outside of placeholders separate names.
+        let hide_dot = |format: String, name: &&str| format.replace(name, &name.replace('.', "\0"));
+        let format = PLACEHOLDERS.iter().fold(config.text("table.name.format").to_owned(), hide_dot);
+        let mut parts: Vec<String> = format.split('.').map(|part| part.replace('\0', ".")).collect();
+        let without_placeholders =
+            |part: &String| PLACEHOLDERS.iter().fold(part.clone(), |it, name| it.replace(name, ""));
+        if parts.iter().any(|part| without_placeholders(part).contains("${")) {
+            return Err(invalid(&format!("the placeholders are {}", PLACEHOLDERS.join(", "))));
+        }
+        let max_parts = match dialect {
+            Dialect::Postgres => 3,
+            Dialect::MySql => 2,
+            Dialect::Sqlite => 1,
+        };
+        if parts.len() > max_parts || parts.iter().any(String::is_empty) {
+            return Err(invalid("use NAME, or SCHEMA.NAME in PostgreSQL and MySQL"));
+        }
+        let pair = |entry: &str| entry.split_once(':').map(|(topic, name)| (topic.to_owned(), name.to_owned()));
+        let by_topic: Option<_> = config.list("topics.to.tables.mapping").into_iter().map(pair).collect();
+        Ok(Naming {
+            table_format: parts.pop().unwrap_or_default(),
+            schema_format: parts.pop(),
+            by_topic: by_topic.ok_or_else(|| ConfigError::new("topics.to.tables.mapping", "use TOPIC:NAME"))?,
+            replaced: match (config.flag("table.name.normalize"), is_debezium) {
+                (true, _) => &['.', '-'],
+                (false, true) => &['.'],
+                (false, false) => &[],
+            },
+            is_lower_case: dialect == Dialect::Postgres
+                && (config.text("quote.sql.identifiers") == "never"
+                    || is_debezium && !config.flag("quote.identifiers")),
+        })
+    }
+}

@@ -1,0 +1,293 @@
+//! Chooses the type of a new column, and converts values to the type of their column.
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use connect_api::{Bytes, Decimal, Error, Logical, Result, Schema, Type, Value, json};
+use jiff::civil::{Date, DateTime};
+use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp};
+
+use super::config::Settings;
+use crate::sql::database::Kind;
+use crate::sql::dialect::Dialect;
+
+const MICRO: i128 = 1000;
+const MILLI: i128 = 1_000_000;
+const DAY: i128 = 86_400_000 * MILLI;
+const EPOCH: DateTime = Date::constant(1970, 1, 1).at(0, 0, 0, 0);
+/// The milliseconds of the year 2286. Microseconds are larger, except within months of 1970.
+const MAX_USUAL_MS: u64 = 10_000_000_000_000;
+/// A little more than the milliseconds of the year 9999.
+const MAX_MS: u64 = 260_000_000_000_000;
+/// Sources mark PostgreSQL's `infinity` with numbers near the limit of 64 bits.
+const INFINITE: u64 = 9_223_372_036_000_000_000;
+
+/// The column type for one of Debezium's logical types, and the nanoseconds in a unit of its number.
+fn debezium_type(schema: &Schema) -> Option<(Kind, i128)> {
+    let timestamp = |has_zone| Kind::Timestamp { has_zone, digits: 6 };
+    Some(match schema.name.as_deref()?.strip_prefix("io.debezium.")? {
+        "time.Date" | "time.IsoDate" => (Kind::Date, DAY),
+        "time.Time" | "time.IsoTime" => (Kind::Time(6), MILLI),
+        "time.MicroTime" => (Kind::Time(6), MICRO),
+        "time.NanoTime" => (Kind::Time(6), 1),
+        "time.Timestamp" | "time.IsoTimestamp" => (timestamp(false), MILLI),
+        "time.MicroTimestamp" => (timestamp(false), MICRO),
+        "time.NanoTimestamp" => (timestamp(false), 1),
+        "time.ZonedTimestamp" => (timestamp(true), MILLI),
+        "time.MicroDuration" => (Kind::Interval, MICRO),
+        "data.Json" => (Kind::Json, 0),
+        "data.Uuid" => (Kind::Uuid, 0),
+        "data.VariableScaleDecimal" => (Kind::Decimal(None), 0),
+        _ => return None,
+    })
+}
+
+/// The type of a new column. A null without a schema has none.
+pub(super) fn column_kind(schema: Option<&Schema>, value: &Value) -> Option<Kind> {
+    const TIMESTAMP: Kind = Kind::Timestamp { has_zone: false, digits: 6 };
+    if let Some(schema) = schema {
+        return Some(match (debezium_type(schema), schema.logical(), &schema.kind) {
+            (Some((kind, _)), ..) => kind,
+            (_, Some(Logical::Decimal(scale)), _) => Kind::Decimal(Some((65, scale))),
+            (_, Some(Logical::Date), _) => Kind::Date,
+            (_, Some(Logical::Time), _) => Kind::Time(6),
+            (_, Some(Logical::Timestamp), _) => TIMESTAMP,
+            (.., Type::Int8) => Kind::Integer(8),
+            (.., Type::Int16) => Kind::Integer(16),
+            (.., Type::Int32) => Kind::Integer(32),
+            (.., Type::Int64) => Kind::Integer(64),
+            (.., Type::Float32) => Kind::Float,
+            (.., Type::Float64) => Kind::Double,
+            (.., Type::Boolean) => Kind::Boolean,
+            (.., Type::String) => Kind::Text,
+            (.., Type::Bytes) => Kind::Bytes,
+            (.., Type::Array(item)) => match column_kind(Some(item), value)? {
+                Kind::Json | Kind::Array(_) if item.name.as_deref() != Some("io.debezium.data.Json") => Kind::Json,
+                item => Kind::Array(Box::new(item)),
+            },
+            (.., Type::Map(..) | Type::Struct(_)) => Kind::Json,
+        });
+    }
+    Some(match value {
+        Value::Null => return None,
+        Value::Int8(_) | Value::Int16(_) | Value::Int32(_) | Value::Int64(_) => Kind::Integer(64),
+        Value::Float32(_) | Value::Float64(_) => Kind::Double,
+        Value::Boolean(_) => Kind::Boolean,
+        Value::String(_) => Kind::Text,
+        Value::Bytes(_) => Kind::Bytes,
+        Value::Decimal(_) => Kind::Decimal(None),
+        Value::Date(_) => Kind::Date,
+        Value::Time(_) => Kind::Time(6),
+        Value::Timestamp(_) => TIMESTAMP,
+        Value::Map(_) if variable_decimal(value).is_some() => Kind::Decimal(None),
+        Value::Array(_) | Value::Map(_) | Value::Struct(_) => Kind::Json,
+    })
+}
+
+/// A date or a time in nanoseconds.
+#[derive(Clone, Copy)]
+enum Temporal {
+    /// Since 1970 UTC.
+    Instant(i128),
+    /// Since 1970 on a calendar without a zone.
+    Civil(i128),
+    Date(i128),
+    /// Since midnight.
+    Time(i128),
+}
+
+/// Converts the values of one record.
+pub(super) struct Converter<'a> {
+    pub settings: &'a Settings,
+    /// Values without a schema follow Debezium's conventions.
+    pub is_event: bool,
+}
+
+impl Converter<'_> {
+    /// The parameter for a column. Text that is not understood here goes to the database, which may reject it.
+    pub(super) fn parameter(&self, schema: Option<&Schema>, value: &Value, kind: &Kind) -> Result<Value> {
+        let is_postgres = self.settings.dialect == Dialect::Postgres;
+        let is_temporal = matches!(kind, Kind::Date | Kind::Time(_) | Kind::Timestamp { .. });
+        let number = value.as_i64().or(if let Value::Timestamp(ms) = value { Some(*ms) } else { None });
+        if let Some(number) = number.filter(|number| is_temporal && is_postgres && number.unsigned_abs() > INFINITE) {
+            return Ok(if number > 0 { "infinity" } else { "-infinity" }.into());
+        }
+        if let Some(temporal) = self.temporal(schema, value, kind) {
+            let formatted = self.format(temporal, value, kind);
+            return formatted.ok_or_else(|| Error::data("the time is outside the years that are supported"));
+        }
+        Ok(match (kind, value) {
+            (_, Value::Null) => Value::Null,
+            (Kind::Json, Value::String(text)) if json::parse(&text.clone().into_bytes()).is_ok() => value.clone(),
+            (Kind::Json, _) => to_json(schema, value)?,
+            (Kind::Array(item), Value::Array(items)) => self.array(schema, items, item)?.into(),
+            (Kind::Bytes, Value::String(text)) if schema.is_none() => {
+                Value::Bytes(base64(text).ok_or_else(|| Error::data("the text for a binary column is not base64"))?)
+            }
+            (Kind::Bytes, Value::String(text)) => Value::Bytes(text.clone().into_bytes()),
+            (Kind::Decimal(Some((_, scale))), Value::String(text)) if schema.is_none() && self.is_event => {
+                unscaled_decimal(text, *scale).map_or_else(|| value.clone(), |decimal| decimal.to_string().into())
+            }
+            (Kind::Decimal(_) | Kind::Double | Kind::Text, Value::Struct(_) | Value::Map(_))
+                if let Some(decimal) = variable_decimal(value) =>
+            {
+                decimal.to_string().into()
+            }
+            (Kind::Interval, _) if let Some(micros) = value.as_i64() => format!("{micros} microseconds").into(),
+            (Kind::Integer(_), Value::Float32(_) | Value::Float64(_) | Value::Decimal(_)) => {
+                let whole = value.to_string().parse::<Decimal>().and_then(|number| number.with_scale(0));
+                whole.map_err(|_| Error::data("the number is not an integer"))?.to_string().into()
+            }
+            (Kind::Text, Value::Bytes(bytes)) => {
+                std::str::from_utf8(bytes).map_err(|_| Error::data("the bytes for a text column are not UTF-8"))?.into()
+            }
+            (Kind::Text, Value::Boolean(_)) | (_, Value::Decimal(_)) => value.to_string().into(),
+            (_, Value::Boolean(flag)) => Value::Int64((*flag).into()),
+            (_, Value::Float32(number)) => self.float(number.to_string().parse().unwrap_or(f64::NAN))?,
+            (_, Value::Float64(number)) => self.float(*number)?,
+            (_, Value::Array(_) | Value::Map(_) | Value::Struct(_)) => to_json(schema, value)?,
+            _ => value.as_i64().map_or_else(|| value.clone(), Value::Int64),
+        })
+    }
+
+    fn float(&self, number: f64) -> Result<Value> {
+        match self.settings.dialect {
+            Dialect::MySql if !number.is_finite() => Err(Error::data("MySQL cannot store NaN or infinity")),
+            // SQLite would store NULL.
+            Dialect::Sqlite if number.is_nan() => Ok("NaN".into()),
+            _ => Ok(number.into()),
+        }
+    }
+
+    fn temporal(&self, schema: Option<&Schema>, value: &Value, kind: &Kind) -> Option<Temporal> {
+        let number = match value {
+            Value::Date(days) => return Some(Temporal::Date(i128::from(*days) * DAY)),
+            Value::Time(ms) => return Some(Temporal::Time(i128::from(*ms) * MILLI)),
+            Value::Timestamp(ms) => return Some(Temporal::Instant(i128::from(*ms) * MILLI)),
+            Value::String(text) if matches!(kind, Kind::Timestamp { .. }) => return self.parse(schema, text),
+            _ => value.as_i64()?,
+        };
+        let scaled = |unit: i128| i128::from(number) * unit;
+        let size = number.unsigned_abs();
+        Some(match (schema.and_then(debezium_type), kind) {
+            (_, Kind::Integer(_) | Kind::Decimal(_)) => return None,
+            (Some((Kind::Date, unit)), _) => Temporal::Date(scaled(unit)),
+            (Some((Kind::Time(_), unit)), _) => Temporal::Time(scaled(unit)),
+            (Some((Kind::Timestamp { .. }, unit)), _) => Temporal::Civil(scaled(unit)),
+            // Without a logical type, the size of the number and the column's precision decide the unit.
+            (_, Kind::Date) if size < 10_000_000 => Temporal::Date(scaled(DAY)),
+            (_, Kind::Time(digits)) if size > 86_400_000 || self.is_event && *digits > 3 => {
+                Temporal::Time(scaled(MICRO))
+            }
+            (_, Kind::Time(_)) => Temporal::Time(scaled(MILLI)),
+            (_, Kind::Date | Kind::Timestamp { .. }) => {
+                let is_fine = self.is_event && matches!(kind, Kind::Timestamp { digits: 4.., .. });
+                let nanos = match size {
+                    ..MAX_USUAL_MS => scaled(MILLI),
+                    MAX_USUAL_MS..MAX_MS if !is_fine => scaled(MILLI),
+                    _ if size < MAX_MS * 1000 => scaled(MICRO),
+                    _ => scaled(1),
+                };
+                if self.is_event { Temporal::Civil(nanos) } else { Temporal::Instant(nanos) }
+            }
+            _ => return None,
+        })
+    }
+
+    /// Reads ISO 8601 with or without an offset.
+    fn parse(&self, schema: Option<&Schema>, text: &str) -> Option<Temporal> {
+        // This type of Debezium writes `Z` after times that have no zone.
+        let is_civil = schema.is_some_and(|schema| schema.name.as_deref() == Some("io.debezium.time.IsoTimestamp"));
+        match text.parse::<Timestamp>() {
+            Ok(time) if is_civil => Some(Temporal::Civil(time.as_nanosecond())),
+            Ok(time) => Some(Temporal::Instant(time.as_nanosecond())),
+            Err(_) => Some(Temporal::Civil(text.parse::<DateTime>().ok()?.duration_since(EPOCH).as_nanos())),
+        }
+    }
+
+    /// Sessions run in UTC, so text for a column with a zone needs no offset.
+    fn format(&self, temporal: Temporal, value: &Value, kind: &Kind) -> Option<Value> {
+        let calendar = |nanos: i128| {
+            let seconds = nanos.div_euclid(1000 * MILLI).try_into().ok()?;
+            EPOCH.checked_add(SignedDuration::new(seconds, nanos.rem_euclid(1000 * MILLI) as i32)).ok()
+        };
+        let (zone, has_zone) = (&self.settings.zone, matches!(kind, Kind::Timestamp { has_zone: true, .. }));
+        let time = match (temporal, kind) {
+            // Confluent's sink stores milliseconds in SQLite's NUMERIC columns.
+            (
+                Temporal::Instant(nanos) | Temporal::Civil(nanos) | Temporal::Date(nanos) | Temporal::Time(nanos),
+                Kind::Integer(_) | Kind::Decimal(_),
+            ) => return value.as_i64().or((nanos / MILLI).try_into().ok()).map(Value::Int64),
+            (Temporal::Time(nanos), _) => return Some(clock_text(nanos).into()),
+            (Temporal::Instant(nanos), _) if !has_zone && *zone != TimeZone::UTC => {
+                zone.to_datetime(Timestamp::from_nanosecond(nanos).ok()?)
+            }
+            (Temporal::Civil(nanos) | Temporal::Date(nanos), _) if has_zone && *zone != TimeZone::UTC => {
+                TimeZone::UTC.to_datetime(zone.to_timestamp(calendar(nanos)?).ok()?)
+            }
+            (Temporal::Instant(nanos) | Temporal::Civil(nanos) | Temporal::Date(nanos), _) => calendar(nanos)?,
+        };
+        let pattern = match (kind, temporal) {
+            (Kind::Time(_), _) => "%H:%M:%S%.f",
+            (Kind::Timestamp { .. }, _) => "%Y-%m-%d %H:%M:%S%.f",
+            (Kind::Date, _) | (_, Temporal::Date(_)) => "%Y-%m-%d",
+            _ => "%Y-%m-%d %H:%M:%S%.f",
+        };
+        Some(time.strftime(pattern).to_string().into())
+    }
+
+    /// An array in PostgreSQL's syntax.
+    fn array(&self, schema: Option<&Schema>, items: &[Value], kind: &Kind) -> Result<String> {
+        let schema = schema.and_then(|schema| if let Type::Array(item) = &schema.kind { Some(item) } else { None });
+        let element = |item: &Value| {
+            if let (Value::Array(inner), false) = (item, *kind == Kind::Json) {
+                return self.array(schema, inner, kind);
+            }
+            Ok(match self.parameter(schema, item, kind)? {
+                Value::Null => "NULL".to_owned(),
+                Value::Bytes(bytes) => {
+                    format!(r#""\\x{}""#, bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>())
+                }
+                other => format!("\"{}\"", other.to_string().replace('\\', r"\\").replace('"', "\\\"")),
+            })
+        };
+        Ok(format!("{{{}}}", items.iter().map(element).collect::<Result<Vec<_>>>()?.join(",")))
+    }
+}
+
+/// `HH:MM:SS.ffffff`, which in MySQL may be negative or longer than a day.
+fn clock_text(nanos: i128) -> String {
+    let (sign, micros) = (if nanos < 0 { "-" } else { "" }, nanos.abs() / MICRO);
+    let (seconds, fraction) = (micros / 1_000_000, format!(".{:06}", micros % 1_000_000));
+    let fraction = fraction.trim_end_matches('0').trim_end_matches('.');
+    format!("{sign}{:02}:{:02}:{:02}{fraction}", seconds / 3600, seconds / 60 % 60, seconds % 60)
+}
+
+fn to_json(schema: Option<&Schema>, value: &Value) -> Result<Value> {
+    let mut text = Vec::new();
+    let options = json::Options { numeric_decimals: true, replace_null_with_default: false };
+    json::write_payload(&mut text, schema, value, options)?;
+    String::from_utf8(text).map(Into::into).map_err(Error::data)
+}
+
+fn base64(text: &str) -> Option<Bytes> {
+    BASE64_STANDARD.decode(text).ok().map(Into::into)
+}
+
+/// A decimal that JSON without a schema has as base64. It has lost its scale, so that of the column applies.
+fn unscaled_decimal(text: &str, scale: i32) -> Option<Decimal> {
+    // With `decimal.handling.mode=string`, only a column without a fraction has numbers that are valid base64 too.
+    if text.bytes().all(|byte| byte.is_ascii_digit()) && scale == 0 || text == "Infinity" {
+        return None;
+    }
+    Decimal::from_bytes(base64(text)?, scale).ok()
+}
+
+/// Debezium's `VariableScaleDecimal`, with or without its schema.
+fn variable_decimal(value: &Value) -> Option<Decimal> {
+    let unscaled = match (value, value.get("value")?) {
+        (Value::Struct(fields), Value::Bytes(bytes)) if fields.values.len() == 2 => bytes.clone(),
+        (Value::Map(entries), Value::String(text)) if entries.len() == 2 => base64(text)?,
+        _ => return None,
+    };
+    Decimal::from_bytes(unscaled, value.get("scale")?.as_i64()?.try_into().ok()?).ok()
+}

@@ -1,0 +1,55 @@
+//! The SQL sink.
+//!
+//! A record becomes a [`change`] with named fields. [`tables`] finds or creates their columns, and [`convert`] makes
+//! parameters for the columns' types. [`task`] runs the [`statement`]s of a batch in one transaction.
+
+mod change;
+mod config;
+mod convert;
+mod statement;
+mod tables;
+mod task;
+
+use connect_api::{
+    ConfigError, Connector, ConnectorContext, ConnectorType, Description, Result, Task, TaskContext, async_trait,
+};
+
+use self::config::Settings;
+use super::address::{Address, URL_KEY};
+use super::database::Access;
+use super::dialect::Dialect;
+use super::{connect, connection_error};
+
+const DEBEZIUM_CLASS: &str = "io.debezium.connector.jdbc.JdbcSinkConnector";
+
+pub(crate) struct SqlSink;
+
+#[async_trait]
+impl Connector for SqlSink {
+    fn description(&self) -> Description {
+        let aliases = ["sql-sink", "io.aiven.connect.jdbc.JdbcSinkConnector", DEBEZIUM_CLASS];
+        Description::new("io.confluent.connect.jdbc.JdbcSinkConnector", &aliases, config::keys())
+    }
+
+    fn connector_type(&self) -> ConnectorType {
+        ConnectorType::Sink
+    }
+
+    async fn validate(&self, context: &ConnectorContext) -> Vec<ConfigError> {
+        let errors = config::unsupported(&context.config);
+        if errors.is_empty() { check(context).await.err().into_iter().collect() } else { errors }
+    }
+
+    async fn start(&self, context: TaskContext) -> Result<Task> {
+        let settings = Settings::new(&context.connector.config)?;
+        Ok(Task::Sink(Box::new(task::SqlSinkTask::new(context, settings))))
+    }
+}
+
+async fn check(context: &ConnectorContext) -> Result<(), ConfigError> {
+    match Settings::new(&context.config)?.dialect {
+        // Opening the file would create it.
+        Dialect::Sqlite => context.files.resolve(URL_KEY, &Address::parse(&context.config)?.database).map(drop),
+        _ => connect(context, Access::Write).await.map(drop).map_err(connection_error),
+    }
+}

@@ -1,0 +1,146 @@
+//! Finds the columns for a change's fields, and creates missing tables and columns.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use connect_api::{Error, Result};
+
+use super::change::{Change, Field};
+use super::config::{Action, Settings};
+use super::convert::{Converter, column_kind};
+use super::statement::{Operation, Table};
+use crate::sql::database::{Column, Database, TableName, find_column};
+
+const MAX_CACHED_TABLES: usize = 10_000;
+/// The sink adds no column beyond this many, which all three databases allow.
+const MAX_COLUMNS: usize = 1000;
+
+/// The known tables.
+#[derive(Default)]
+pub(super) struct Tables(HashMap<TableName, Arc<Table>>);
+
+impl Tables {
+    /// The operation for the change of the record at `index`. It is `None` if there is nothing to do.
+    ///
+    /// Call this outside of a transaction, because MySQL commits before each change of a table.
+    pub(super) async fn prepare(
+        &mut self,
+        database: &mut dyn Database,
+        change: &Change<'_>,
+        index: usize,
+        settings: &Settings,
+    ) -> Result<Option<Operation>> {
+        let is_complete = |table: &&Arc<Table>| missing_columns(&table.columns, change, settings).next().is_none();
+        let table = match self.0.get(&change.table).filter(is_complete) {
+            Some(table) => table.clone(),
+            None => {
+                let Some(columns) = load(database, change, settings).await? else { return Ok(None) };
+                if self.0.len() >= MAX_CACHED_TABLES {
+                    self.0.clear();
+                }
+                let table = Arc::new(Table::new(&change.table, columns, settings.dialect));
+                self.0.insert(change.table.clone(), table.clone());
+                table
+            }
+        };
+        bind(table, change, index, settings)
+    }
+}
+
+/// The position of a field's column, which is usually `expected`.
+fn position(columns: &[Column], expected: usize, field: &Field<'_>) -> Option<usize> {
+    let is_there = columns.get(expected).is_some_and(|column| column.name == field.name);
+    if is_there { Some(expected) } else { find_column(columns, field.name) }
+}
+
+/// The columns that the change needs and `columns` lacks. A null without a schema needs none.
+fn missing_columns(columns: &[Column], change: &Change<'_>, settings: &Settings) -> impl Iterator<Item = Column> {
+    let fields = change.fields.iter().enumerate();
+    fields.filter(|(index, field)| position(columns, *index, field).is_none()).filter_map(|(index, field)| {
+        let is_key = index < change.key_count;
+        Some(Column {
+            kind: column_kind(field.schema, &field.value)?,
+            name: settings.naming.fold_case(field.name),
+            nullable: !is_key && field.schema.is_none_or(|schema| schema.optional),
+            is_key,
+        })
+    })
+}
+
+/// Reads the table's columns, and adds what is missing. It returns `None` for a delete from a table not yet created.
+async fn load(database: &mut dyn Database, change: &Change<'_>, settings: &Settings) -> Result<Option<Vec<Column>>> {
+    let (name, dialect) = (&change.table, settings.dialect);
+    name.schema.iter().chain([&name.name]).try_for_each(|part| dialect.check_name(part))?;
+    let mut columns = database.table(name).await?;
+    if columns.is_none() && settings.creates_tables && matches!(change.action, Action::Delete | Action::Truncate) {
+        return Ok(None);
+    }
+    while let Some(sql) = next_alteration(columns.as_deref(), change, settings)? {
+        let outcome = database.execute(&sql, Vec::new()).await;
+        let before = std::mem::replace(&mut columns, database.table(name).await?);
+        // A failure does not matter if another task has changed the table at the same time.
+        if columns == before {
+            let error = outcome.err().unwrap_or_else(|| Error::data("the database has changed a name"));
+            return Err(error.context("cannot create or alter the table"));
+        }
+    }
+    Ok(columns)
+}
+
+/// The statement that creates the table or adds one column, unless the table has all columns.
+fn next_alteration(columns: Option<&[Column]>, change: &Change<'_>, settings: &Settings) -> Result<Option<String>> {
+    let (dialect, known) = (settings.dialect, columns.unwrap_or_default());
+    let missing: Vec<Column> = missing_columns(known, change, settings).collect();
+    if missing.len() + known.len() > MAX_COLUMNS && !missing.is_empty() {
+        return Err(Error::data(format!("the table would have more than {MAX_COLUMNS} columns")));
+    }
+    for (index, column) in missing.iter().enumerate() {
+        dialect.check_name(&column.name)?;
+        if missing[..index].iter().any(|other| other.name.to_lowercase() == column.name.to_lowercase()) {
+            return Err(Error::data(format!("two fields would share the column `{}`", column.name)));
+        }
+    }
+    let table = dialect.table(&change.table);
+    match (columns, missing.first()) {
+        (Some(_), None) => Ok(None),
+        (Some(_), Some(column)) if column.is_key => {
+            Err(Error::data(format!("there is no column `{}` for the primary key; check pk.fields", column.name)))
+        }
+        (Some(_), Some(column)) if settings.adds_columns => {
+            let definition = dialect.column_definition(&Column { nullable: true, ..column.clone() });
+            Ok(Some(format!("ALTER TABLE {table} ADD COLUMN {definition}")))
+        }
+        (Some(_), Some(Column { name, .. })) => {
+            Err(Error::data(format!("there is no column `{name}`; add it, or set auto.evolve or fields.whitelist")))
+        }
+        (None, _) if !settings.creates_tables => Err(Error::failed("it does not exist; create it or set auto.create")),
+        (None, None) => Err(Error::data("the value has no fields")),
+        (None, Some(_)) => {
+            let mut parts: Vec<String> = missing.iter().map(|column| dialect.column_definition(column)).collect();
+            let keys: Vec<String> = missing.iter().filter(|it| it.is_key).map(|it| dialect.quote(&it.name)).collect();
+            parts.extend((!keys.is_empty()).then(|| format!("PRIMARY KEY ({})", keys.join(", "))));
+            Ok(Some(format!("CREATE TABLE {table} ({})", parts.join(", "))))
+        }
+    }
+}
+
+fn bind(table: Arc<Table>, change: &Change<'_>, index: usize, settings: &Settings) -> Result<Option<Operation>> {
+    let converter = Converter { settings, is_event: change.is_event };
+    let (mut columns, mut parameters) = (Vec::new(), Vec::new());
+    let mut is_bound = vec![false; table.columns.len()];
+    for (expected, field) in change.fields.iter().enumerate() {
+        let Some(position) = position(&table.columns, expected, field) else { continue };
+        let Column { name, kind, .. } = &table.columns[position];
+        if std::mem::replace(&mut is_bound[position], true) {
+            return Err(Error::data(format!("two fields would share the column `{name}`")));
+        }
+        let parameter = converter.parameter(field.schema, &field.value, kind);
+        parameters.push(parameter.map_err(|error| error.context(format_args!("column `{name}`")))?);
+        columns.push(position);
+    }
+    match change.action {
+        Action::Insert if columns.is_empty() => Err(Error::data("the value has no fields")),
+        Action::Update if columns.len() == change.key_count => Ok(None),
+        action => Ok(Some(Operation { index, table, action, columns, key_count: change.key_count, parameters })),
+    }
+}

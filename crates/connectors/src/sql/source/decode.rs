@@ -1,0 +1,175 @@
+//! Turns rows into structs with the types that Confluent's JDBC source gives them.
+
+use connect_api::{Data, Decimal, Error, Field, Logical, Result, Schema, Struct, Type, Value};
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+
+use super::config::{NumericMapping, Settings};
+use crate::sql::database::{Column, Kind, Row};
+use crate::sql::dialect::Dialect;
+
+const DAY_MS: i64 = 86_400_000;
+/// The scale of a decimal column that declares none.
+const UNCONSTRAINED_SCALE: i32 = 127;
+/// The milliseconds of `infinity` and `-infinity` in PostgreSQL's JDBC driver.
+const INFINITIES: [(&str, i64); 2] =
+    [("infinity", 9_223_372_036_825_200_000), ("-infinity", -9_223_372_036_832_400_000)];
+
+pub(super) struct Decoder {
+    /// The columns that it was made for.
+    pub columns: Vec<Column>,
+    kinds: Vec<Kind>,
+    schema: Schema,
+}
+
+impl Decoder {
+    /// `first` decides the types of the columns that SQLite does not type.
+    pub(super) fn new(name: Option<&str>, columns: &[Column], first: &Row, settings: &Settings) -> Decoder {
+        let kinds: Vec<Kind> = columns.iter().zip(first).map(|(column, cell)| mapped(column, cell, settings)).collect();
+        let field = |(column, kind): (&Column, &Kind)| {
+            // MySQL allows zero dates in NOT NULL columns, and they become null.
+            let has_zero = settings.dialect == Dialect::MySql && matches!(kind, Kind::Date | Kind::Timestamp { .. });
+            Field::new(&*column.name, schema(kind).with_optional(column.nullable || has_zero))
+        };
+        let schema = Schema::structure(columns.iter().zip(&kinds).map(field));
+        Decoder { columns: columns.to_vec(), kinds, schema: schema.with(|parts| parts.name = name.map(Into::into)) }
+    }
+
+    pub(super) fn decode(&self, mut row: Row, zone: &TimeZone) -> Result<Data> {
+        if row.len() != self.columns.len() {
+            return Err(Error::retriable("the columns changed while the query started"));
+        }
+        for ((cell, kind), column) in row.iter_mut().zip(&self.kinds).zip(&self.columns) {
+            *cell = convert(cell, kind, zone).ok_or_else(|| {
+                let name = &column.name;
+                Error::failed(format!(
+                    "a value in the column `{name}` does not fit its type; cast it to text in a query"
+                ))
+            })?;
+        }
+        Ok(Data::new(self.schema.clone(), Struct::new(self.schema.clone(), row)))
+    }
+}
+
+fn mapped(column: &Column, first: &Value, settings: &Settings) -> Kind {
+    let mapping = settings.numeric_mapping;
+    match (&column.kind, first) {
+        (Kind::Any, Value::Int64(_)) => Kind::Integer(64),
+        (Kind::Any, Value::Float64(_)) => Kind::Double,
+        (Kind::Any, Value::Bytes(_)) => Kind::Bytes,
+        (Kind::Decimal(Some((precision @ ..=18, 0))), _) if mapping >= NumericMapping::PrecisionOnly => {
+            Kind::Integer(match precision {
+                ..=2 => 8,
+                3..=4 => 16,
+                5..=9 => 32,
+                _ => 64,
+            })
+        }
+        (Kind::Decimal(Some((..=18, 1..))), _) if mapping >= NumericMapping::BestFit => Kind::Double,
+        (Kind::Decimal(None | Some((_, 1..))), _) if mapping == NumericMapping::EagerDouble => Kind::Double,
+        // SQLite stores an unconstrained decimal as a double.
+        (Kind::Decimal(None), _) if settings.dialect == Dialect::Sqlite => Kind::Double,
+        (kind, _) => kind.clone(),
+    }
+}
+
+fn scale(limits: Option<(i32, i32)>) -> i32 {
+    limits.map_or(UNCONSTRAINED_SCALE, |(_, scale)| scale)
+}
+
+fn schema(kind: &Kind) -> Schema {
+    Schema::of(match kind {
+        Kind::Decimal(limits) => return Schema::of_logical(Logical::Decimal(scale(*limits))),
+        Kind::Date => return Schema::of_logical(Logical::Date),
+        Kind::Time(_) => return Schema::of_logical(Logical::Time),
+        Kind::Timestamp { .. } => return Schema::of_logical(Logical::Timestamp),
+        Kind::Boolean => Type::Boolean,
+        Kind::Integer(8) => Type::Int8,
+        Kind::Integer(16) => Type::Int16,
+        Kind::Integer(32) => Type::Int32,
+        Kind::Integer(_) => Type::Int64,
+        Kind::Float => Type::Float32,
+        Kind::Double => Type::Float64,
+        Kind::Bytes => Type::Bytes,
+        Kind::Text | Kind::Json | Kind::Uuid | Kind::Interval | Kind::Array(_) | Kind::Any => Type::String,
+    })
+}
+
+fn convert(cell: &Value, kind: &Kind, zone: &TimeZone) -> Option<Value> {
+    let text = cell.as_str();
+    let infinity = || INFINITIES.iter().find(|(name, _)| text == Some(name)).map(|(_, ms)| *ms);
+    Some(match (kind, cell) {
+        (_, Value::Null) => Value::Null,
+        (Kind::Boolean, _) => match text {
+            Some("t" | "true" | "TRUE") => true.into(),
+            Some("f" | "false" | "FALSE") => false.into(),
+            _ => (integer(cell)? != 0).into(),
+        },
+        (Kind::Integer(8), _) => Value::Int8(integer(cell)?.try_into().ok()?),
+        (Kind::Integer(16), _) => Value::Int16(integer(cell)?.try_into().ok()?),
+        (Kind::Integer(32), _) => Value::Int32(integer(cell)?.try_into().ok()?),
+        (Kind::Integer(_), _) => Value::Int64(integer(cell)?),
+        (Kind::Float, _) => Value::Float32(text?.parse().ok()?),
+        (Kind::Double, Value::Float64(_)) | (Kind::Bytes, Value::Bytes(_)) => cell.clone(),
+        (Kind::Double, Value::Int64(number)) => Value::Float64(*number as f64),
+        (Kind::Double, _) => Value::Float64(text?.parse().ok()?),
+        (Kind::Decimal(limits), _) => {
+            let scale = scale(*limits);
+            let digits = match cell {
+                Value::Float64(number) => format!("{number:.*}", usize::try_from(scale).ok()?),
+                _ => cell.to_string(),
+            };
+            digits.parse::<Decimal>().ok()?.with_scale(scale).ok()?.into()
+        }
+        (Kind::Bytes, _) => Value::Bytes(text.and_then(hex).unwrap_or_else(|| cell.to_string().into()).into()),
+        (Kind::Date | Kind::Timestamp { .. }, Value::String(text)) if text.starts_with("0000-00-00") => Value::Null,
+        (Kind::Date, _) => {
+            let ms = infinity().or_else(|| timestamp(cell, true, zone).map(milliseconds))?;
+            Value::Date(ms.div_euclid(DAY_MS).clamp(i32::MIN.into(), i32::MAX.into()) as i32)
+        }
+        (Kind::Time(_), _) => Value::Time(cell.as_i64().or_else(|| time_ms(text?))?.try_into().ok()?),
+        (Kind::Timestamp { has_zone, .. }, _) => {
+            Value::Timestamp(infinity().or_else(|| timestamp(cell, *has_zone, zone).map(milliseconds))?)
+        }
+        (_, Value::String(_)) => cell.clone(),
+        _ => cell.to_string().into(),
+    })
+}
+
+pub(super) fn integer(cell: &Value) -> Option<i64> {
+    cell.as_i64().or_else(|| cell.as_str()?.parse().ok())
+}
+
+/// Reads milliseconds, or text with or without an offset. Without one, a column with a zone is in UTC.
+pub(super) fn timestamp(cell: &Value, has_zone: bool, zone: &TimeZone) -> Option<Timestamp> {
+    let Some(text) = cell.as_str() else { return Timestamp::from_millisecond(cell.as_i64()?).ok() };
+    let pieces = jiff::fmt::temporal::Pieces::parse(text).ok()?;
+    let civil = pieces.date().to_datetime(pieces.time().unwrap_or_default());
+    let time = match pieces.to_numeric_offset() {
+        Some(offset) => offset.to_timestamp(civil),
+        None if has_zone => TimeZone::UTC.to_timestamp(civil),
+        None => zone.to_timestamp(civil),
+    };
+    time.ok()
+}
+
+/// Milliseconds since 1970, rounded down.
+pub(super) fn milliseconds(time: Timestamp) -> i64 {
+    time.as_nanosecond().div_euclid(1_000_000) as i64
+}
+
+/// Reads `HH:MM:SS.fff`. In MySQL it may be negative or longer than a day.
+fn time_ms(text: &str) -> Option<i64> {
+    let (sign, text) = text.strip_prefix('-').map_or((1, text), |rest| (-1, rest));
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let mut parts = whole.split(':').map(|part| part.parse::<u16>().ok().map(i64::from));
+    let seconds = parts.next()?? * 3600 + parts.next()?? * 60 + parts.next().unwrap_or(Some(0))?;
+    Some(sign * (seconds * 1000 + format!("{fraction:0<3.3}").parse::<i64>().ok()?))
+}
+
+/// Reads PostgreSQL's `\x` form.
+fn hex(text: &str) -> Option<Vec<u8>> {
+    let digit = |letter: &u8| char::from(*letter).to_digit(16);
+    let pairs = text.strip_prefix("\\x")?.as_bytes().chunks(2);
+    pairs.map(|pair| Some((digit(pair.first()?)? * 16 + digit(pair.get(1)?)?) as u8)).collect()
+}

@@ -1,0 +1,101 @@
+//! The SQL source. It polls tables or one query, and stores the offsets of Confluent's JDBC source.
+
+mod config;
+mod decode;
+mod query;
+mod tables;
+mod task;
+
+use std::time::Duration;
+
+use connect_api::{
+    Config, ConfigError, Connector, ConnectorContext, ConnectorType, Description, Error, Properties, Result,
+    SourceOffset, SourcePartition, Task, TaskContext, async_trait,
+};
+
+use self::config::Settings;
+use self::query::{Position, Query};
+use super::database::{Access, TableName};
+use super::{connect, connection_error};
+
+/// A task's tables, as a JSON array of pairs of schema and name.
+const TABLES_KEY: &str = "task.tables";
+
+pub(crate) struct SqlSource;
+
+#[async_trait]
+impl Connector for SqlSource {
+    fn description(&self) -> Description {
+        let aliases = ["sql-source", "io.aiven.connect.jdbc.JdbcSourceConnector"];
+        Description::new("io.confluent.connect.jdbc.JdbcSourceConnector", &aliases, config::keys())
+    }
+
+    fn connector_type(&self) -> ConnectorType {
+        ConnectorType::Source
+    }
+
+    async fn validate(&self, context: &ConnectorContext) -> Vec<ConfigError> {
+        let errors = config::unsupported(&context.config);
+        if errors.is_empty() { check(context).await.err().into_iter().collect() } else { errors }
+    }
+
+    async fn tasks(&self, context: &ConnectorContext, max_tasks: usize) -> Result<Vec<Properties>> {
+        let settings = Settings::new(&context.config)?;
+        if settings.query.is_some() {
+            return Ok(vec![Properties::new()]);
+        }
+        let tables = tables::list(&mut *connect(context, Access::Read).await?, &settings).await?;
+        let count = max_tasks.min(tables.len()).max(1);
+        let task = |first| {
+            let own: Vec<_> =
+                tables.iter().skip(first).step_by(count).map(|table| (&table.schema, &table.name)).collect();
+            Properties::from([(TABLES_KEY.to_owned(), serde_json::json!(own).to_string())])
+        };
+        Ok((0..count).map(task).collect())
+    }
+
+    fn refresh_interval(&self, config: &Config) -> Option<Duration> {
+        config.get("query").is_none().then(|| config.millis("table.poll.interval.ms"))
+    }
+
+    fn supports_exactly_once(&self, config: &Config) -> bool {
+        config.text("mode").contains("incrementing")
+    }
+
+    fn check_offset(&self, _: &Config, partition: &SourcePartition, offset: Option<&SourceOffset>) -> Result<()> {
+        let Some(offset) = offset else { return Ok(()) };
+        if !["table", "query"].iter().any(|key| partition.get(*key).is_some_and(serde_json::Value::is_string)) {
+            return Err(Error::fatal(r#"the partition must be {"protocol":"1","table":NAME} or {"query":"query"}"#));
+        }
+        Position::parse(offset).map(drop)
+    }
+
+    async fn start(&self, context: TaskContext) -> Result<Task> {
+        let settings = Settings::new(&context.connector.config)?;
+        let tables = match settings.query {
+            Some(_) => vec![None],
+            None => {
+                let pairs: Vec<(Option<String>, String)> =
+                    serde_json::from_str(context.connector.config.text(TABLES_KEY)).map_err(Error::failed)?;
+                pairs.into_iter().map(|(schema, name)| Some(TableName { schema, name })).collect()
+            }
+        };
+        Ok(Task::Source(Box::new(task::start(context, settings, tables).await?)))
+    }
+}
+
+/// Connects, and checks that the query or each table has the columns that the mode needs.
+async fn check(context: &ConnectorContext) -> Result<(), ConfigError> {
+    let settings = Settings::new(&context.config)?;
+    let mut database = connect(context, Access::Read).await.map_err(connection_error)?;
+    if settings.query.is_some() {
+        let columns = query::columns_of_query(&mut *database, &settings).await;
+        return Query::new(None, columns.map_err(|error| ConfigError::new("query", error))?, &settings).map(drop);
+    }
+    for table in tables::list(&mut *database, &settings).await.map_err(connection_error)? {
+        if let Some(columns) = database.table(&table).await.map_err(connection_error)? {
+            Query::new(Some(&table), columns, &settings)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,215 @@
+//! The query for the rows after a position, and positions as offsets.
+
+use connect_api::{ConfigError, Error, Result, SourceOffset, Value};
+use jiff::Timestamp;
+
+use super::config::{ColumnChoice, Settings};
+use super::decode;
+use crate::sql::database::{Column, Database, Kind, Row, TableName, find_column};
+use crate::sql::dialect::Dialect;
+
+/// The last row that was read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Position {
+    pub time: Option<Timestamp>,
+    pub number: Option<i64>,
+}
+
+impl Position {
+    pub(super) fn parse(offset: &SourceOffset) -> Result<Position> {
+        let invalid =
+            || Error::fatal("the offset may have only the integers incrementing, timestamp and timestamp_nanos");
+        let integer = |key| offset.get(key).map(|value| value.as_i64().ok_or_else(invalid)).transpose();
+        if offset.keys().any(|key| !["incrementing", "timestamp", "timestamp_nanos"].contains(&&**key)) {
+            return Err(invalid());
+        }
+        let nanos = integer("timestamp_nanos")?;
+        let time = integer("timestamp")?.map(|ms| {
+            let nanos = nanos.unwrap_or(ms.rem_euclid(1000) * 1_000_000).try_into().map_err(|_| invalid())?;
+            Timestamp::new(ms.div_euclid(1000), nanos).map_err(|_| invalid())
+        });
+        Ok(Position { time: time.transpose()?, number: integer("incrementing")? })
+    }
+
+    pub(super) fn to_offset(self) -> SourceOffset {
+        let nanos = self.time.map(|time| time.as_nanosecond().rem_euclid(1_000_000_000) as i64);
+        let ms = self.time.map(decode::milliseconds);
+        let fields = [("incrementing", self.number), ("timestamp", ms), ("timestamp_nanos", nanos)];
+        fields.into_iter().filter_map(|(key, number)| Some((key.to_owned(), number?.into()))).collect()
+    }
+}
+
+/// The columns of the configured query.
+pub(super) async fn columns_of_query(database: &mut dyn Database, settings: &Settings) -> Result<Vec<Column>> {
+    let columns = describe_select(database, settings.query.as_deref().unwrap_or_default()).await?;
+    match columns.iter().enumerate().find(|(index, column)| find_column(&columns, &column.name) != Some(*index)) {
+        Some((_, column)) => Err(Error::failed(format!("two columns are named `{}`; rename one with AS", column.name))),
+        None => Ok(columns),
+    }
+}
+
+/// Fails unless `sql` is valid both alone and as a subquery. That leaves one SELECT, without `INTO OUTFILE`.
+pub(super) async fn describe_select(database: &mut dyn Database, sql: &str) -> Result<Vec<Column>> {
+    let columns = database.describe(sql).await?;
+    let nested = database.describe(&format!("SELECT 1 FROM ({sql}\n) q")).await;
+    nested.map(|_| columns).map_err(|error| error.context("the query must be one SELECT"))
+}
+
+/// A table or the configured query, with the columns that the mode follows.
+pub(super) struct Query {
+    pub columns: Vec<Column>,
+    from: String,
+    /// The position of the incrementing column.
+    number: Option<usize>,
+    /// It is selected after the columns.
+    time: Option<TimeExpression>,
+}
+
+struct TimeExpression {
+    sql: String,
+    has_zone: bool,
+    digits: u8,
+}
+
+impl Query {
+    pub(super) fn new(
+        table: Option<&TableName>,
+        columns: Vec<Column>,
+        settings: &Settings,
+    ) -> Result<Query, ConfigError> {
+        let chooser = Chooser { table, columns: &columns, settings };
+        let number = settings.incrementing.as_ref().map(|choice| chooser.incrementing(choice)).transpose()?;
+        let time = settings.timestamp.as_ref().map(|choice| chooser.time(choice)).transpose()?;
+        let from = match table {
+            Some(table) => settings.dialect.table(table),
+            None => format!("({}\n) q", settings.query.as_deref().unwrap_or_default()),
+        };
+        Ok(Query { columns, from, number, time })
+    }
+
+    /// The SQL for the rows after `position` and before `horizon`, in order.
+    pub(super) fn sql(&self, position: Position, horizon: Timestamp, settings: &Settings) -> String {
+        let quote = |column: &Column| settings.dialect.quote(&column.name);
+        let number = self.number.map(|index| quote(&self.columns[index]));
+        let time = self.time.as_ref().map(|time| time.sql.clone());
+        let order: Vec<String> = time.iter().chain(&number).cloned().collect();
+        if let Some(query) = settings.query.as_ref().filter(|_| order.is_empty()) {
+            return format!("{query}\n{}", settings.suffix);
+        }
+        let after_number = number.zip(position.number).map(|(column, last)| format!("{column} > {last}"));
+        let condition = match (&self.time, after_number) {
+            (Some(time), after_number) => time.condition(position.time, after_number, horizon, settings),
+            (None, Some(after_number)) => after_number,
+            (None, None) => order.first().map_or("1 = 1".to_owned(), |column| format!("{column} IS NOT NULL")),
+        };
+        let aliased_time = time.map(|time| format!("{time} AS vltava_position"));
+        let selected: Vec<String> = self.columns.iter().map(quote).chain(aliased_time).collect();
+        let order = if order.is_empty() { String::new() } else { format!("ORDER BY {}", order.join(", ")) };
+        format!("SELECT {} FROM {} WHERE {condition} {order} {}", selected.join(", "), self.from, settings.suffix)
+    }
+
+    /// The position of a row. It removes the cell that only serves for that.
+    pub(super) fn take_position(&self, row: &mut Row, settings: &Settings) -> Result<Position> {
+        let time = self.time.as_ref().map(|time| {
+            let cell = row.pop().unwrap_or_default();
+            let time = decode::timestamp(&cell, time.has_zone, &settings.zone);
+            time.ok_or_else(|| Error::failed(format!("the timestamp column contains `{cell}`; set timestamp.initial")))
+        });
+        let number = self.number.and_then(|index| row.get(index)).filter(|cell| !cell.is_null()).map(|cell: &Value| {
+            decode::integer(cell).ok_or_else(|| Error::failed("the incrementing column contains no 64-bit integer"))
+        });
+        Ok(Position { time: time.transpose()?, number: number.transpose()? })
+    }
+}
+
+impl TimeExpression {
+    fn condition(
+        &self,
+        last: Option<Timestamp>,
+        after_number: Option<String>,
+        horizon: Timestamp,
+        settings: &Settings,
+    ) -> String {
+        // Rows that are written later can still get the horizon's time, rounded down to the column's precision.
+        let excess = horizon.as_nanosecond().rem_euclid(10i128.pow(9 - u32::from(self.digits.min(9))));
+        let horizon = Timestamp::from_nanosecond(horizon.as_nanosecond() - excess).unwrap_or(horizon);
+        let (time, end) = (&self.sql, self.literal(horizon, settings));
+        match (last.map(|last| self.literal(last, settings)), after_number) {
+            // MySQL's zero date is before the year 1.
+            (None, _) if settings.dialect == Dialect::MySql => format!("{time} < {end} AND {time} >= '0001-01-01'"),
+            (None, _) => format!("{time} < {end}"),
+            (Some(last), None) => format!("{time} < {end} AND {time} > {last}"),
+            (Some(last), Some(after)) => {
+                format!("{time} < {end} AND {time} >= {last} AND ({time} > {last} OR {after})")
+            }
+        }
+    }
+
+    /// Sessions run in UTC, so a literal needs no offset.
+    fn literal(&self, time: Timestamp, settings: &Settings) -> String {
+        const FORMAT: &str = "'%Y-%m-%d %H:%M:%S%.6f'";
+        match settings.dialect {
+            Dialect::Sqlite => decode::milliseconds(time).to_string(),
+            _ if self.has_zone => time.strftime(FORMAT).to_string(),
+            _ => settings.zone.to_datetime(time).strftime(FORMAT).to_string(),
+        }
+    }
+}
+
+/// Finds and checks the columns that a mode follows.
+struct Chooser<'a> {
+    table: Option<&'a TableName>,
+    columns: &'a [Column],
+    settings: &'a Settings,
+}
+
+impl Chooser<'_> {
+    fn error(&self, choice: &ColumnChoice, problem: impl std::fmt::Display) -> ConfigError {
+        let subject = self.table.map_or("the query".to_owned(), |table| format!("the table {table}"));
+        ConfigError::new(choice.key, format!("{subject} {problem}"))
+    }
+
+    fn named(&self, choice: &ColumnChoice) -> Result<Vec<usize>, ConfigError> {
+        let find = |name: &String| {
+            find_column(self.columns, name).ok_or_else(|| self.error(choice, format!("has no column `{name}`")))
+        };
+        let found: Vec<usize> =
+            choice.names(self.table, &self.settings.database).iter().map(find).collect::<Result<_, _>>()?;
+        let may_be_null = !found.is_empty() && found.iter().all(|index| self.columns[*index].nullable);
+        if may_be_null && self.settings.requires_not_null && self.table.is_some() {
+            let problem =
+                "allows NULL in this column, and such rows are not read; add NOT NULL or set validate.non.null=false";
+            return Err(self.error(choice, problem));
+        }
+        Ok(found)
+    }
+
+    fn incrementing(&self, choice: &ColumnChoice) -> Result<usize, ConfigError> {
+        let mut found = self.named(choice)?;
+        if found.is_empty() {
+            found.extend((0..self.columns.len()).filter(|index| self.columns[*index].is_key));
+        }
+        match found[..] {
+            [index] if matches!(self.columns[index].kind, Kind::Integer(_) | Kind::Decimal(_) | Kind::Any) => Ok(index),
+            _ => Err(self.error(choice, "needs one integer column for this mode; name it in this key")),
+        }
+    }
+
+    fn time(&self, choice: &ColumnChoice) -> Result<TimeExpression, ConfigError> {
+        let dialect = self.settings.dialect;
+        let columns: Vec<&Column> = self.named(choice)?.into_iter().map(|index| &self.columns[index]).collect();
+        let names: Vec<String> = columns.iter().map(|column| dialect.quote(&column.name)).collect();
+        let sql = if names.len() == 1 { names.concat() } else { format!("COALESCE({})", names.join(", ")) };
+        match columns.first().map(|column| &column.kind) {
+            // SQLite stores milliseconds or text in several forms, often without fractions of a second.
+            Some(_) if dialect == Dialect::Sqlite => {
+                let ms = format!(
+                    "CASE typeof({sql}) WHEN 'text' THEN round(unixepoch({sql}, 'subsec') * 1000) ELSE {sql} END"
+                );
+                Ok(TimeExpression { sql: format!("CAST({ms} AS INTEGER)"), has_zone: true, digits: 0 })
+            }
+            Some(&Kind::Timestamp { has_zone, digits }) => Ok(TimeExpression { sql, has_zone, digits }),
+            _ => Err(self.error(choice, "needs a column of a timestamp type for this mode; name it in this key")),
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Finds the tables that a source reads.
+
+use connect_api::{Config, ConfigError, Pattern, Result};
+
+use super::config::Settings;
+use crate::sql::address::Address;
+use crate::sql::database::{Database, TableName, all_rows};
+use crate::sql::dialect::Dialect;
+
+pub(super) struct TableFilter {
+    types: Vec<String>,
+    schemas: Option<Pattern>,
+    /// Without any, all tables are included.
+    included: Vec<Pattern>,
+    excluded: Vec<Pattern>,
+}
+
+impl TableFilter {
+    pub(super) fn new(config: &Config, address: &Address) -> Result<TableFilter, ConfigError> {
+        let compile = |key: &str, regex: String| Pattern::new(&regex).map_err(|why| ConfigError::new(key, why));
+        let patterns = |names_key, patterns_key| -> Result<Vec<Pattern>, ConfigError> {
+            let unquoted = config.list(names_key).into_iter().map(|name| name.replace(['"', '`'], ""));
+            let names = unquoted.map(|name| compile(names_key, name.chars().map(literal).collect()));
+            names.chain(config.patterns(patterns_key)?.into_iter().map(Ok)).collect()
+        };
+        let key = if address.dialect == Dialect::MySql { "catalog.pattern" } else { "schema.pattern" };
+        let wildcard = |letter| match letter {
+            '%' => ".*".to_owned(),
+            '_' => ".".to_owned(),
+            _ => literal(letter),
+        };
+        let schemas = match config.get(key) {
+            Some(like) => Some(like.chars().map(wildcard).collect()),
+            None if address.dialect == Dialect::MySql && !address.database.is_empty() => {
+                Some(address.database.chars().map(literal).collect())
+            }
+            None => None,
+        };
+        Ok(TableFilter {
+            types: config.list("table.types").into_iter().map(Into::into).collect(),
+            schemas: schemas.map(|regex| compile(key, regex)).transpose()?,
+            included: patterns("table.whitelist", "table.include.list")?,
+            excluded: patterns("table.blacklist", "table.exclude.list")?,
+        })
+    }
+
+    fn accepts(&self, table: &TableName, table_type: &str, database: &str) -> bool {
+        let is_in = |patterns: &[Pattern]| patterns.iter().any(|pattern| matches(pattern, table, database));
+        let schema = self.schemas.as_ref().zip(table.schema.as_ref());
+        self.types.iter().any(|wanted| wanted == table_type)
+            && schema.is_none_or(|(pattern, schema)| pattern.matches(schema) == Ok(true))
+            && (self.included.is_empty() || is_in(&self.included))
+            && !is_in(&self.excluded)
+    }
+}
+
+/// The regular expression for one character.
+fn literal(letter: char) -> String {
+    if r"\.+*?()|[]{}^$".contains(letter) { format!("\\{letter}") } else { letter.into() }
+}
+
+/// Whether the pattern matches the table's name alone, with its schema, or with its database and schema.
+pub(super) fn matches(pattern: &Pattern, table: &TableName, database: &str) -> bool {
+    let names = [table.name.clone(), table.to_string(), format!("{database}.{table}")];
+    names.iter().any(|name| pattern.matches(name) == Ok(true))
+}
+
+/// The tables to read, in order.
+pub(super) async fn list(database: &mut dyn Database, settings: &Settings) -> Result<Vec<TableName>> {
+    let rows = all_rows(database, settings.dialect.list_tables()).await?;
+    let accepted = rows.iter().filter_map(|row| {
+        let [schema, name, table_type] = &row[..] else { return None };
+        let table = TableName { schema: schema.as_str().map(Into::into), name: name.as_str()?.to_owned() };
+        settings.tables.accepts(&table, table_type.as_str()?, &settings.database).then_some(table)
+    });
+    let mut tables: Vec<TableName> = accepted.collect();
+    tables.sort();
+    Ok(tables)
+}

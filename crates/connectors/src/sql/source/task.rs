@@ -1,0 +1,233 @@
+//! The task of the SQL source.
+//!
+//! A reader streams each query's rows into batches, and waits while the worker has not taken the last one. So memory
+//! does not depend on the size of a table.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use connect_api::{
+    ConnectorContext, Error, ErrorKind, Record, Result, SourceBatch, SourcePartition, SourceTask, TaskContext,
+    TaskHost, Text, Value, async_trait,
+};
+use jiff::Timestamp;
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+
+use super::config::Settings;
+use super::decode::{self, Decoder};
+use super::query::{self, Position, Query};
+use crate::sql::connect;
+use crate::sql::database::{Access, Database, Row, TableName, all_rows, row_channel};
+
+const MAX_BATCH_BYTES: usize = 1 << 20;
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
+
+type Batches = mpsc::Sender<Result<SourceBatch>>;
+
+pub(super) struct SqlSourceTask {
+    batches: mpsc::Receiver<Result<SourceBatch>>,
+    reader: JoinHandle<()>,
+    host: Arc<dyn TaskHost>,
+}
+
+#[async_trait]
+impl SourceTask for SqlSourceTask {
+    async fn poll(&mut self) -> Result<SourceBatch> {
+        tokio::select! {
+            batch = self.batches.recv() => batch.unwrap_or_else(|| Err(Error::failed("the reader has stopped"))),
+            () = self.host.interrupted() => Ok(SourceBatch::default()),
+        }
+    }
+}
+
+impl Drop for SqlSourceTask {
+    fn drop(&mut self) {
+        self.reader.abort();
+    }
+}
+
+/// Starts a task. `None` among the tables stands for the configured query.
+pub(super) async fn start(
+    context: TaskContext,
+    settings: Settings,
+    tables: Vec<Option<TableName>>,
+) -> Result<SqlSourceTask> {
+    let names: Vec<String> = tables.iter().flatten().map(ToString::to_string).collect();
+    if settings.query.is_none() {
+        context.host.set_detail("tables", names.into());
+    }
+    let mut streams = Vec::new();
+    for table in tables {
+        streams.push(Stream::open(table, &context, &settings).await?);
+    }
+    let (sender, batches) = mpsc::channel(1);
+    let reader = tokio::spawn(run(context.connector, settings, streams, sender));
+    Ok(SqlSourceTask { batches, reader, host: context.host })
+}
+
+async fn run(context: ConnectorContext, settings: Settings, mut streams: Vec<Stream>, batches: Batches) {
+    loop {
+        let Err(mut error) = read_until_error(&context, &settings, &mut streams, &batches).await;
+        // A source cannot skip a row that the database fails to produce.
+        if error.kind == ErrorKind::Data {
+            error.kind = ErrorKind::Failed;
+        }
+        let is_retriable = error.kind == ErrorKind::Retriable;
+        if batches.send(Err(error)).await.is_err() || !is_retriable {
+            return;
+        }
+        tokio::time::sleep(RECONNECT_DELAY).await;
+    }
+}
+
+async fn read_until_error(
+    context: &ConnectorContext,
+    settings: &Settings,
+    streams: &mut [Stream],
+    batches: &Batches,
+) -> Result<std::convert::Infallible> {
+    let mut database = connect(context, Access::Read).await?;
+    loop {
+        for stream in streams.iter_mut() {
+            let outcome = stream.read(&mut *database, settings, batches).await;
+            outcome.map_err(|error| match &stream.table {
+                Some(table) => error.context(format_args!("cannot read {table}")),
+                None => error.context("cannot run the query"),
+            })?;
+        }
+        tokio::time::sleep(settings.poll_interval).await;
+    }
+}
+
+/// A table or the query.
+struct Stream {
+    table: Option<TableName>,
+    topic: Text,
+    partition: SourcePartition,
+    /// The offset of the last batch.
+    position: Position,
+    decoder: Option<Decoder>,
+}
+
+impl Stream {
+    async fn open(table: Option<TableName>, context: &TaskContext, settings: &Settings) -> Result<Stream> {
+        let partition = |pairs: &[(&str, &str)]| -> SourcePartition {
+            pairs.iter().map(|(key, value)| (key.to_string(), (*value).into())).collect()
+        };
+        // Versions of the JDBC source and its drivers differ in how they name a table.
+        let mut partitions = match &table {
+            None => vec![partition(&[("query", "query")])],
+            Some(table) => vec![
+                partition(&[("protocol", "1"), ("table", &table.to_string())]),
+                partition(&[("protocol", "1"), ("table", &format!("{}.{table}", settings.database))]),
+                partition(&[("table", &table.name)]),
+            ],
+        };
+        let mut stored = None;
+        for partition in &partitions {
+            if stored.is_none() && (settings.incrementing.is_some() || settings.timestamp.is_some()) {
+                stored = context.host.offset(partition).await?;
+            }
+        }
+        let position = match stored {
+            Some(offset) => Position::parse(&offset)?,
+            None => initial_position(context)?,
+        };
+        let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
+        let suffix = table.as_ref().map(|table| table.name.replace(|letter| !is_legal(letter), "_"));
+        let topic = format!("{}{}", settings.topic_prefix, suffix.unwrap_or_default()).into();
+        Ok(Stream { table, topic, partition: partitions.swap_remove(0), position, decoder: None })
+    }
+
+    /// Sends the rows that are new. A table that was dropped has none.
+    async fn read(&mut self, database: &mut dyn Database, settings: &Settings, batches: &Batches) -> Result<()> {
+        let columns = match &self.table {
+            Some(table) => database.table(table).await?,
+            None => Some(query::columns_of_query(database, settings).await?),
+        };
+        let Some(columns) = columns else { return Ok(()) };
+        let query = Query::new(self.table.as_ref(), columns, settings).map_err(Error::failed)?;
+        self.decoder.take_if(|decoder| decoder.columns != query.columns);
+        let sql = query.sql(self.position, horizon(database, settings).await?, settings);
+        if !settings.suffix.is_empty() {
+            query::describe_select(database, &sql).await?;
+        }
+        database.execute(settings.dialect.begin_read(), Vec::new()).await?;
+        let (sender, rows) = row_channel();
+        let ((), (last, position)) =
+            tokio::try_join!(database.select(&sql, sender), self.receive(rows, &query, settings, batches))?;
+        // Only now is it known that the last timestamp has no more rows.
+        self.send(last, position, batches).await?;
+        database.execute("ROLLBACK", Vec::new()).await.map(drop)
+    }
+
+    /// Sends full batches, and returns the last one with the position of its last row.
+    async fn receive(
+        &mut self,
+        mut rows: mpsc::Receiver<Row>,
+        query: &Query,
+        settings: &Settings,
+        batches: &Batches,
+    ) -> Result<(Vec<Record>, Position)> {
+        let (mut records, mut bytes) = (Vec::new(), 0);
+        // A restart continues after `complete`, so no unread row may have that position.
+        let (mut complete, mut last) = (self.position, self.position);
+        while let Some(mut row) = rows.recv().await {
+            let position = query.take_position(&mut row, settings)?;
+            if position != last {
+                (complete, last) = (last, position);
+            }
+            if records.len() >= settings.max_rows || bytes >= MAX_BATCH_BYTES {
+                self.send(std::mem::take(&mut records), complete, batches).await?;
+                bytes = 0;
+            }
+            bytes += row.iter().map(cell_bytes).sum::<usize>();
+            let name = self.table.as_ref().map(|table| &*table.name);
+            let decoder = self.decoder.get_or_insert_with(|| Decoder::new(name, &query.columns, &row, settings));
+            records.push(Record::new(self.topic.clone(), decoder.decode(row, &settings.zone)?));
+        }
+        Ok((records, last))
+    }
+
+    async fn send(&mut self, records: Vec<Record>, position: Position, batches: &Batches) -> Result<()> {
+        if records.is_empty() {
+            return Ok(());
+        }
+        let offset = Some(position.to_offset()).filter(|offset| !offset.is_empty());
+        let offsets = offset.map(|offset| (self.partition.clone(), Some(offset))).into_iter().collect();
+        batches.send(Ok(SourceBatch { records, offsets, ..SourceBatch::default() })).await.map_err(Error::failed)?;
+        // An error of the query cancels the send, so the position advances only afterwards.
+        self.position = position;
+        Ok(())
+    }
+}
+
+fn initial_position(context: &TaskContext) -> Result<Position> {
+    let config = &context.connector.config;
+    let time = match config.integer("timestamp.initial") {
+        Some(-1) => Some(Timestamp::now()),
+        ms => ms.map(Timestamp::from_millisecond).transpose().map_err(Error::fatal)?,
+    };
+    Ok(Position { time, number: config.integer("incrementing.initial") })
+}
+
+/// The time before which a timestamp mode reads.
+async fn horizon(database: &mut dyn Database, settings: &Settings) -> Result<Timestamp> {
+    if settings.timestamp.is_none() {
+        return Ok(Timestamp::MAX);
+    }
+    let rows = all_rows(database, settings.dialect.horizon()).await?;
+    let now = rows.iter().flatten().next().and_then(|cell| decode::timestamp(cell, true, &settings.zone));
+    now.and_then(|now| now.checked_sub(settings.delay).ok())
+        .ok_or_else(|| Error::failed("the database has no valid time"))
+}
+
+fn cell_bytes(cell: &Value) -> usize {
+    size_of::<Value>()
+        + match cell {
+            Value::String(text) => text.len(),
+            Value::Bytes(bytes) => bytes.len(),
+            _ => 0,
+        }
+}

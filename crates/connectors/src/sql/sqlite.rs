@@ -1,0 +1,170 @@
+//! The driver for SQLite. Its calls block, so they run on tokio's blocking threads.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use connect_api::{Bytes, Error, FileAccess, Result, Value, async_trait};
+use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
+use rusqlite::limits::Limit;
+use rusqlite::types::ValueRef;
+use rusqlite::{Connection, ErrorCode, InterruptHandle, OpenFlags};
+use tokio::sync::mpsc;
+
+use super::address::{Address, URL_KEY};
+use super::database::{Access, Column, Database, Kind, Row, TableName};
+
+/// The largest string, blob or row.
+const MAX_VALUE_BYTES: i32 = 256 << 20;
+
+struct Sqlite {
+    connection: Arc<Mutex<Connection>>,
+    interrupt: InterruptHandle,
+}
+
+pub(super) async fn connect(address: &Address, files: &dyn FileAccess, access: Access) -> Result<Box<dyn Database>> {
+    let path = files.resolve(URL_KEY, &address.database)?;
+    let opened = tokio::task::spawn_blocking(move || open(&path, access)).await.map_err(Error::failed)?;
+    let connection = opened.map_err(|error| Error::retriable(format!("cannot open {}: {error}", address.database)))?;
+    Ok(Box::new(Sqlite { interrupt: connection.get_interrupt_handle(), connection: Arc::new(Mutex::new(connection)) }))
+}
+
+/// Opens a connection whose statements cannot reach another file.
+fn open(path: &Path, access: Access) -> rusqlite::Result<Connection> {
+    let flags = match access {
+        Access::Read => OpenFlags::SQLITE_OPEN_READ_ONLY,
+        Access::Write => OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE,
+    };
+    let mut connection = Connection::open_with_flags(path, flags | OpenFlags::SQLITE_OPEN_NO_MUTEX)?;
+    // `VACUUM INTO` attaches its target too.
+    connection.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0)?;
+    connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, MAX_VALUE_BYTES)?;
+    connection.authorizer(Some(|context: AuthContext<'_>| match context.action {
+        AuthAction::Pragma { pragma_name: "table_xinfo", .. } => Authorization::Allow,
+        AuthAction::Attach { .. } | AuthAction::Pragma { .. } => Authorization::Deny,
+        _ => Authorization::Allow,
+    }))?;
+    Ok(connection)
+}
+
+impl Sqlite {
+    async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Connection) -> rusqlite::Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let connection = self.connection.clone();
+        let run = move || work(&connection.lock().unwrap_or_else(PoisonError::into_inner));
+        tokio::task::spawn_blocking(run).await.map_err(Error::failed)?.map_err(classify)
+    }
+}
+
+impl Drop for Sqlite {
+    fn drop(&mut self) {
+        self.interrupt.interrupt();
+    }
+}
+
+fn classify(error: rusqlite::Error) -> Error {
+    match error.sqlite_error_code() {
+        Some(ErrorCode::ConstraintViolation | ErrorCode::TypeMismatch | ErrorCode::TooBig) => Error::data(error),
+        Some(ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked | ErrorCode::DiskFull) => Error::retriable(error),
+        _ => Error::failed(error),
+    }
+}
+
+#[async_trait]
+impl Database for Sqlite {
+    async fn execute(&mut self, sql: &str, parameters: Row) -> Result<u64> {
+        let sql = sql.to_owned();
+        let work = move |connection: &Connection| {
+            let parameters = parameters.iter().map(parameter);
+            connection.execute(&sql, rusqlite::params_from_iter(parameters)).map(|count| count as u64)
+        };
+        self.run(work).await
+    }
+
+    async fn describe(&mut self, sql: &str) -> Result<Vec<Column>> {
+        let sql = sql.to_owned();
+        let work = move |connection: &Connection| {
+            // Preparing a statement does not notice a change of the schema, but running one does.
+            connection.query_row("SELECT count(*) FROM sqlite_master", [], |_| Ok(()))?;
+            let statement = connection.prepare(&sql)?;
+            let columns = statement.columns();
+            Ok(columns.map(|column| Column::new(column.name(), kind(column.decl_type().unwrap_or_default()))).collect())
+        };
+        self.run(work).await
+    }
+
+    async fn select(&mut self, sql: &str, rows: mpsc::Sender<Row>) -> Result<()> {
+        let sql = sql.to_owned();
+        let work = move |connection: &Connection| {
+            let mut statement = connection.prepare(&sql)?;
+            let width = statement.column_count();
+            let mut results = statement.query([])?;
+            while let Some(row) = results.next()? {
+                let cells = (0..width).map(|index| row.get_ref(index).map(cell)).collect::<Result<_, _>>()?;
+                if rows.blocking_send(cells).is_err() {
+                    break;
+                }
+            }
+            Ok(())
+        };
+        self.run(work).await
+    }
+
+    async fn table(&mut self, name: &TableName) -> Result<Option<Vec<Column>>> {
+        const COLUMNS: &str = r#"SELECT name, type, "notnull", pk FROM pragma_table_xinfo(?) WHERE hidden <> 1"#;
+        let name = name.name.clone();
+        let work = move |connection: &Connection| {
+            let column = |row: &rusqlite::Row<'_>| {
+                let (is_required, is_key): (bool, bool) = (row.get(2)?, row.get(3)?);
+                let kind = kind(&row.get::<_, String>(1)?);
+                Ok(Column { name: row.get(0)?, kind, nullable: !is_required && !is_key, is_key })
+            };
+            connection.prepare(COLUMNS)?.query_map([name], column)?.collect::<Result<Vec<_>, _>>()
+        };
+        Ok(Some(self.run(work).await?).filter(|columns| !columns.is_empty()))
+    }
+}
+
+fn parameter(value: &Value) -> ValueRef<'_> {
+    match value {
+        Value::Int64(number) => ValueRef::Integer(*number),
+        Value::Float64(number) => ValueRef::Real(*number),
+        Value::String(text) => ValueRef::Text(text.as_bytes()),
+        Value::Bytes(bytes) => ValueRef::Blob(bytes),
+        _ => ValueRef::Null,
+    }
+}
+
+fn cell(value: ValueRef<'_>) -> Value {
+    match value {
+        ValueRef::Null => Value::Null,
+        ValueRef::Integer(number) => number.into(),
+        ValueRef::Real(number) => number.into(),
+        ValueRef::Text(text) => String::from_utf8_lossy(text).into_owned().into(),
+        ValueRef::Blob(bytes) => Bytes::copy_from_slice(bytes).into(),
+    }
+}
+
+/// The kind of a declared type. Like SQLite, it looks for parts of the name.
+fn kind(declared: &str) -> Kind {
+    let declared = declared.to_uppercase();
+    let has = |parts: &[&str]| parts.iter().any(|part| declared.contains(part));
+    let limits = || {
+        let inner = declared.split(['(', ')']).nth(1)?;
+        let (precision, scale) = inner.split_once(',').unwrap_or((inner, "0"));
+        Some((precision.trim().parse().ok()?, scale.trim().parse::<u8>().ok()?.into()))
+    };
+    match &*declared {
+        "" | "ANY" => Kind::Any,
+        "DATE" => Kind::Date,
+        "TIME" => Kind::Time(6),
+        _ if has(&["INT"]) => Kind::Integer(64),
+        _ if has(&["BLOB"]) => Kind::Bytes,
+        _ if has(&["REAL", "FLOA", "DOUB"]) => Kind::Double,
+        _ if has(&["BOOL"]) => Kind::Boolean,
+        _ if has(&["TIMESTAMP", "DATETIME"]) => Kind::Timestamp { has_zone: false, digits: 6 },
+        _ if has(&["NUM", "DEC"]) => Kind::Decimal(limits()),
+        _ => Kind::Text,
+    }
+}

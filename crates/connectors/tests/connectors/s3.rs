@@ -1,0 +1,308 @@
+//! The S3 sink against MinIO.
+
+use std::io::Read;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use connect_api::testing::TestHost;
+use connect_api::{
+    CommittedOffset, Config, ConnectorContext, Data, Error, Header, Result, SinkOffsets, SinkRecord, SinkTask,
+    SourceOffset, SourcePartition, TaskContext, TaskHost, TopicPartition, async_trait,
+};
+use parquet::file::reader::SerializedFileReader;
+use parquet::record::reader::RowIter;
+
+use crate::servers::minio::{ACCESS_KEY, Bucket, SECRET_KEY};
+use crate::sinks::{self, plain, record, records, rejected, typed};
+
+const NESTED: &str = r#"{"type":"struct","name":"shop.Order","fields":[
+    {"field":"id","type":"int16"},
+    {"field":"unit price","type":"bytes","name":"org.apache.kafka.connect.data.Decimal","parameters":{"scale":"2"}},
+    {"field":"day","type":"int32","name":"org.apache.kafka.connect.data.Date","optional":true},
+    {"field":"lines","type":"array","optional":true,"items":{"type":"struct","optional":true,"fields":[
+        {"field":"tags","type":"array","items":{"type":"string"}},{"field":"ok","type":"boolean"}]}},
+    {"field":"sizes","type":"map","keys":{"type":"int32"},"values":{"type":"double","optional":true}}]}"#;
+
+fn nested_rows() -> [Data; 3] {
+    [
+        r#"{"id":1,"unit price":-12.5,"day":1,"lines":[{"tags":["a","b"],"ok":true},null,{"tags":[],"ok":false}],
+            "sizes":[[1,0.5],[2,null]]}"#,
+        r#"{"id":2,"unit price":0.01,"lines":[],"sizes":[]}"#,
+        r#"{"id":3,"unit price":7,"sizes":[]}"#,
+    ]
+    .map(|payload| typed(NESTED, payload))
+}
+
+fn config<'a>(bucket: &'a Bucket, own: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
+    let common = [
+        ("store.url", &*bucket.url),
+        ("s3.bucket.name", &bucket.name),
+        ("aws.access.key.id", ACCESS_KEY),
+        ("aws.secret.access.key", SECRET_KEY),
+        ("format.class", "io.confluent.connect.s3.format.json.JsonFormat"),
+    ];
+    [&common, own].concat()
+}
+
+async fn start(bucket: &Bucket, own: &[(&str, &str)]) -> (Arc<TestHost>, Box<dyn SinkTask>) {
+    let host = Arc::default();
+    let task = sinks::start(&host, "s3-sink", &config(bucket, own)).await.unwrap();
+    (host, sinks::sink(task))
+}
+
+/// Each object as `name: content`.
+async fn texts(bucket: &Bucket) -> Vec<String> {
+    let objects = bucket.objects().await;
+    objects.iter().map(|(name, content)| format!("{name}: {}", String::from_utf8_lossy(content))).collect()
+}
+
+fn numbers(count: i64) -> Vec<SinkRecord> {
+    records("t", (0..count).map(|number| plain(&number.to_string())))
+}
+
+fn offsets(offset: i64) -> SinkOffsets {
+    [(TopicPartition::new("t", 0), CommittedOffset::new(offset))].into()
+}
+
+#[tokio::test]
+async fn offsets_follow_the_uploaded_objects() {
+    let Some(bucket) = Bucket::create().await else { return };
+    let (_, mut task) = start(&bucket, &[("flush.size", "2"), ("s3.object.tagging", "true")]).await;
+    task.put(&numbers(5)).await.unwrap();
+    let expected =
+        ["topics/t/partition=0/t+0+0000000000.json: 0\n1\n", "topics/t/partition=0/t+0+0000000002.json: 2\n3\n"];
+    assert_eq!(texts(&bucket).await, expected);
+    assert_eq!(task.flush(offsets(5)).await.unwrap(), offsets(4));
+}
+
+#[tokio::test]
+async fn hourly_objects_rotate_by_record_time_and_are_compressed() {
+    let Some(bucket) = Bucket::create().await else { return };
+    let own = [
+        ("partitioner.class", "io.confluent.connect.storage.partitioner.HourlyPartitioner"),
+        ("timestamp.extractor", "Record"),
+        ("timezone", "America/St_Johns"),
+        ("rotate.interval.ms", "1920000"),
+        ("s3.compression.type", "gzip"),
+    ];
+    start(&bucket, &own).await.1.put(&numbers(40)).await.unwrap();
+    let objects = bucket.objects().await;
+    let day = "topics/t/year=2023/month=12/day=31";
+    let names = [format!("{day}/hour=20/t+0+0000000000.json.gz"), format!("{day}/hour=21/t+0+0000000030.json.gz")];
+    assert_eq!(objects.keys().cloned().collect::<Vec<_>>(), names);
+    let mut text = String::new();
+    flate2::read::GzDecoder::new(&objects[&names[1]][..]).read_to_string(&mut text).unwrap();
+    assert_eq!(text, "30\n31\n");
+}
+
+#[tokio::test]
+async fn schedule_uploads_a_quiet_partition() {
+    let Some(bucket) = Bucket::create().await else { return };
+    let own = [("rotate.schedule.interval.ms", "50"), ("format.class", "bytearray")];
+    let (_, mut task) = start(&bucket, &own).await;
+    task.put(&records("t", [Data::schemaless(bytes::Bytes::from("raw"))])).await.unwrap();
+    while let Some(wait) = task.wake_after() {
+        tokio::time::sleep(wait).await;
+        task.put(&[]).await.unwrap();
+    }
+    assert_eq!(texts(&bucket).await, ["topics/t/partition=0/t+0+0000000000.bin: raw\n"]);
+}
+
+#[tokio::test]
+async fn field_values_stay_data_and_bad_records_are_rejected() {
+    let Some(bucket) = Bucket::create().await else { return };
+    let own = [("partitioner.class", "FieldPartitioner"), ("partition.field.name", "a.b"), ("flush.size", "2")];
+    let (host, mut task) = start(&bucket, &own).await;
+    let long = format!(r#"{{"a":{{"b":"{}"}}}}"#, "x".repeat(300));
+    let values = [r#"{"a":{"b":"../é ?#"}}"#, r#"{"a":1}"#, "null", &long, r#"{"a":{"b":7}}"#];
+    task.put(&records("t", values.map(plain))).await.unwrap();
+    let names: Vec<String> = bucket.objects().await.into_keys().collect();
+    assert_eq!(names, ["topics/t/a.b=..%2Fé ?#/t+0+0000000000.json", "topics/t/a.b=7/t+0+0000000004.json"]);
+    assert_eq!(rejected(&host), [1, 2, 3]);
+}
+
+#[tokio::test]
+async fn keys_headers_and_tombstones_get_their_own_objects() {
+    let Some(bucket) = Bucket::create().await else { return };
+    let own = [
+        ("store.kafka.keys", "true"),
+        ("keys.format.class", "json"),
+        ("store.kafka.headers", "true"),
+        ("headers.format.class", "json"),
+        ("behavior.on.null.values", "write"),
+        ("topics.dir", ""),
+        ("filename.offset.zero.pad.width", "0"),
+        ("flush.size", "2"),
+    ];
+    let mut first = record("t", 0, plain("1"), plain("true"));
+    first.record.headers.push(Header { key: "h".into(), data: plain("5") });
+    start(&bucket, &own).await.1.put(&[first, record("t", 1, plain("2"), Data::NULL)]).await.unwrap();
+    let expected = [
+        "t/partition=0/t+0+0.headers.json: [{\"key\":\"h\",\"value\":\"5\"}]\n",
+        "t/partition=0/t+0+0.json: true\n",
+        "t/partition=0/t+0+0.keys.json: 1\n",
+        "t/tombstone/t+0+1.headers.json: []\n",
+        "t/tombstone/t+0+1.keys.json: 2\n",
+    ];
+    assert_eq!(texts(&bucket).await, expected);
+}
+
+/// Writes the nested rows and then rows without a schema, and returns the two objects.
+async fn typed_objects(own: &[(&str, &str)]) -> Option<Vec<bytes::Bytes>> {
+    let bucket = Bucket::create().await?;
+    let (_, mut task) = start(&bucket, &[own, &[("flush.size", "4")]].concat()).await;
+    let inferred = [r#"{"n":1,"mixed":1,"o":{"l":[1]}}"#, r#"{"mixed":{"a":"b"},"n":2.5,"e":{}}"#, "{}", r#"{"o":{}}"#];
+    task.put(&records("t", nested_rows().into_iter().chain(inferred.map(plain)))).await.unwrap();
+    Some(bucket.objects().await.into_values().collect())
+}
+
+#[tokio::test]
+async fn parquet_has_nested_logical_and_inferred_types() {
+    let Some(objects) = typed_objects(&[("format.class", "parquet")]).await else { return };
+    let rows = objects
+        .into_iter()
+        .flat_map(|object| RowIter::from_file_into(Box::new(SerializedFileReader::new(object).unwrap())));
+    let expected = [
+        concat!(
+            r#"{id: 1, unit price: -12.50, day: 1970-01-02, lines: [{tags: ["a", "b"], ok: true}, null, "#,
+            "{tags: [], ok: false}], sizes: {1 -> 0.5, 2 -> null}}"
+        ),
+        "{id: 2, unit price: 0.01, day: null, lines: [], sizes: {}}",
+        "{id: 3, unit price: 7.00, day: null, lines: null, sizes: {}}",
+        r#"{n: 1.0, mixed: "1", o: {l: [1]}, e: null}"#,
+        r#"{n: 2.5, mixed: "{"a":"b"}", o: null, e: "{}"}"#,
+        "{n: null, mixed: null, o: null, e: null}",
+        "{n: null, mixed: null, o: {l: null}, e: null}",
+    ];
+    assert_eq!(rows.map(|row| row.unwrap().to_string()).collect::<Vec<_>>(), expected);
+}
+
+#[tokio::test]
+async fn avro_has_nested_logical_and_inferred_types() {
+    let Some(objects) = typed_objects(&[("format.class", "avro"), ("avro.codec", "snappy")]).await else { return };
+    let rows = objects.iter().flat_map(|object| apache_avro::Reader::new(&object[..]).unwrap());
+    let rows: Vec<serde_json::Value> = rows.map(|row| row.unwrap().try_into().unwrap()).collect();
+    let first = serde_json::json!({
+        "id": 1, "unit_price": [251, 30], "day": 1,
+        "lines": [{"tags": ["a", "b"], "ok": true}, null, {"tags": [], "ok": false}],
+        "sizes": [{"key": 1, "value": 0.5}, {"key": 2, "value": null}],
+    });
+    assert_eq!((rows.len(), &rows[0]), (7, &first));
+    assert_eq!(rows[4], serde_json::json!({"n": 2.5, "mixed": r#"{"a":"b"}"#, "o": null, "e": "{}"}));
+}
+
+/// Fails the commit with this number, as a crash after the upload would.
+struct FailingHost {
+    inner: Arc<TestHost>,
+    commits_left: AtomicUsize,
+}
+
+#[async_trait]
+impl TaskHost for FailingHost {
+    async fn offset(&self, partition: &SourcePartition) -> Result<Option<SourceOffset>> {
+        self.inner.offset(partition).await
+    }
+
+    async fn interrupted(&self) {
+        self.inner.interrupted().await;
+    }
+
+    async fn reject(&self, record: &SinkRecord, error: Error) -> Result<()> {
+        self.inner.reject(record, error).await
+    }
+
+    async fn commit(&self, offsets: SinkOffsets) -> Result<()> {
+        match self.commits_left.fetch_sub(1, Ordering::Relaxed) {
+            0 => Err(Error::retriable("the coordinator is not available")),
+            _ => self.inner.commit(offsets).await,
+        }
+    }
+
+    fn set_detail(&self, name: &str, value: serde_json::Value) {
+        self.inner.set_detail(name, value);
+    }
+}
+
+/// Starts a task of a connector with its own budget, whose commit with the number `failing` fails.
+async fn start_named(config: &[(&str, &str)], name: &str, failing: usize) -> (Arc<TestHost>, Box<dyn SinkTask>) {
+    let connector = crate::connector("s3-sink");
+    let properties = config.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
+    let (config, inner) =
+        (Config::parse(&connector.description().keys, &properties).unwrap(), Arc::<TestHost>::default());
+    let host = Arc::new(FailingHost { inner: inner.clone(), commits_left: failing.into() });
+    let context = TaskContext::new(ConnectorContext::new(name, config, inner.clone()), 0, host);
+    (inner, sinks::sink(connector.start(context).await.unwrap()))
+}
+
+#[tokio::test]
+async fn replay_rebuilds_the_planned_objects_despite_clock_rotation_and_compaction() {
+    let Some(bucket) = Bucket::create().await else { return };
+    let by_clock = |flush_size| {
+        let time = [("partitioner.class", "TimeBasedPartitioner"), ("partition.duration.ms", "1")];
+        config(&bucket, &[&time[..], &[("path.format", "YYYYMMddHHmmssSSS"), ("flush.size", flush_size)]].concat())
+    };
+    let (host, mut task) = start_named(&by_clock("4"), "replay", 1).await;
+    task.put(&numbers(6)).await.unwrap_err();
+    let (partition, planned) = host.stored().committed.pop_first().unwrap();
+    let name = bucket.objects().await.pop_first().unwrap().0;
+
+    let (_, mut task) = start_named(&by_clock("1"), "replay", usize::MAX).await;
+    task.open(&[(partition.clone(), Some(planned.clone()))]).await.unwrap();
+    task.put(&numbers(3)[1..]).await.unwrap();
+    assert_eq!(task.flush(offsets(3)).await.unwrap()[&partition], planned);
+    task.put(&numbers(5)[4..]).await.unwrap();
+    let objects = texts(&bucket).await;
+    assert_eq!((objects.len(), &objects[0]), (2, &format!("{name}: 1\n2\n")));
+    assert!(objects[1].ends_with("/t+0+0000000004.json: 4\n"), "{objects:?}");
+}
+
+#[tokio::test]
+async fn repeated_put_after_an_error_writes_each_record_once() {
+    let Some(bucket) = Bucket::create().await else { return };
+    for failing in 0..4 {
+        let directory = failing.to_string();
+        let own = [("rotate.size.bytes", "4"), ("topics.dir", &directory)];
+        let (host, mut task) = start_named(&config(&bucket, &own), "repeat", failing).await;
+        task.put(&numbers(4)).await.unwrap_err();
+        task.put(&numbers(4)).await.unwrap();
+        assert_eq!(host.stored().committed, offsets(4));
+        assert_eq!(task.flush(offsets(0)).await.unwrap(), offsets(4));
+    }
+    assert_eq!(bucket.objects().await.into_values().collect::<Vec<_>>(), ["0\n1\n", "2\n3\n"].repeat(4));
+}
+
+#[tokio::test]
+async fn shared_budget_uploads_the_largest_buffer() {
+    let Some(bucket) = Bucket::create().await else { return };
+    let config = config(&bucket, &[("flush.size", "1000"), ("buffer.memory.bytes", "400000")]);
+    let (_, mut large) = start_named(&config, "budget", usize::MAX).await;
+    let (_, mut small) = start_named(&config, "budget", usize::MAX).await;
+    let text = |length| [Data::schemaless("x".repeat(length))];
+    large.put(&records("large", text(250_000))).await.unwrap();
+    small.put(&records("small", text(100_000))).await.unwrap();
+    assert!(bucket.objects().await.is_empty());
+    large.put(&[]).await.unwrap();
+    small.put(&[]).await.unwrap();
+    let names: Vec<String> = bucket.objects().await.into_keys().collect();
+    assert_eq!(names, ["topics/large/partition=0/large+0+0000000000.json"]);
+}
+
+#[tokio::test]
+async fn validation_names_the_wrong_key() {
+    let Some(bucket) = Bucket::create().await else { return };
+    let cases = [
+        ("s3.bucket.name", "missing"),
+        ("aws.access.key.id", "unknown"),
+        ("aws.secret.access.key", "wrong"),
+        ("s3.region", "a/b"),
+        ("topics.dir", "a/../b"),
+        ("timezone", "Nowhere"),
+        ("format.class", "com.example.Csv"),
+        ("partitioner.class", "com.example.Own"),
+        ("s3.acl.canned", "public-read"),
+    ];
+    for case in cases {
+        let error = sinks::start(&Arc::default(), "s3-sink", &config(&bucket, &[case])).await.err().unwrap();
+        assert!(error.message.starts_with(&format!("`{}`", case.0)), "{error}");
+    }
+}

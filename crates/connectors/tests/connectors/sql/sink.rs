@@ -1,0 +1,192 @@
+//! The SQL sink.
+
+use std::sync::Arc;
+
+use connect_api::testing::TestHost;
+use connect_api::{Data, ErrorKind, SinkRecord, SinkTask};
+
+use super::Database;
+use crate::sinks::{self, plain, record, records, rejected, typed};
+
+const UPSERT: [(&str, &str); 4] =
+    [("insert.mode", "upsert"), ("pk.mode", "record_key"), ("pk.fields", "id"), ("delete.enabled", "true")];
+
+async fn start(database: &Database, own: &[(&str, &str)]) -> (Arc<TestHost>, Box<dyn SinkTask>) {
+    let host = Arc::default();
+    let task = database.start(&host, "sql-sink", own).await.unwrap();
+    (host, sinks::sink(task))
+}
+
+/// Records of the topic `t`, from keys and values in JSON.
+fn keyed(pairs: &[(&str, &str)]) -> Vec<SinkRecord> {
+    (0..).zip(pairs).map(|(offset, (key, value))| record("t", offset, plain(key), plain(value))).collect()
+}
+
+fn event(operation: &str, after: &str) -> String {
+    format!(r#"{{"before":null,"after":{after},"source":{{"table":"t"}},"op":"{operation}"}}"#)
+}
+
+#[tokio::test]
+async fn upserts_and_deletes_keep_their_order_while_the_table_evolves() {
+    for mut database in Database::each().await {
+        let (host, mut task) = start(&database, &[&UPSERT[..], &[("schema.evolution", "basic")]].concat()).await;
+        let changes = [
+            (r#""gone""#, "null"),
+            (r#""a""#, r#"{"n":1,"later":null}"#),
+            (r#""a""#, r#"{"n":2}"#),
+            (r#""A""#, r#"{"n":3}"#),
+            (r#""b""#, r#"{"n":4}"#),
+            (r#""b""#, "null"),
+            (r#""c""#, "null"),
+            (r#""c""#, r#"{"n":5,"later":"x"}"#),
+        ];
+        task.put(&keyed(&changes)).await.unwrap();
+        assert_eq!(database.rows("SELECT * FROM t ORDER BY n").await, ["a|2|", "A|3|", "c|5|x"]);
+        assert_eq!(host.stored().rejected.len(), 0);
+    }
+}
+
+#[tokio::test]
+async fn single_bad_rows_are_rejected_and_the_others_written_once() {
+    for mut database in Database::each().await {
+        database.execute("CREATE TABLE t (id INT PRIMARY KEY, n INT NOT NULL CHECK (n < 100))").await;
+        let (host, mut task) = start(&database, &[]).await;
+        let value = |id| match id {
+            3 => r#"{"id":3,"n":null}"#.to_owned(),
+            7 => r#"{"id":0,"n":1}"#.to_owned(),
+            8 => r#"{"id":8,"n":500}"#.to_owned(),
+            20 => r#"{"id":20,"n":1.5}"#.to_owned(),
+            21 => r#"{"id":21,"n":1,"unknown":1}"#.to_owned(),
+            22 => "null".to_owned(),
+            23 => "[1]".to_owned(),
+            24 => r#"{"id":24,"n":"text"}"#.to_owned(),
+            _ => format!(r#"{{"id":{id},"n":1}}"#),
+        };
+        task.put(&records("t", (0..40).map(|id| plain(&value(id))))).await.unwrap();
+        assert_eq!(rejected(&host), [3, 7, 8, 20, 21, 22, 23, 24]);
+        assert_eq!(database.rows("SELECT count(*) FROM t").await, ["32"]);
+    }
+}
+
+#[tokio::test]
+async fn deferred_constraint_rejects_only_its_row() {
+    let Some(mut database) = Database::postgres().await else { return };
+    database.execute("CREATE TABLE t (id INT UNIQUE DEFERRABLE INITIALLY DEFERRED)").await;
+    let (host, mut task) = start(&database, &[]).await;
+    task.put(&records("t", [r#"{"id":1}"#, r#"{"id":1}"#, r#"{"id":2}"#].map(plain))).await.unwrap();
+    assert_eq!((rejected(&host), database.rows("SELECT * FROM t").await.len()), (vec![1], 2));
+}
+
+#[tokio::test]
+async fn change_events_leave_toast_placeholders_alone() {
+    for mut database in Database::each().await {
+        database.execute("CREATE TABLE t (id INT PRIMARY KEY, body TEXT NOT NULL, price DECIMAL(8,2), day DATE)").await;
+        let own = [("table.name.format", "${source.table}"), ("truncate.enabled", "true")];
+        let (host, mut task) = start(&database, &[&UPSERT[..], &own].concat()).await;
+        let changes = [
+            (r#"{"id":9}"#, &*event("r", r#"{"id":9,"body":"old"}"#)),
+            ("null", &event("t", "null")),
+            (r#"{"id":1}"#, &event("c", r#"{"id":1,"body":"large","price":"1.25","day":null}"#)),
+            (r#"{"id":2}"#, &event("c", r#"{"id":2,"body":"small"}"#)),
+            (r#"{"id":1}"#, &event("u", r#"{"id":1,"body":"__debezium_unavailable_value","price":"BNI=","day":2}"#)),
+            (r#"{"id":2}"#, &event("d", "null")),
+            (r#"{"id":2}"#, "null"),
+        ];
+        task.put(&keyed(&changes)).await.unwrap();
+        assert_eq!(database.rows("SELECT * FROM t").await, ["1|large|12.34|1970-01-03"]);
+        assert_eq!(host.stored().rejected.len(), 0);
+    }
+}
+
+#[tokio::test]
+async fn logical_types_get_matching_columns() {
+    const SCHEMA: &str = r#"{"type":"struct","fields":[
+        {"field":"op","type":"string"},
+        {"field":"source","type":"struct","fields":[]},
+        {"field":"after","type":"struct","fields":[
+            {"field":"ts","type":"int64","name":"io.debezium.time.MicroTimestamp"},
+            {"field":"day","type":"int32","name":"org.apache.kafka.connect.data.Date"},
+            {"field":"clock","type":"int64","name":"io.debezium.time.MicroTime"},
+            {"field":"d","type":"bytes","name":"org.apache.kafka.connect.data.Decimal","parameters":{"scale":"2"}},
+            {"field":"j","type":"string","name":"io.debezium.data.Json"},
+            {"field":"f","type":"float"},
+            {"field":"n","type":"int8","optional":true,"default":7},
+            {"field":"zoned","type":"string","name":"io.debezium.time.ZonedTimestamp"},
+            {"field":"tags","type":"array","items":{"type":"string","optional":true}},
+            {"field":"b","type":"bytes"},
+            {"field":"ok","type":"boolean"}]}]}"#;
+    const PAYLOAD: &str = r#"{"op":"c","source":{},"after":{"ts":1000001,"day":-1,"clock":61000001,"d":-1.25,"j":"[1]",
+        "f":0.1,"n":null,"zoned":"2024-01-01T02:00:00.000001+02:00","tags":["a\"b",null],"b":"aGk=","ok":true}}"#;
+    for mut database in Database::each().await {
+        start(&database, &[("auto.create", "true")])
+            .await
+            .1
+            .put(&records("t", [typed(SCHEMA, PAYLOAD)]))
+            .await
+            .unwrap();
+        let rest = match &database {
+            Database::Postgres(server) => {
+                server.execute("SET TimeZone = 'UTC'").await;
+                r#"+00|{"a\"b",NULL}|\x6869|t"#
+            }
+            _ => r#"|["a\"b",null]|hi|1"#,
+        };
+        let common = "1970-01-01 00:00:01.000001|1969-12-31|00:01:01.000001|-1.25|[1]|0.1||2024-01-01 00:00:00.000001";
+        assert_eq!(database.rows("SELECT * FROM t").await, [format!("{common}{rest}")]);
+    }
+}
+
+#[tokio::test]
+async fn plain_json_is_converted_by_the_columns_type() {
+    let Some(mut database) = Database::postgres().await else { return };
+    let table = "CREATE TYPE mood AS ENUM ('ok');
+        CREATE TABLE t (u UUID, j JSONB, s JSONB, a TIMESTAMP, b TIMESTAMP, m mood, l INT[], text TEXT)";
+    database.execute(table).await;
+    let value = r#"{"u":"00000000-0000-0000-0000-00000000000a","j":{"k":[1]},"s":"word","a":"2024-01-01T00:00:00Z",
+        "b":1704067200000,"m":"ok","l":[[1,2],[3,4]],"TEXT":true}"#;
+    start(&database, &[("db.timezone", "Asia/Tokyo")]).await.1.put(&records("t", [plain(value)])).await.unwrap();
+    let expected = r#"00000000-0000-0000-0000-00000000000a|{"k": [1]}|"word"|2024-01-01 09:00:00|2024-01-01 09:00:00|ok|{{1,2},{3,4}}|true"#;
+    assert_eq!(database.rows("SELECT * FROM t").await, [expected]);
+}
+
+#[tokio::test]
+async fn names_stay_data() {
+    for mut database in Database::each().await {
+        let (host, mut task) = start(&database, &[("schema.evolution", "basic"), ("pk.mode", "kafka")]).await;
+        let long = format!(r#"{{"{}":1}}"#, "x".repeat(1001));
+        let values = [r#"{"a\"`'); DROP TABLE x; -- :b ? \\":1,":c":2}"#, &long, r#"{"a\u0000":1}"#];
+        task.put(&records("other.t", values.map(plain))).await.unwrap();
+        assert_eq!(database.rows(r#"SELECT * FROM "other.t""#).await, ["other.t|0|0|1|2"]);
+        assert_eq!(rejected(&host), [1, 2]);
+    }
+}
+
+#[tokio::test]
+async fn update_mode_changes_only_existing_rows_and_listed_fields() {
+    for mut database in Database::each().await {
+        database.execute("CREATE TABLE t (id INT PRIMARY KEY, a INT, b INT); INSERT INTO t VALUES (1, 0, 0)").await;
+        let own =
+            [("insert.mode", "update"), ("pk.mode", "record_value"), ("pk.fields", "id"), ("fields.whitelist", "a")];
+        let (host, mut task) = start(&database, &[&own[..], &[("delete.enabled", "false")]].concat()).await;
+        task.put(&records("t", [plain(r#"{"a":5,"b":6,"id":1}"#), plain(r#"{"a":5,"id":2}"#), Data::NULL]))
+            .await
+            .unwrap();
+        assert_eq!(database.rows("SELECT * FROM t").await, ["1|5|0"]);
+        assert_eq!(host.stored().details["skipped_events"], 1);
+    }
+}
+
+#[tokio::test]
+async fn lost_connection_is_retriable_and_a_missing_table_is_not() {
+    for mut database in [Database::postgres().await, Database::mariadb().await].into_iter().flatten() {
+        let (_, mut task) = start(&database, &[]).await;
+        let batch = records("t", (0..5000).map(|id| plain(&format!(r#"{{"id":{id}}}"#))));
+        assert_eq!(task.put(&batch).await.unwrap_err().kind, ErrorKind::Failed);
+        database.execute("CREATE TABLE t (id INT)").await;
+        task.put(&batch).await.unwrap();
+        database.disconnect_others().await;
+        assert_eq!(task.put(&batch).await.unwrap_err().kind, ErrorKind::Retriable);
+        task.put(&batch).await.unwrap();
+        assert_eq!(database.rows("SELECT count(*) FROM t").await, ["10000"]);
+    }
+}

@@ -1,0 +1,222 @@
+//! The SQL source.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use connect_api::testing::TestHost;
+use connect_api::{Config, ConnectorContext, ErrorKind, Result, SourceBatch, SourceTask, Task, json};
+
+use super::Database;
+
+struct Source {
+    task: Box<dyn SourceTask>,
+    host: Arc<TestHost>,
+}
+
+impl Source {
+    async fn start(database: &Database, host: &Arc<TestHost>, own: &[(&str, &str)]) -> Source {
+        let Task::Source(task) = database.start(host, "sql-source", own).await.unwrap() else { panic!("not a source") };
+        Source { task, host: host.clone() }
+    }
+
+    async fn poll(&mut self) -> Result<SourceBatch> {
+        let batch = tokio::time::timeout(Duration::from_secs(60), self.task.poll()).await.unwrap()?;
+        self.host.store(&batch);
+        Ok(batch)
+    }
+
+    /// The ids in the next batch.
+    async fn ids(&mut self) -> Vec<i64> {
+        let records = self.poll().await.unwrap().records;
+        records.iter().map(|record| record.value.value.get("id").unwrap().as_i64().unwrap()).collect()
+    }
+
+    /// The first value of the next batch.
+    async fn json(&mut self) -> String {
+        let (data, mut text) = (self.poll().await.unwrap().records.remove(0).value, Vec::new());
+        let options = json::Options { numeric_decimals: true, ..json::Options::default() };
+        json::write_payload(&mut text, data.schema.as_ref(), &data.value, options).unwrap();
+        String::from_utf8(text).unwrap()
+    }
+
+    fn offset(&self) -> serde_json::Value {
+        self.host.stored().offsets[0].1.clone().into()
+    }
+}
+
+const EVENTS: &str = "CREATE TABLE events (id INT PRIMARY KEY, at TIMESTAMP(3) NOT NULL);
+    INSERT INTO events VALUES (4, '2024-01-01 00:00:00.5'), (1, '2024-01-01 00:00:01'), (2, '2024-01-01 00:00:01'),
+        (3, '2024-01-01 00:00:02'), (9, '2037-01-01 00:00:00')";
+
+#[tokio::test]
+async fn incrementing_mode_resumes_and_follows_new_columns() {
+    for mut database in Database::each().await {
+        database
+            .execute(r#"CREATE TABLE "a ""b`" (id INT PRIMARY KEY); INSERT INTO "a ""b`" VALUES (3), (-5), (2)"#)
+            .await;
+        let (host, own) =
+            (Arc::default(), [("mode", "incrementing"), ("batch.max.rows", "2"), ("topic.prefix", "db.")]);
+        let mut source = Source::start(&database, &host, &own).await;
+        assert_eq!(source.ids().await, [-5, 2]);
+        assert_eq!(source.offset(), serde_json::json!({"incrementing": 2}));
+        source = Source::start(&database, &host, &own).await;
+        let batch = source.poll().await.unwrap();
+        assert_eq!((batch.records.len(), &*batch.records[0].topic), (1, "db.a__b_"));
+        database.execute(r#"ALTER TABLE "a ""b`" ADD COLUMN note TEXT"#).await;
+        source = Source::start(&database, &host, &own).await;
+        database.execute(r#"INSERT INTO "a ""b`" VALUES (7, 'é')"#).await;
+        assert_eq!(source.json().await, r#"{"id":7,"note":"é"}"#);
+    }
+}
+
+#[tokio::test]
+async fn timestamp_offset_waits_for_the_last_row_of_its_time() {
+    for mut database in Database::each().await {
+        database.execute(EVENTS).await;
+        let own = [("mode", "timestamp"), ("timestamp.column.name", "at"), ("batch.max.rows", "2")];
+        let host = Arc::default();
+        let mut source = Source::start(&database, &host, &own).await;
+        assert_eq!(source.ids().await[0], 4);
+        assert_eq!(
+            source.offset(),
+            serde_json::json!({"timestamp": 1_704_067_200_500i64, "timestamp_nanos": 500_000_000})
+        );
+        source = Source::start(&database, &host, &own).await;
+        assert_eq!((source.ids().await.iter().sum::<i64>(), source.ids().await), (3, vec![3]));
+    }
+}
+
+#[tokio::test]
+async fn combined_mode_resumes_within_a_timestamp_and_sees_updates_of_a_query() {
+    for mut database in Database::each().await {
+        database.execute(EVENTS).await;
+        let own = [
+            ("mode", "timestamp+incrementing"),
+            ("query", "SELECT * FROM events WHERE id > 0;"),
+            ("topic.prefix", "events"),
+            ("timestamp.column.name", "at"),
+            ("incrementing.column.name", "ID"),
+            ("batch.max.rows", "2"),
+        ];
+        let host = Arc::default();
+        assert_eq!(Source::start(&database, &host, &own).await.ids().await, [4, 1]);
+        let mut source = Source::start(&database, &host, &own).await;
+        assert_eq!(source.ids().await, [2, 3]);
+        database.execute("UPDATE events SET at = '2024-02-01 00:00:00' WHERE id = 1").await;
+        assert_eq!(source.ids().await, [1]);
+    }
+}
+
+#[tokio::test]
+async fn open_transaction_holds_the_timestamp_mode_back_in_postgres() {
+    let Some(Database::Postgres(server)) = Database::postgres().await else { return };
+    server.execute("CREATE TABLE t (id INT, at TIMESTAMPTZ NOT NULL DEFAULT now()); INSERT INTO t VALUES (1)").await;
+    let late = server.connect().await;
+    late.batch_execute("BEGIN; INSERT INTO t VALUES (2)").await.unwrap();
+    server.execute("INSERT INTO t VALUES (3)").await;
+    let own = [("mode", "timestamp"), ("timestamp.column.name", "at")];
+    let mut source = Source::start(&Database::Postgres(server), &Arc::default(), &own).await;
+    assert_eq!(source.ids().await, [1]);
+    late.batch_execute("COMMIT").await.unwrap();
+    assert_eq!(source.ids().await, [2, 3]);
+}
+
+#[tokio::test]
+async fn columns_have_connects_types() {
+    for mut database in Database::each().await {
+        let (timestamp, binary, bytes) = match database {
+            Database::Postgres(_) => ("TIMESTAMP", "BYTEA", r"'\x00ff'"),
+            _ => ("DATETIME(6)", "BLOB", "x'00ff'"),
+        };
+        let columns =
+            format!("d DECIMAL(10,2), f DOUBLE PRECISION, day DATE, t TIME, ts {timestamp}, b {binary}, n TEXT");
+        let values = format!("-1.5, 0.25, '1970-01-03', '00:01:01', '1969-12-31 23:59:59.9985', {bytes}, NULL");
+        database.execute(&format!("CREATE TABLE t ({columns}); INSERT INTO t VALUES ({values})")).await;
+        let mut source = Source::start(&database, &Arc::default(), &[("mode", "bulk")]).await;
+        let expected = r#"{"d":-1.50,"f":0.25,"day":2,"t":61000,"ts":-2,"b":"AP8=","n":null}"#;
+        assert_eq!([source.json().await, source.json().await], [expected; 2]);
+        if !matches!(database, Database::Sqlite(..)) {
+            let own = [("mode", "bulk"), ("numeric.mapping", "best_fit"), ("db.timezone", "Asia/Tokyo")];
+            let mapped = expected.replace("-1.50", "-1.5").replace(":-2,", ":-32400002,");
+            assert_eq!(Source::start(&database, &Arc::default(), &own).await.json().await, mapped);
+        }
+    }
+}
+
+#[tokio::test]
+async fn tables_are_filtered_and_divided_among_tasks() {
+    let mut database = Database::sqlite();
+    database.execute("CREATE TABLE a (x); CREATE TABLE b (x); CREATE TABLE c (x); CREATE TABLE c2 (x); CREATE VIEW v AS SELECT 1").await;
+    let source = crate::connector("sql-source");
+    let pairs = [("connection.url", &*database.url()), ("mode", "bulk"), ("table.exclude.list", r".\d")];
+    let properties = pairs.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
+    let config = Config::parse(&source.description().keys, &properties).unwrap();
+    let tasks = source.tasks(&ConnectorContext::new("test", config, Arc::new(TestHost::default())), 2).await.unwrap();
+    let tables: Vec<&str> = tasks.iter().map(|task| &*task["task.tables"]).collect();
+    assert_eq!(tables, [r#"[[null,"a"],[null,"c"]]"#, r#"[[null,"b"]]"#]);
+}
+
+#[tokio::test]
+async fn lost_connection_is_retriable() {
+    for mut database in [Database::postgres().await, Database::mariadb().await].into_iter().flatten() {
+        database.execute("CREATE TABLE t (id INT PRIMARY KEY); INSERT INTO t VALUES (1)").await;
+        let mut source = Source::start(&database, &Arc::default(), &[("mode", "incrementing")]).await;
+        assert_eq!(source.ids().await, [1]);
+        database.disconnect_others().await;
+        assert_eq!(source.poll().await.unwrap_err().kind, ErrorKind::Retriable);
+        database.execute("INSERT INTO t VALUES (2)").await;
+        assert_eq!(source.ids().await, [2]);
+    }
+}
+
+#[tokio::test]
+async fn query_cannot_write_or_reach_another_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("other").display().to_string();
+    let queries = [
+        "DELETE FROM t RETURNING id".to_owned(),
+        "SELECT 1; DELETE FROM t".to_owned(),
+        format!("ATTACH '{file}' AS other"),
+        format!("VACUUM INTO '{file}'"),
+        format!("SELECT * FROM t INTO OUTFILE '{file}'"),
+        format!("LOAD DATA LOCAL INFILE '{file}' INTO TABLE t"),
+    ];
+    for mut database in Database::each().await {
+        database.execute("CREATE TABLE t (id INT); INSERT INTO t VALUES (1)").await;
+        for query in &queries {
+            let own = [("mode", "bulk"), ("topic.prefix", "t"), ("query", query)];
+            let error = database.start(&Arc::default(), "sql-source", &own).await.err().expect(query);
+            assert!(error.message.starts_with("`query`"), "{error}");
+        }
+        let mut failing = vec![("query.suffix", "; COMMIT; DELETE FROM t")];
+        if let Database::Postgres(server) = &database {
+            server.execute("CREATE SEQUENCE counter").await;
+            failing.push(("query", "SELECT nextval('counter')"));
+        }
+        for pair in failing {
+            let mut source =
+                Source::start(&database, &Arc::default(), &[("mode", "bulk"), ("topic.prefix", "t"), pair]).await;
+            assert_eq!(source.poll().await.unwrap_err().kind, ErrorKind::Failed);
+        }
+        assert_eq!(database.rows("SELECT id FROM t").await, ["1"]);
+    }
+    assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
+}
+
+#[tokio::test]
+async fn validation_names_the_wrong_key() {
+    let mut database = Database::sqlite();
+    database.execute("CREATE TABLE t (id INT PRIMARY KEY, loose INT)").await;
+    let cases = [
+        ("incrementing.column.name", "missing"),
+        ("incrementing.column.name", "loose"),
+        ("timestamp.granularity", "nanos_long"),
+        ("connection.url", "jdbc:oracle:thin:@db"),
+        ("connection.url", "jdbc:sqlite:file:other.db?mode=rw"),
+    ];
+    for case in cases {
+        let error =
+            database.start(&Arc::default(), "sql-source", &[("mode", "incrementing"), case]).await.err().unwrap();
+        assert!(error.message.starts_with(&format!("`{}`", case.0)), "{error}");
+    }
+}
