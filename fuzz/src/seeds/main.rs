@@ -4,6 +4,7 @@ mod batches;
 mod directories;
 mod logins;
 mod messages;
+mod schemas;
 
 use std::path::Path;
 
@@ -22,6 +23,8 @@ fn main() -> std::io::Result<()> {
         ("jaas", logins::jaas()),
         ("stores", logins::stores()),
         ("pattern", logins::patterns()),
+        ("schemas", schemas::schemas()),
+        ("payloads", schemas::payloads()),
     ];
     for (target, seeds) in targets {
         let folder = corpus.join(target);
