@@ -65,7 +65,8 @@ pub struct EncoderOptions {
 
 /// Gives out the [`Writer`] for a topic and a schema. It caches up to 1000 of them, and clones share the cache.
 ///
-/// `schema` may be `None` under [`Selection::Latest`] and [`Selection::Id`], unless the subject needs the record's name.
+/// `schema` may be `None` under [`Selection::Latest`] and [`Selection::Id`], unless the subject needs the record's
+/// name.
 #[derive(Clone, Debug)]
 pub struct Encoder {
     client: Client,

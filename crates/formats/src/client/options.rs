@@ -44,9 +44,9 @@ impl ClientOptions {
         Self { urls, credentials: None, ssl: BTreeMap::new(), timeout: Duration::from_secs(30), retries: 3 }
     }
 
-    /// Reads the keys of Confluent's serializers, and ignores all others: `schema.registry.url`, `schema.registry.ssl.*`,
-    /// and, with or without the prefix `schema.registry.`, `basic.auth.user.info`, `bearer.auth.token`,
-    /// `http.read.timeout.ms` and `max.retries`.
+    /// Reads the keys of Confluent's serializers, and ignores all others: `schema.registry.url`,
+    /// `schema.registry.ssl.*`, and, with or without the prefix `schema.registry.`, `basic.auth.user.info`,
+    /// `bearer.auth.token`, `http.read.timeout.ms` and `max.retries`.
     pub fn from_properties<'a>(properties: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Self, Error> {
         let mut options = Self::new("");
         for (key, value) in properties.into_iter() {

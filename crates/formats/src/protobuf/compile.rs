@@ -3,6 +3,8 @@
 use std::collections::HashMap;
 
 use prost_reflect::prost::Message;
+use prost_reflect::prost_types::FileDescriptorProto;
+use prost_reflect::{DescriptorPool, DynamicMessage, FileDescriptor, ReflectMessage, Value};
 use protox::file::{File, FileResolver, GoogleFileResolver};
 
 use super::print::{self, Style};
@@ -20,22 +22,36 @@ pub(super) fn compile(text: &str, references: &[&ResolvedReference]) -> Result<P
     files.add(root, references, &mut vec![ROOT.to_owned()])?;
     let mut compiler = protox::Compiler::with_file_resolver(files);
     compiler.open_file(ROOT).map_err(|error| schema_error(&error))?;
-    let file = without_source_info(&compiler).ok_or_else(|| SchemaError::new("the compiled descriptor is invalid"))?;
+    let file = finished_descriptor(&compiler).ok_or_else(|| SchemaError::new("the compiled descriptor is invalid"))?;
     Ok(ProtobufSchema { file, text: stored })
 }
 
-/// Positions and comments are most of a descriptor's size, and `format=serialized` must not have them.
-fn without_source_info(compiler: &protox::Compiler) -> Option<prost_reflect::FileDescriptor> {
-    let compiled = compiler.descriptor_pool();
-    let mut pool = prost_reflect::DescriptorPool::new();
-    let file_type =
-        prost_reflect::ReflectMessage::descriptor(&prost_reflect::prost_types::FileDescriptorProto::default());
-    for file in compiled.files() {
-        let mut message = prost_reflect::DynamicMessage::decode(file_type.clone(), &file.encode_to_vec()[..]).ok()?;
-        message.clear_field_by_name("source_code_info");
-        pool.decode_file_descriptor_proto(&message.encode_to_vec()[..]).ok()?;
+/// Rebuilds the compiled files without positions and comments, which are most of a descriptor's size.
+fn finished_descriptor(compiler: &protox::Compiler) -> Option<FileDescriptor> {
+    let mut pool = DescriptorPool::new();
+    for file in compiler.descriptor_pool().files() {
+        let file_type = FileDescriptorProto::default().descriptor();
+        let mut file = DynamicMessage::decode(file_type, &file.encode_to_vec()[..]).ok()?;
+        file.clear_field_by_name("source_code_info");
+        put_map_entries_last(&mut file, "message_type");
+        pool.decode_file_descriptor_proto(&file.encode_to_vec()[..]).ok()?;
     }
     pool.get_file_by_name(ROOT)
+}
+
+/// Message indexes skip the entry types of maps. Clients that index into the descriptor then find the same message.
+fn put_map_entries_last(parent: &mut DynamicMessage, field: &str) {
+    let is_entry = |message: &Value| {
+        let options = message.as_message()?.get_field_by_name("options")?;
+        options.as_message()?.get_field_by_name("map_entry")?.as_bool()
+    };
+    if let Some(Value::List(messages)) = parent.get_field_by_name_mut(field) {
+        messages.sort_by_cached_key(|message| is_entry(message) == Some(true));
+        messages
+            .iter_mut()
+            .filter_map(Value::as_message_mut)
+            .for_each(|message| put_map_entries_last(message, "nested_type"));
+    }
 }
 
 /// The parsed files by name, each with the length of its longest chain of imports.

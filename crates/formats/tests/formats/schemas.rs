@@ -157,6 +157,15 @@ service S {
     assert_eq!(schema.record_name().unwrap(), "p.M");
 }
 
+#[test]
+fn message_indexes_select_the_same_message_in_the_descriptor() {
+    let Schema::Protobuf(schema) = parse(Protobuf, "message M { map<int32, bool> m = 1; message N {} }") else {
+        unreachable!()
+    };
+    assert_eq!(schema.indexes_of("M.N").unwrap(), [0, 0]);
+    assert_eq!(schema.file().file_descriptor_proto().message_type[0].nested_type[0].name(), "N");
+}
+
 fn nest(open: &str, inner: &str, close: &str, depth: usize) -> String {
     format!("{}{inner}{}", open.repeat(depth), close.repeat(depth))
 }
