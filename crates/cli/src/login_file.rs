@@ -4,7 +4,7 @@
 //! `KafkaClient`.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use config::{Elsewhere, Settings, text};
 use runtime::Disk;
@@ -54,6 +54,11 @@ pub(crate) fn add_to_client(pairs: &mut Vec<(String, String)>) -> Result<(), Fai
     let login = LoginFile::named()?.and_then(|file| file.login(&["KafkaClient"], mechanism)).transpose()?;
     pairs.extend(login.map(|login| ("sasl.jaas.config".to_owned(), login)));
     Ok(())
+}
+
+/// The JAAS file that the environment names, if it names one.
+pub(crate) fn path() -> Option<PathBuf> {
+    path_in(&String::from_utf8_lossy(&ask(Elsewhere::Variable(VARIABLE)).ok()?)).map(PathBuf::from)
 }
 
 /// The JAAS file, and the Java options that define its variables.

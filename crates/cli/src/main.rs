@@ -36,6 +36,7 @@ mod tokens;
 mod topics;
 mod transactions;
 mod users;
+mod worker;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -81,6 +82,7 @@ enum Command {
     Users(users::Users),
     Quotas(quotas::Quotas),
     Tokens(tokens::Tokens),
+    Connect(worker::Connect),
     Profile(profile::Profile),
     Certs(certs::Certs),
     Log(log::Log),
@@ -123,6 +125,7 @@ fn main() -> ExitCode {
         Command::Users(command) => command.run(),
         Command::Quotas(command) => command.run(),
         Command::Tokens(command) => command.run(),
+        Command::Connect(command) => command.run(),
         Command::Profile(command) => command.run(),
         Command::Certs(command) => command.run(),
         Command::Log(command) => command.run(),

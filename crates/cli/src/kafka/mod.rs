@@ -8,6 +8,7 @@ mod arguments;
 mod broker_api_versions;
 mod cluster;
 mod configs;
+mod connect;
 mod console_consumer;
 mod console_producer;
 mod consumer_groups;
@@ -101,20 +102,24 @@ pub(crate) fn run(words: &[OsString]) -> Option<ExitCode> {
     Some((tool.run)(words.iter().skip(skip).cloned().collect()))
 }
 
+fn all() -> impl Iterator<Item = &'static Tool> {
+    TOOLS.iter().chain(server::TOOLS).chain(connect::TOOLS)
+}
+
 /// The tool of this name, with or without `.sh`.
 fn tool(name: &str) -> Option<&'static Tool> {
     let name = name.strip_suffix(".sh").unwrap_or(name);
-    TOOLS.iter().chain(server::TOOLS).find(|tool| tool.name == name)
+    all().find(|tool| tool.name == name)
 }
 
 /// The tools as commands, for completions.
 pub(crate) fn commands() -> impl Iterator<Item = Command> {
-    TOOLS.iter().chain(server::TOOLS).map(|tool| (tool.command)())
+    all().map(|tool| (tool.command)())
 }
 
 /// The tools' names, for the help.
 pub(crate) fn names() -> impl Iterator<Item = &'static str> {
-    TOOLS.iter().chain(server::TOOLS).map(|tool| tool.name)
+    all().map(|tool| tool.name)
 }
 
 #[cfg(test)]
@@ -125,7 +130,7 @@ mod tests {
     fn tools_are_found_by_name_with_and_without_the_suffix() {
         assert!(tool("kafka-topics").is_some() && tool("kafka-topics.sh").is_some());
         assert!(tool("topics").is_none() && tool("vltava").is_none());
-        assert!(names().all(|name| name.starts_with("kafka-")));
+        assert!(names().all(|name| name.starts_with("kafka-") || name.starts_with("connect-")));
     }
 
     #[test]

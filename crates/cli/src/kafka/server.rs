@@ -1,5 +1,6 @@
 //! `kafka-server-start` and `kafka-server-stop`.
 
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Command as Process, ExitCode, Stdio};
 
@@ -59,24 +60,30 @@ impl ServerStart {
         }
     }
 
-    #[expect(clippy::disallowed_methods, reason = "the command line may read the environment")]
     fn in_background(&self) -> Result<(), Failure> {
-        use std::os::unix::process::CommandExt;
-        let directory = std::env::var(LOG_DIR).unwrap_or_else(|_| "logs".to_owned());
         let name = self.name.as_ref().map_or_else(|| CONSOLE_FILE.to_owned(), |name| format!("{name}.out"));
-        let path = Path::new(&directory).join(name);
-        Disk::os().create_dir_all(Path::new(&directory))?;
-        let output = std::fs::OpenOptions::new().create(true).append(true).open(&path).map_err(|error| {
-            Failure::new(format!("cannot write {}: {error}; set ${LOG_DIR} to a writable directory", path.display()))
-        })?;
-        let mut process = Process::new(std::env::current_exe()?);
-        // The program may have the name of this tool, which would be taken for what is to be done.
-        process.arg0("vltava").arg("serve").arg(&self.file);
-        process.args(self.overrides.iter().flat_map(|pair| ["--set", pair]));
-        // A process group of its own: Ctrl-C in this terminal is not meant for it.
-        process.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).process_group(0).spawn()?;
-        Ok(())
+        let mut arguments = vec![OsStr::new("serve"), self.file.as_os_str()];
+        arguments.extend(self.overrides.iter().flat_map(|pair| ["--set", pair]).map(OsStr::new));
+        in_background(&name, &arguments)
     }
+}
+
+/// Starts this program again with these arguments, and with its output in the file `name` of the log directory.
+#[expect(clippy::disallowed_methods, reason = "the command line may read the environment")]
+pub(super) fn in_background(name: &str, arguments: &[&OsStr]) -> Result<(), Failure> {
+    use std::os::unix::process::CommandExt;
+    let directory = std::env::var(LOG_DIR).unwrap_or_else(|_| "logs".to_owned());
+    let path = Path::new(&directory).join(name);
+    Disk::os().create_dir_all(Path::new(&directory))?;
+    let output = std::fs::OpenOptions::new().create(true).append(true).open(&path).map_err(|error| {
+        Failure::new(format!("cannot write {}: {error}; set ${LOG_DIR} to a writable directory", path.display()))
+    })?;
+    let mut process = Process::new(std::env::current_exe()?);
+    // The program may have the name of this tool, which would be taken for what is to be done.
+    process.arg0("vltava").args(arguments);
+    // A process group of its own: Ctrl-C in this terminal is not meant for it.
+    process.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).process_group(0).spawn()?;
+    Ok(())
 }
 
 /// Send SIGTERM to the nodes on this machine, without waiting for them to exit.

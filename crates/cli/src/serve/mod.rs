@@ -131,7 +131,7 @@ impl Serve {
             if self.from_env {
                 terminal::tell(environment::STARTED_LINE);
             }
-            let services = services::Services::start(&server, &settings);
+            let services = services::Services::start(&server, &settings, self.file.as_deref());
             start_page::print(&server, &settings, &warnings, &services.addresses);
             let stopped = until_stopped(&server, &mut signals).await;
             services.stop().await;
@@ -144,17 +144,17 @@ impl Serve {
 }
 
 /// The signals that ask for a clean stop.
-struct StopSignals {
+pub(crate) struct StopSignals {
     terminate: Signal,
     interrupt: Signal,
 }
 
 impl StopSignals {
-    fn listen() -> std::io::Result<StopSignals> {
+    pub(crate) fn listen() -> std::io::Result<StopSignals> {
         Ok(StopSignals { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
     }
 
-    async fn any(&mut self) {
+    pub(crate) async fn any(&mut self) {
         tokio::select! {
             _ = self.terminate.recv() => {}
             _ = self.interrupt.recv() => {}

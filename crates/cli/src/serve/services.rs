@@ -1,5 +1,6 @@
 //! Services inside a node. Each is a client of the node and has its own threads, so that it cannot stall or stop the broker.
 
+use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::mpsc;
 use std::time::Duration;
@@ -20,7 +21,7 @@ const MAX_THREADS: usize = 4;
 pub(crate) type Run = fn(Service) -> Pin<Box<dyn Future<Output = Result<(), Failure>>>>;
 
 /// The services. `vltava.NAME.listener` turns one on.
-const SERVICES: &[(&str, Run)] = &[];
+const SERVICES: &[(&str, Run)] = &[("connect", crate::worker::serve::in_node)];
 
 /// What a service is started with.
 pub(crate) struct Service {
@@ -29,6 +30,8 @@ pub(crate) struct Service {
     pub(crate) properties: Vec<(String, String)>,
     /// The node's settings.
     pub(crate) node: Settings,
+    /// The file that the node's settings were read from.
+    pub(crate) file: Option<PathBuf>,
     /// Takes the service's URL, for the start page. Send it as soon as the port is bound.
     pub(crate) listening: mpsc::Sender<String>,
     /// Completes when the node stops.
@@ -46,13 +49,14 @@ pub(super) struct Services {
 
 impl Services {
     /// Starts the services that are turned on. One that fails is reported, and the node runs without it.
-    pub(super) fn start(server: &Server, settings: &Settings) -> Services {
+    pub(super) fn start(server: &Server, settings: &Settings, file: Option<&Path>) -> Services {
         let mut services = Services::default();
         for (name, run) in SERVICES {
             let Some(properties) = properties(name, server, settings) else { continue };
             let ((listening, address), (stop, stopped), (end, ended)) =
                 (mpsc::channel(), oneshot::channel(), oneshot::channel());
-            let service = Service { properties, node: settings.clone(), listening, stop: stopped };
+            let service =
+                Service { properties, node: settings.clone(), file: file.map(Into::into), listening, stop: stopped };
             let thread = runtime::spawn_thread(name, move || {
                 if let Err(failure) = run_on_own_threads(name, *run, service) {
                     terminal::warn(&format!("the node runs without its {name} service: {failure}"));

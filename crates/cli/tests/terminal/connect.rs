@@ -1,0 +1,156 @@
+//! `vltava connect`, Kafka's Connect scripts, and the worker inside a node.
+
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use serde_json::Value;
+use testkit::{BrokerProcess, ClosedPort, eventually, free_port};
+
+use crate::user::{Outcome, User};
+
+const VLTAVA: &str = env!("CARGO_BIN_EXE_vltava");
+const SOURCE: &str = r#"{"name": "lines", "config": {
+  "connector.class": "FileStreamSource", "file": "in.txt", "topic": "lines", "tasks.max": 1,
+  "transforms": "wrap", "transforms.wrap.type": "HoistField$Value", "transforms.wrap.field": "line",
+  "value.converter": "JsonConverter", "value.converter.schemas.enable": false}}"#;
+const SINK: &str = "name=copy\nconnector.class=FileStreamSink\nfile=out.txt\ntopics=lines\n\
+                    value.converter=StringConverter\n";
+
+/// A worker's process, which is killed if the test fails.
+struct Worker {
+    process: Child,
+    url: String,
+}
+
+impl Worker {
+    fn start(mut command: Command) -> Worker {
+        let mut process = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("the program runs");
+        let mut page = BufReader::new(process.stdout.take().expect("a pipe")).lines().map_while(Result::ok);
+        let url = page.find_map(|line| Some(line.strip_prefix("  rest")?.trim().to_owned())).unwrap_or_default();
+        Worker { process, url }
+    }
+
+    fn terminate(mut self) {
+        assert!(Command::new("kill").arg(self.process.id().to_string()).status().expect("kill runs").success());
+        assert!(self.process.wait().expect("it ends").success());
+    }
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+async fn user() -> User {
+    let user = User::with_orders(&[]).await;
+    let worker =
+        format!("bootstrap.servers={}\nlisteners=http://127.0.0.1:0\nplugin.path=/none\n", user.broker.address());
+    user.write("worker.properties", worker + "offset.storage.partitions=1\noffset.flush.interval.ms=600000\n");
+    user.write("source.json", SOURCE);
+    user.write("sink.properties", SINK);
+    user.write("in.txt", "a\nb\n");
+    user
+}
+
+async fn copied(user: &User, lines: &[&str]) {
+    let expected: String = lines.iter().map(|line| format!("{{\"line\":\"{line}\"}}\n")).collect();
+    let written = || std::fs::read_to_string(user.path("out.txt")).unwrap_or_default();
+    eventually("the sink writes the lines", async || written().len() >= expected.len()).await;
+    assert_eq!(written(), expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standalone_worker_continues_after_sigterm_without_duplicates() {
+    let user = user().await;
+    std::os::unix::fs::symlink(VLTAVA, user.path("connect-standalone.sh")).unwrap();
+    for lines in [&["a", "b"][..], &["a", "b", "c"]] {
+        user.write("in.txt", lines.join("\n") + "\n");
+        let mut command = Command::new(user.path("connect-standalone.sh"));
+        command.args(["worker.properties", "source.json", "sink.properties"]).current_dir(user.path(""));
+        let worker = Worker::start(command);
+        copied(&user, lines).await;
+        worker.terminate();
+    }
+    user.write("bad.properties", "name=bad\nconnector.class=FileStreamSink\ntopics=t\nfile=worker.properties\n");
+    user.run_bare("connect-standalone worker.properties bad.properties").failed_with("connectors may not use");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_subcommands_manage_a_distributed_worker() {
+    let user = user().await;
+    let worker = Worker::start(user.bare("connect serve worker.properties"));
+    let run = |line: &str| user.run_bare(&format!("connect {line} --url {}", worker.url));
+    let json = |line: &str| serde_json::from_str::<Value>(&run(&format!("{line} --json")).succeeded().out).unwrap();
+    assert_eq!(run("create source.json").succeeded().out, "Created connector lines.\n");
+    run("create source.json").failed_with("already exists");
+    run("create sink.properties --set topics=").failed_with("`topics`");
+    run("create sink.properties --replace").succeeded();
+    assert_eq!(run("create sink.properties --replace").succeeded().out, "Updated connector copy.\n");
+    copied(&user, &["a", "b"]).await;
+    assert_eq!(json("list")["connectors"][1]["name"], "lines");
+    assert!(run("plugins FileStreamSource").succeeded().out.contains("(required)"));
+
+    run("pause lines").succeeded();
+    eventually("the task pauses", async || json("status lines")["tasks"][0]["state"] == "PAUSED").await;
+    let mut offsets = json("offsets lines");
+    assert_eq!(offsets["offsets"][0]["offset"]["position"], 4);
+    run("offsets lines --reset").failed_with("STOPPED");
+    run("stop lines").succeeded();
+    offsets["offsets"][0]["offset"]["position"] = 2.into();
+    user.write("offsets.json", offsets.to_string());
+    assert!(run("offsets lines --alter offsets.json").succeeded().out.contains(r#""position":2"#));
+    run("resume lines").succeeded();
+    copied(&user, &["a", "b", "b"]).await;
+
+    run("restart copy --task 0").succeeded();
+    assert_eq!(run("delete copy missing").failed_with("not found").out, "Deleted connector copy.\n");
+    worker.terminate();
+    user.run_bare(&format!("connect list --url {}", ClosedPort::bind())).failed_with("vltava connect serve");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_trial_shows_each_stage_and_writes_nothing() {
+    let user = user().await;
+    let expected = r#"Record 1
+  source           topic=lines key=null value="a"
+  transforms.wrap  topic=lines key=null value={"line":"a"}
+  converters       topic=lines key=null value={"line":"a"}
+"#;
+    assert_eq!(user.run("connect try source.json -n 1").succeeded().out, expected);
+    user.run("connect try source.json --set transforms.wrap.type=Nothing").failed_with("`transforms.wrap.type`");
+    user.run("produce orders --file in.txt").succeeded();
+    let sink = "connect try sink.properties --set topics=orders -n 2";
+    assert!(user.run(sink).succeeded().out.contains("converters  topic=orders key=null value=\"b\""));
+    user.run(&format!("{sink} --set value.converter=JsonConverter")).failed_with("value.converter failed");
+    assert!(!user.path("out.txt").exists() && !user.run("topics list").succeeded().out.contains("lines"));
+    assert!(!user.run("groups list").succeeded().out.contains("connect"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_inside_a_node_cannot_read_the_nodes_files() {
+    let (directory, url) = (tempfile::tempdir().unwrap(), format!("127.0.0.1:{}", free_port()));
+    let set = [("vltava.connect.listener", url.as_str()), ("vltava.connect.vltava.allowed.directories", "/")];
+    let mut node = BrokerProcess::prepare(Path::new(VLTAVA), &set);
+    node.format();
+    node.start().await;
+    let run = |words: &[&str]| {
+        let mut command = Command::new(VLTAVA);
+        command.arg("connect").args(words).args(["--url", &url]);
+        Outcome::of(command)
+    };
+    let create = |file: &Path| {
+        let keys =
+            ["name=lines", "connector.class=FileStreamSource", "topic=lines", &format!("file={}", file.display())];
+        run(&["create"].into_iter().chain(keys.iter().flat_map(|key| ["--set", key])).collect::<Vec<_>>())
+    };
+    eventually("the worker listens", async || run(&["list"]).code == 0).await;
+    create(&node.configuration()).failed_with("connectors may not use");
+    create(&node.data().join("any")).failed_with("connectors may not use");
+    std::fs::write(directory.path().join("in.txt"), "a\n").unwrap();
+    create(&directory.path().join("in.txt")).succeeded();
+    eventually("the line is delivered", async || run(&["offsets", "lines"]).out.contains(r#""position":2"#)).await;
+    node.stop();
+}
