@@ -12,7 +12,7 @@ pub(crate) const ALLOWED_KEY: &str = "vltava.allowed.directories";
 /// The number of symbolic links that one path may go through, as on Linux.
 const MAX_LINKS: usize = 40;
 /// Files that hold keys, by the end of their names. Only the keys of TLS and SASL settings may name them.
-const KEY_STORE_EXTENSIONS: [&str; 7] = ["jks", "p12", "pfx", "keystore", "truststore", "key", "keytab"];
+const KEY_STORE_EXTENSIONS: [&str; 8] = ["jks", "p12", "pfx", "pem", "keystore", "truststore", "key", "keytab"];
 
 /// The files that connectors may use.
 #[derive(Debug)]
@@ -79,7 +79,8 @@ impl FileAccess for AllowedFiles {
                 if allowed.is_empty() { "none".to_owned() } else { allowed.join(", ") }
             )));
         }
-        if self.denied.iter().any(|denied| is_within(denied) || is_same_file(denied, &real))
+        if is_configuration(&real)
+            || self.denied.iter().any(|denied| is_within(denied) || is_same_file(denied, &real))
             || (is_key_store(&real) && !is_security_key(key))
         {
             return Err(error(
@@ -87,11 +88,17 @@ impl FileAccess for AllowedFiles {
             ));
         }
         let is_log_directory = |directory: &Path| directory.join("meta.properties").exists();
-        if real.ancestors().any(is_log_directory) || real.ends_with("meta.properties") {
+        if real.ancestors().any(is_log_directory) {
             return Err(error("it belongs to a broker's log directory; use another directory".to_owned()));
         }
         Ok(real)
     }
+}
+
+/// A broker's configuration and its logins are often in the directory of the worker's properties.
+fn is_configuration(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
+    name.ends_with(".properties") || (name.ends_with(".conf") && name.contains("jaas"))
 }
 
 fn is_key_store(path: &Path) -> bool {
@@ -161,7 +168,7 @@ mod tests {
             symlink(target, at("allowed").join(link)).unwrap();
         }
         let properties =
-            [("producer.ssl.keystore.location", "allowed/id.pem"), ("offset.storage.file.filename", "allowed/o")];
+            [("producer.ssl.keystore.location", "allowed/identity"), ("offset.storage.file.filename", "allowed/o")];
         let properties = properties.map(|(key, file)| (key.to_owned(), at(file).display().to_string())).into();
         let files = AllowedFiles::new(&properties, Some(&at("allowed/worker.properties")), &[at("allowed/broker")]);
         let resolve = |path: &str| files.resolve("file", at("allowed").join(path).to_str().unwrap());
@@ -171,9 +178,19 @@ mod tests {
             ("outside the directories", &["../outside/x", "../allowed2", "out/x", "dangling", "missing/../out/x"][..]),
             (
                 "configuration, keys or data",
-                &["worker.properties", "hard", "id.pem", "o", "o.tmp", "broker/x", "a.P12"],
+                &[
+                    "worker.properties",
+                    "hard",
+                    "identity",
+                    "o",
+                    "o.tmp",
+                    "broker/x",
+                    "a.P12",
+                    "server.properties",
+                    "kafka_jaas.conf",
+                ],
             ),
-            ("log directory", &["data/orders-0/0.log", "data/new", "meta.properties"]),
+            ("log directory", &["data/orders-0/0.log", "data/new"]),
             ("too many levels", &["loop"]),
         ] {
             for path in paths {

@@ -121,7 +121,7 @@ async fn a_trial_shows_each_stage_and_writes_nothing() {
 "#;
     assert_eq!(user.run("connect try source.json -n 1").succeeded().out, expected);
     user.run("connect try source.json --set transforms.wrap.type=Nothing").failed_with("`transforms.wrap.type`");
-    user.run("produce orders --file in.txt").succeeded();
+    user.run("produce orders in.txt").succeeded();
     let sink = "connect try sink.properties --set topics=orders -n 2";
     assert!(user.run(sink).succeeded().out.contains("converters  topic=orders key=null value=\"b\""));
     user.run(&format!("{sink} --set value.converter=JsonConverter")).failed_with("value.converter failed");

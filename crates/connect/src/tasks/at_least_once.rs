@@ -9,16 +9,16 @@ use connect_api::{ErrorKind, Result};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
+use vltava_client::Producer;
 
 use super::control::until;
 use super::errors::BadRecord;
 use super::sender::{Sent, send_failure, without_restart};
 use super::source::{Notice, PendingOffsets, Shared, delivered};
 
-/// The limit on records that wait for their acknowledgement. The producer's `buffer.memory` limits their bytes.
-const MAX_RECORDS_IN_FLIGHT: usize = 32 * 1024;
-/// A batch counts as at least this many records, because it has offsets of its own.
-const MIN_BATCH_WEIGHT: usize = 16;
+/// What a record and a batch in flight cost besides their keys and values.
+const RECORD_OVERHEAD_BYTES: usize = 64;
+const BATCH_OVERHEAD_BYTES: usize = 1024;
 /// The wait before a failed write of offsets is repeated.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -30,7 +30,10 @@ enum Job {
 /// The loop's side. Failures arrive as [`Notice::Failed`].
 pub(super) struct AtLeastOnce {
     jobs: mpsc::UnboundedSender<Job>,
+    /// One permit per byte.
     in_flight: Arc<Semaphore>,
+    max_bytes: usize,
+    producer: Producer,
     metrics: Arc<crate::metrics::TaskMetrics>,
     _acknowledger: AbortOnDropHandle<()>,
 }
@@ -38,17 +41,26 @@ pub(super) struct AtLeastOnce {
 impl AtLeastOnce {
     pub fn new(interval: Duration, shared: Shared) -> AtLeastOnce {
         let (jobs, queue) = mpsc::unbounded_channel();
-        let metrics = shared.control.metrics.clone();
+        let (metrics, producer) = (shared.control.metrics.clone(), shared.producer.clone());
+        let max_bytes = shared.max_bytes_in_flight.clamp(1, u32::MAX as usize);
         let acknowledger =
             Acknowledger { shared, interval, offsets: PendingOffsets::default(), ticket: None, due: None };
         let _acknowledger = AbortOnDropHandle::new(tokio::spawn(acknowledger.run(queue)));
-        AtLeastOnce { jobs, in_flight: Arc::new(Semaphore::new(MAX_RECORDS_IN_FLIGHT)), metrics, _acknowledger }
+        AtLeastOnce {
+            jobs,
+            in_flight: Arc::new(Semaphore::new(max_bytes)),
+            max_bytes,
+            producer,
+            metrics,
+            _acknowledger,
+        }
     }
 
-    /// Takes the next batch. It waits while too many records are in flight.
+    /// Takes the next batch. It waits while too many bytes are in flight.
     pub async fn add(&self, sent: Sent) {
         self.metrics.active.add(sent.count() as i64);
-        let weight = sent.deliveries.len().clamp(MIN_BATCH_WEIGHT, MAX_RECORDS_IN_FLIGHT);
+        let weight =
+            (sent.bytes + sent.deliveries.len() * RECORD_OVERHEAD_BYTES + BATCH_OVERHEAD_BYTES).min(self.max_bytes);
         let permit = self.in_flight.clone().acquire_many_owned(weight as u32).await.ok();
         let _ = self.jobs.send(Job::Batch(sent, permit));
     }
@@ -57,7 +69,8 @@ impl AtLeastOnce {
     pub async fn flush(&self) {
         let (done, flushed) = oneshot::channel();
         let _ = self.jobs.send(Job::Flush(done));
-        let _ = flushed.await;
+        // The flush of the producer ends its `linger.ms`.
+        let _ = tokio::join!(self.producer.flush(), flushed);
     }
 }
 

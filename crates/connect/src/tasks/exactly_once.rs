@@ -60,10 +60,11 @@ struct Transaction {
     tickets: Vec<(u64, usize, Vec<Option<Delivery>>)>,
     tracked: usize,
     records: usize,
+    /// The bytes that were sent since the producer was last flushed.
+    unflushed_bytes: usize,
 }
 
 pub(super) struct ExactlyOnce {
-    producer: Producer,
     boundary: Boundary,
     shared: Shared,
     open: Option<Transaction>,
@@ -72,8 +73,8 @@ pub(super) struct ExactlyOnce {
 }
 
 impl ExactlyOnce {
-    pub fn new(start: &Start, producer: Producer, shared: Shared) -> ExactlyOnce {
-        ExactlyOnce { producer, boundary: Boundary::of(start), shared, open: None, needs_abort: false }
+    pub fn new(start: &Start, shared: Shared) -> ExactlyOnce {
+        ExactlyOnce { boundary: Boundary::of(start), shared, open: None, needs_abort: false }
     }
 
     /// Whether a transaction is open that only the connector may end.
@@ -90,9 +91,10 @@ impl ExactlyOnce {
     /// Begins a transaction unless one is open.
     pub fn begin(&mut self) -> Result<()> {
         if self.open.is_none() {
-            self.producer.begin_transaction().map_err(|error| transaction_error(&error))?;
+            self.shared.producer.begin_transaction().map_err(|error| transaction_error(&error))?;
             let (began, offsets) = (Instant::now(), PendingOffsets::default());
-            self.open = Some(Transaction { began, offsets, tickets: Vec::new(), tracked: 0, records: 0 });
+            self.open =
+                Some(Transaction { began, offsets, tickets: Vec::new(), tracked: 0, records: 0, unflushed_bytes: 0 });
             self.needs_abort = true;
         }
         Ok(())
@@ -119,7 +121,15 @@ impl ExactlyOnce {
             // Offsets without records, such as a heartbeat's, must not leave a transaction open.
             Boundary::Connector => sent.ends_transaction || open.records == 0,
         };
-        if is_due { self.commit().await } else { self.shared.errors.flush().await }
+        if is_due {
+            return self.commit().await;
+        }
+        open.unflushed_bytes += sent.bytes;
+        if open.unflushed_bytes > self.shared.max_bytes_in_flight {
+            open.unflushed_bytes = 0;
+            self.shared.producer.flush().await;
+        }
+        self.shared.errors.flush().await
     }
 
     /// Commits the open transaction, if there is one.
@@ -153,8 +163,8 @@ impl ExactlyOnce {
         let unsupported = || Error::fatal("exactly-once sources need a distributed worker");
         let (topic, entries) = store.records(&changes).ok_or_else(unsupported)?;
         store.before_primary_write(&changes).await?;
-        write_entries(&self.producer, topic, &entries).await?;
-        self.producer.commit_transaction().await.map_err(|error| transaction_error(&error))?;
+        write_entries(&self.shared.producer, topic, &entries).await?;
+        self.shared.producer.commit_transaction().await.map_err(|error| transaction_error(&error))?;
         self.needs_abort = false;
         self.shared.offsets.written();
         store.after_primary_write(&changes).await;
@@ -164,7 +174,7 @@ impl ExactlyOnce {
     /// Aborts a transaction that has not ended, so that it does not block consumers until its timeout.
     pub async fn abort(&mut self) {
         if std::mem::take(&mut self.needs_abort)
-            && let Err(error) = self.producer.abort_transaction().await
+            && let Err(error) = self.shared.producer.abort_transaction().await
         {
             self.shared.errors.warn(&error.to_string(), "cannot abort the transaction");
         }

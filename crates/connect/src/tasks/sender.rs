@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use connect_api::{Error, ErrorKind, Record, Result, SourceBatch, Verdict};
 use runtime::Clock;
-use vltava_client::{Delivery, ErrorCode, Producer, ProducerRecord, SendError};
+use vltava_client::{Delivery, ErrorCode, Producer, ProducerConfig, ProducerRecord, SendError};
 
 use super::control::Control;
 use super::errors::{Attempts, BadRecord, ErrorHandler, Remedy};
@@ -14,12 +14,20 @@ use super::topics::{ActiveTopics, TopicCreator};
 use crate::offsets::Change;
 use crate::stores::log::send_error;
 
+/// The bytes that a source may have in flight. `buffer.memory` itself cannot be that small, because the producer reserves
+/// `batch.size` of it for each partition that has a record waiting.
+pub(super) fn max_bytes_in_flight(config: &ProducerConfig) -> usize {
+    config.buffer_memory / 8
+}
+
 /// A batch whose records are with the producer.
 pub(super) struct Sent {
     /// One entry per record, which is `None` if the record was dropped.
     pub deliveries: Vec<Option<Delivery>>,
     /// The records as the task returned them, if they are needed to report one that the broker rejects.
     pub originals: Vec<Record>,
+    /// The size of the keys and values.
+    pub bytes: usize,
     pub offsets: Vec<Change>,
     pub ticket: Option<u64>,
     pub ends_transaction: bool,
@@ -40,6 +48,8 @@ pub(super) struct Sender {
     active: ActiveTopics,
     creator: Option<TopicCreator>,
     is_transactional: bool,
+    /// The bytes that the current batch has had so far.
+    bytes: usize,
     clock: Clock,
 }
 
@@ -53,6 +63,7 @@ impl Sender {
             active: ActiveTopics::new(start.control.owner.clone()),
             creator: TopicCreator::new(start)?,
             is_transactional: start.environment.settings.exactly_once,
+            bytes: 0,
             clock: Clock::system(),
         })
     }
@@ -80,7 +91,7 @@ impl Sender {
         if !self.errors.reports_records() {
             originals = Vec::new();
         }
-        Ok(Sent { deliveries, originals, offsets, ticket, ends_transaction })
+        Ok(Sent { deliveries, originals, bytes: std::mem::take(&mut self.bytes), offsets, ticket, ends_transaction })
     }
 
     #[cold]
@@ -100,9 +111,8 @@ impl Sender {
             return Ok(None);
         }
         let encoded = self.pipeline.encode(record).await?;
-        if self.active.note(&record.topic)
-            && let Some(creator) = &mut self.creator
-        {
+        self.active.note(&record.topic);
+        if let Some(creator) = self.creator.as_mut().filter(|creator| !creator.knows(&record.topic)) {
             Box::pin(creator.ensure(&record.topic)).await.map_err(produce_failure)?;
         }
         let (key, value, headers) = self.pipeline.bytes(encoded);
@@ -110,6 +120,7 @@ impl Sender {
             .iter()
             .map(|header| (str::from_utf8(&header.key).unwrap_or_default(), header.value.as_deref()))
             .collect();
+        self.bytes += key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len);
         let timestamp_ms = record.timestamp_ms.or(Some(now_ms));
         let produced = ProducerRecord {
             topic: &record.topic,

@@ -9,8 +9,6 @@ use super::TaskSpec;
 use super::restart::RestartPolicy;
 
 const MAX_MS: i64 = i32::MAX as i64;
-/// A task's `buffer.memory`, unless its `max.request.size` needs more.
-const BUFFER_BYTES: usize = 4 << 20;
 
 /// Large batches cost less CPU time per record. A source waits for an unavailable cluster without a time limit.
 const PRODUCER_DEFAULTS: [(&str, &str); 2] = [("batch.size", "131072"), ("delivery.timeout.ms", "2147483647")];
@@ -187,7 +185,7 @@ impl TaskSettings {
         let (mut config, warnings) = ProducerConfig::from_properties(&properties).map_err(Error::fatal)?;
         warn(spec, &warnings);
         if !properties.contains_key("buffer.memory") {
-            config.buffer_memory = BUFFER_BYTES.max(config.max_request_size.max(config.batch_size).saturating_mul(2));
+            config.buffer_memory = config.buffer_memory.max(config.max_request_size.saturating_mul(2));
         }
         Ok(config)
     }

@@ -13,7 +13,7 @@ use super::control::{Control, until};
 use super::errors::{Attempts, ErrorHandler};
 use super::exactly_once::{self, ExactlyOnce};
 use super::host::{Services, Start, StoredOffsets};
-use super::sender::{Sender, Sent};
+use super::sender::{Sender, max_bytes_in_flight};
 use super::{Target, TaskState};
 use crate::offsets::{Change, ConnectorOffsets, canonical};
 
@@ -22,7 +22,7 @@ const POLL_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a failed task may take to store its offsets, and again to stop.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Something that the loop passes on to the task, or that ends it. The limit on records in flight bounds their number.
+/// Something that the loop passes on to the task, or that ends it. The limit on bytes in flight bounds their number.
 pub(super) enum Notice {
     Delivered(u64, Vec<Option<Delivered>>),
     /// A ticket, and the number of its records, whose offsets were not kept.
@@ -55,6 +55,8 @@ pub(super) fn delivered(metadata: &RecordMetadata) -> Option<Delivered> {
 
 /// What both delivery guarantees work with.
 pub(super) struct Shared {
+    pub producer: Producer,
+    pub max_bytes_in_flight: usize,
     pub offsets: Arc<StoredOffsets>,
     pub errors: Arc<ErrorHandler>,
     pub control: Arc<Control>,
@@ -90,6 +92,7 @@ impl Source {
     pub async fn start(start: Start) -> Result<Source> {
         let (environment, spec, control) = (&start.environment, &start.spec, start.control.clone());
         let config = environment.settings.producer_config(spec, "connector-producer")?;
+        let max_bytes_in_flight = max_bytes_in_flight(&config);
         let producer = match environment.settings.exactly_once {
             true => exactly_once::producer(&start, config).await?,
             false => Producer::new(config).map_err(Error::fatal)?,
@@ -100,10 +103,16 @@ impl Source {
         let errors = ErrorHandler::start(&start, Some(&producer)).await?;
         let sender = Sender::new(&start, producer.clone(), errors.clone())?;
         let (notifier, notices) = mpsc::unbounded_channel();
-        let shared =
-            Shared { offsets: offsets.clone(), errors: errors.clone(), control: control.clone(), notices: notifier };
+        let shared = Shared {
+            producer,
+            max_bytes_in_flight,
+            offsets: offsets.clone(),
+            errors: errors.clone(),
+            control: control.clone(),
+            notices: notifier,
+        };
         let guarantee = match environment.settings.exactly_once {
-            true => Guarantee::ExactlyOnce(ExactlyOnce::new(&start, producer, shared)),
+            true => Guarantee::ExactlyOnce(ExactlyOnce::new(&start, shared)),
             false => Guarantee::AtLeastOnce(AtLeastOnce::new(environment.settings.commit_interval, shared)),
         };
         let (interrupt, interrupted) = watch::channel(false);
@@ -201,7 +210,7 @@ impl Source {
                 if !is_empty {
                     transactions.begin()?;
                 }
-                let sent: Sent = self.sender.send(batch).await?;
+                let sent = self.sender.send(batch).await?;
                 transactions.add(sent).await
             }
         }

@@ -39,18 +39,16 @@ impl ActiveTopics {
         }
     }
 
-    /// Notes a record's topic. Returns true if this call has reported it.
-    pub fn note(&mut self, topic: &str) -> bool {
+    /// Notes a record's topic.
+    pub fn note(&mut self, topic: &str) {
         if self.last.as_deref() == Some(topic) {
-            return false;
+            return;
         }
         topic.clone_into(self.last.get_or_insert_default());
-        let is_new = !self.reported.contains(topic);
-        if is_new {
+        if !self.reported.contains(topic) {
             self.reported.insert(topic.to_owned());
             self.owner.topic_used(topic);
         }
-        is_new
     }
 }
 
@@ -122,10 +120,11 @@ impl TopicCreator {
         Ok(Some(TopicCreator { admin: settings.admin(properties)?, groups, known: HashSet::new() }))
     }
 
+    pub fn knows(&self, topic: &str) -> bool {
+        self.known.contains(topic)
+    }
+
     pub async fn ensure(&mut self, topic: &str) -> Result<()> {
-        if self.known.contains(topic) {
-            return Ok(());
-        }
         if partition_count(&self.admin, topic).await?.is_none()
             && let Some(group) = self.groups.iter().find(|group| group.matches(topic)).or(self.groups.last())
         {
