@@ -19,9 +19,7 @@ use crate::stores::log::{Entry, LogSettings, TopicLog};
 use crate::tasks::{Client, TaskEnvironment};
 use format::Table;
 pub(crate) use format::canonical;
-// Each takes `(&TaskEnvironment, name: &str, properties: &Properties)`, with the connector's resolved configuration.
-// `alter` also takes the request's body as `&serde_json::Value`. Each returns `Result<serde_json::Value, OffsetsError>`
-// with the whole body of the response. The caller checks that the connector is stopped, and fences exactly-once tasks.
+
 pub(crate) use rest::{alter, list, reset};
 
 /// Why offsets were not listed or changed.
@@ -41,7 +39,6 @@ pub(crate) type Change = (SourcePartition, Option<SourceOffset>);
 enum Backend {
     Topic(Box<TopicLog>),
     File(Arc<file::OffsetFile>),
-    Memory,
 }
 
 /// A store of source offsets. Clones share it.
@@ -69,15 +66,10 @@ impl OffsetStore {
         Ok(OffsetStore { table: Arc::new(Mutex::new(table)), backend: Arc::new(Backend::File(Arc::new(file))) })
     }
 
-    /// A store that persists nothing.
-    pub fn in_memory() -> OffsetStore {
-        OffsetStore { table: Arc::default(), backend: Arc::new(Backend::Memory) }
-    }
-
     fn log(&self) -> Option<&TopicLog> {
         match &*self.backend {
             Backend::Topic(log) => Some(log),
-            Backend::File(_) | Backend::Memory => None,
+            Backend::File(_) => None,
         }
     }
 
@@ -93,10 +85,6 @@ impl OffsetStore {
         match &*self.backend {
             Backend::Topic(log) => log.write(&entries).await,
             Backend::File(file) => file.store(self.table.clone(), entries).await,
-            Backend::Memory => {
-                self.table.lock().apply_all(&entries);
-                Ok(())
-            }
         }
     }
 }

@@ -1,4 +1,7 @@
 //! GET, PATCH and DELETE `/connectors/NAME/offsets`.
+//!
+//! Each function takes the connector's resolved configuration and returns the body of the response. Before a change, the
+//! caller checks that the connector is stopped and fences its exactly-once tasks.
 
 use std::collections::BTreeMap;
 

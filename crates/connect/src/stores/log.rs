@@ -110,11 +110,6 @@ impl TopicLog {
         Ok(())
     }
 
-    /// Drops the claim.
-    pub async fn release(&self) {
-        *self.exclusive.lock().await = None;
-    }
-
     /// Writes entries in one transaction. An error or a cancellation drops the claim: call [`TopicLog::claim`] again.
     pub async fn write_claimed(&self, entries: &[Entry]) -> Result<()> {
         let mut exclusive = self.exclusive.lock().await;
