@@ -34,7 +34,10 @@ impl Catalog {
         }
         Ok(Catalog {
             plugins: Arc::new(plugins),
-            files: Arc::new(AllowedFiles::new(properties, config.properties_file.as_deref(), &denied)),
+            files: Arc::new(
+                AllowedFiles::new(properties, config.properties_file.as_deref(), &denied)
+                    .with_key_files(&config.connector_key_files),
+            ),
             settings: config.tasks.clone(),
             providers: Providers::new(properties, &config.private_files()),
         })

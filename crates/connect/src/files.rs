@@ -19,6 +19,7 @@ const KEY_STORE_EXTENSIONS: [&str; 8] = ["jks", "p12", "pfx", "pem", "keystore",
 pub(crate) struct AllowedFiles {
     allowed: Vec<PathBuf>,
     denied: Vec<PathBuf>,
+    key_files: Vec<PathBuf>,
 }
 
 impl AllowedFiles {
@@ -36,7 +37,12 @@ impl AllowedFiles {
             denied.extend(["", ".tmp"].map(|suffix| PathBuf::from(format!("{}{suffix}", offsets.trim()))));
         }
         denied.extend(std::env::current_exe());
-        AllowedFiles { allowed, denied }
+        AllowedFiles { allowed, denied, key_files: Vec::new() }
+    }
+
+    /// Also lets TLS and SASL keys name these files, whatever the other rules say.
+    pub fn with_key_files(self, files: &[PathBuf]) -> AllowedFiles {
+        AllowedFiles { key_files: files.to_vec(), ..self }
     }
 }
 
@@ -70,6 +76,9 @@ impl FileAccess for AllowedFiles {
     fn resolve(&self, key: &str, path: &str) -> Result<PathBuf, ConfigError> {
         let error = |problem: String| ConfigError::new(key, format!("cannot use {path}: {problem}"));
         let real = real_path(Path::new(path)).map_err(|cause| error(cause.to_string()))?;
+        if is_security_key(key) && self.key_files.iter().any(|file| real_path(file).is_ok_and(|file| file == real)) {
+            return Ok(real);
+        }
         let is_within = |base: &PathBuf| real_path(base).is_ok_and(|base| real.starts_with(base));
         if !self.allowed.iter().any(is_within) {
             let allowed: Vec<String> = self.allowed.iter().map(|directory| directory.display().to_string()).collect();
@@ -151,6 +160,15 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     use super::*;
+
+    #[test]
+    fn a_shared_key_file_resolves_only_for_a_security_key() {
+        let properties = [("ssl.keystore.location".to_owned(), "/keys/b.p12".to_owned())].into();
+        let files = AllowedFiles::new(&properties, None, &[]).with_key_files(&["/keys/b.p12".into()]);
+        assert!(files.resolve("target.cluster.ssl.keystore.location", "/keys/b.p12").is_ok());
+        assert!(files.resolve("target.cluster.ssl.keystore.location", "/keys/other.p12").is_err());
+        assert!(files.resolve("file", "/keys/b.p12").is_err());
+    }
 
     #[test]
     fn only_ordinary_files_within_allowed_directories_resolve() {

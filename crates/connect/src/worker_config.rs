@@ -73,6 +73,9 @@ pub struct WorkerConfig {
     pub properties_file: Option<PathBuf>,
     /// Further files and directories that connectors and config providers must not use, such as a broker's.
     pub denied_paths: Vec<PathBuf>,
+    /// Key stores and certificates that connectors may name in TLS and SASL keys, wherever they are, also if the worker
+    /// uses them too. MirrorMaker's connectors share them with their worker.
+    pub connector_key_files: Vec<PathBuf>,
     /// The loggers that `/admin/loggers` shows and changes.
     pub loggers: Loggers,
     /// The registry of the worker's metrics, which `/metrics` prints.
@@ -157,6 +160,7 @@ impl WorkerConfig {
         let config = WorkerConfig {
             properties_file: None,
             denied_paths,
+            connector_key_files: Vec::new(),
             loggers,
             metrics,
             mode,

@@ -1,4 +1,4 @@
-//! `connect-distributed` and `connect-standalone`.
+//! `connect-distributed`, `connect-standalone` and `connect-mirror-maker`.
 
 use std::ffi::OsStr;
 use std::path::PathBuf;
@@ -8,6 +8,7 @@ use clap::Parser;
 
 use super::{Tool, arguments, server};
 use crate::exit::Failure;
+use crate::worker::mirror;
 use crate::worker::serve::Serve;
 
 /// The tools that run a Connect worker.
@@ -25,6 +26,14 @@ pub(crate) const TOOLS: &[Tool] = &[
         command: || arguments::command::<Standalone>("connect-standalone"),
         run: |words| match arguments::read::<Standalone>("connect-standalone", words) {
             Ok(Standalone { worker }) => worker.run(true).unwrap_or_else(Failure::report),
+            Err(code) => code,
+        },
+    },
+    Tool {
+        name: "connect-mirror-maker",
+        command: || arguments::command::<MirrorMaker>("connect-mirror-maker"),
+        run: |words| match arguments::read::<MirrorMaker>("connect-mirror-maker", words) {
+            Ok(tool) => tool.run().unwrap_or_else(Failure::report),
             Err(code) => code,
         },
     },
@@ -66,6 +75,32 @@ impl Worker {
         };
         let files = std::iter::once(&self.file).chain(&self.connectors).map(|file| file.as_os_str());
         server::in_background(output, &[OsStr::new(tool)].into_iter().chain(files).collect::<Vec<_>>())?;
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+/// Start MirrorMaker 2, which copies topics and group offsets between clusters.
+#[derive(Debug, Parser)]
+struct MirrorMaker {
+    /// Run in the background and write the output to $LOG_DIR/mirrorMaker.out.
+    #[arg(long)]
+    daemon: bool,
+    /// The properties of Apache Kafka's MirrorMaker, such as mm2.properties.
+    file: PathBuf,
+    /// Run only the flows into these clusters.
+    #[arg(long, value_name = "CLUSTER", num_args = 1.., value_delimiter = ',')]
+    clusters: Vec<String>,
+}
+
+impl MirrorMaker {
+    fn run(self) -> Result<ExitCode, Failure> {
+        if !self.daemon {
+            return mirror::run(&self.file, &self.clusters);
+        }
+        let mut words = vec![OsStr::new("connect-mirror-maker"), self.file.as_os_str()];
+        words.extend((!self.clusters.is_empty()).then_some(OsStr::new("--clusters")));
+        words.extend(self.clusters.iter().map(OsStr::new));
+        server::in_background("mirrorMaker.out", &words)?;
         Ok(ExitCode::SUCCESS)
     }
 }

@@ -2,6 +2,7 @@
 
 mod connector_file;
 mod manage;
+pub(crate) mod mirror;
 mod rest;
 pub(crate) mod serve;
 mod show;

@@ -20,7 +20,7 @@ use crate::serve::{READY_LINE, StopSignals};
 use crate::settings::{Pairs, value};
 
 /// The most threads that run tasks.
-const MAX_THREADS: usize = 16;
+pub(super) const MAX_THREADS: usize = 16;
 
 /// Start a Connect worker.
 #[derive(Debug, Args)]
@@ -96,7 +96,7 @@ pub(super) fn load(mode: Mode, file: Option<PathBuf>, overrides: &[String]) -> R
     Ok(config)
 }
 
-fn parse(mode: Mode, pairs: Pairs) -> Result<WorkerConfig, Failure> {
+pub(super) fn parse(mode: Mode, pairs: Pairs) -> Result<WorkerConfig, Failure> {
     let (config, warnings) = WorkerConfig::from_properties(mode, pairs)?;
     warnings.iter().for_each(|warning| terminal::warn(warning));
     Ok(config)

@@ -7,7 +7,7 @@ const BYTES: &str = "org.apache.kafka.connect.converters.ByteArrayConverter";
 /// Keys without a cluster's alias that apply to the clients of all clusters.
 const CLIENT_PREFIXES: [&str; 5] = ["bootstrap.servers", "security.", "ssl.", "sasl.", "client."];
 /// Keys without a cluster's alias that apply to all workers.
-const WORKER_PREFIXES: [&str; 10] = [
+const WORKER_PREFIXES: [&str; 13] = [
     "config.providers",
     "config.storage.",
     "offset.storage.",
@@ -17,6 +17,9 @@ const WORKER_PREFIXES: [&str; 10] = [
     "key.converter",
     "value.converter",
     "header.converter",
+    "listeners",
+    "rest.advertised.host.name",
+    "http.",
     "vltava.",
 ];
 
@@ -56,14 +59,26 @@ pub fn mirror_workers(file: &Properties, targets: &[String]) -> Result<Vec<Mirro
             "no flow is enabled; set one to true",
         ));
     }
-    let wanted = pairs.into_iter().filter(|pair| {
+    let wanted = pairs.into_iter().enumerate().filter(|(_, pair)| {
         let is_here = targets.is_empty() || targets.iter().any(|target| target == pair.1);
         is_here && (is_on(*pair, "enabled", false) || is_on(*pair, "emit.heartbeats.enabled", true))
     });
-    Ok(wanted.map(|(source, target)| worker(file, &clusters, source, target)).collect())
+    Ok(wanted.map(|(index, (source, target))| worker(file, &clusters, index, source, target)).collect())
 }
 
-fn worker(file: &Properties, clusters: &[&str], source: &str, target: &str) -> MirrorWorker {
+/// The workers of one process cannot share a port, so each adds the index of its flow. Port 0 stays.
+fn with_later_ports(listeners: &str, index: usize) -> String {
+    let shifted = listeners.split(',').map(|listener| {
+        let (start, port) = listener.trim().rsplit_once(':').unwrap_or_default();
+        match port.parse::<u16>() {
+            Ok(port @ 1..) => format!("{start}:{}", usize::from(port) + index),
+            _ => listener.to_owned(),
+        }
+    });
+    shifted.collect::<Vec<_>>().join(",")
+}
+
+fn worker(file: &Properties, clusters: &[&str], index: usize, source: &str, target: &str) -> MirrorWorker {
     let name = format!("{source}->{target}");
     let flow = under(file, &format!("{name}."));
     let mut worker = owned([
@@ -78,6 +93,7 @@ fn worker(file: &Properties, clusters: &[&str], source: &str, target: &str) -> M
     ]);
     worker.extend(beginning_with(file, &WORKER_PREFIXES));
     worker.extend(cluster(file, target));
+    worker.entry("listeners".to_owned()).and_modify(|listeners| *listeners = with_later_ports(listeners, index));
     worker.extend(beginning_with(&flow, &WORKER_PREFIXES));
     // A worker's producers, consumers and admins do not inherit its own security keys.
     for (key, value) in beginning_with(&worker, &CLIENT_PREFIXES[1..]) {
@@ -136,6 +152,7 @@ mod tests {
             ("A.bootstrap.servers", "a:9092"),
             ("B.bootstrap.servers", "b:9092"),
             ("B.security.protocol", "SSL"),
+            ("listeners", "http://mirror-1:8083"),
             ("topics", "all"),
             ("A->B.topics", "orders"),
             ("A->B.enabled", "true"),
@@ -145,6 +162,10 @@ mod tests {
         assert_eq!(
             [&forth.worker["bootstrap.servers"], &forth.worker["producer.security.protocol"]],
             ["b:9092", "SSL"]
+        );
+        assert_eq!(
+            [forth, back].map(|flow| &flow.worker["listeners"]),
+            ["http://mirror-1:8083", "http://mirror-1:8084"]
         );
         let keys = ["enabled", "topics", "source.cluster.bootstrap.servers"];
         assert_eq!(keys.map(|key| &forth.connectors[0][key]), ["true", "orders", "a:9092"]);
