@@ -1,0 +1,87 @@
+//! `/config`, `/mode` and `/contexts`.
+
+use serde::Deserialize;
+use serde_json::json;
+
+use super::call::Call;
+use crate::decide::Command;
+use crate::error::{Code, Result};
+use crate::model::{Config, Level, Mode};
+use crate::permissions::may_describe;
+use crate::records::to_json;
+use crate::state::State;
+use crate::subject::{self, DEFAULT_CONTEXT, GLOBAL};
+
+/// Whether a scope without a setting of its own reports the one that applies to it, instead of an error.
+fn inherits(call: &Call, scope: &str) -> bool {
+    scope.is_empty() || scope == GLOBAL || call.path.parameters.is_empty() || call.query.flag("defaultToGlobal")
+}
+
+pub(super) fn config(call: &Call, state: &State) -> Result<Vec<u8>> {
+    let scope = call.scope();
+    if state.own_config(&scope).is_none() && !inherits(call, &scope) {
+        let message = format!("Subject '{scope}' does not have subject-level compatibility configured");
+        return Err(Code::NoSubjectConfig.with(message));
+    }
+    Ok(to_json(&state.config(&scope).or_level(call.config.defaults.level)))
+}
+
+pub(super) fn set_config(call: &Call, _: &State) -> Result<Command> {
+    #[derive(Deserialize)]
+    struct Request {
+        compatibility: Option<String>,
+        #[serde(flatten)]
+        config: Config,
+    }
+    let Request { compatibility, mut config } = call.json()?;
+    if let Some(name) = compatibility {
+        config.compatibility_level = Some(Level::parse(&name).ok_or_else(|| {
+            Code::InvalidLevel.with(
+                "Invalid compatibility level. Valid values are NONE, BACKWARD, FORWARD, FULL, BACKWARD_TRANSITIVE, \
+                 FORWARD_TRANSITIVE and FULL_TRANSITIVE.",
+            )
+        })?);
+    }
+    config.compatibility_policy = config.compatibility_policy.map(|policy| policy.to_ascii_uppercase());
+    Ok(Command::SetConfig { scope: call.scope(), config: config.into() })
+}
+
+pub(super) fn delete_config(call: &Call, _: &State) -> Result<Command> {
+    Ok(Command::DeleteConfig { scope: call.scope() })
+}
+
+pub(super) fn mode(call: &Call, state: &State) -> Result<Vec<u8>> {
+    let scope = call.scope();
+    let mode = match inherits(call, &scope) {
+        true => Some(state.mode(&scope)),
+        false => state.own_mode(&scope),
+    };
+    let unset = || Code::NoSubjectMode.with(format!("Subject '{scope}' does not have subject-level mode configured"));
+    Ok(to_json(&json!({"mode": mode.ok_or_else(unset)?})))
+}
+
+pub(super) fn set_mode(call: &Call, _: &State) -> Result<Command> {
+    let mode = call.body.json()?["mode"].as_str().and_then(Mode::parse).ok_or_else(|| {
+        Code::InvalidMode
+            .with("Invalid mode. Valid values are READWRITE, READONLY, READONLY_OVERRIDE, IMPORT and FORWARD.")
+    })?;
+    Ok(Command::SetMode { scope: call.scope(), mode, force: call.query.flag("force") })
+}
+
+pub(super) fn delete_mode(call: &Call, _: &State) -> Result<Command> {
+    Ok(Command::DeleteMode { scope: call.scope() })
+}
+
+/// A caller sees the contexts in which it may see a subject, or all with DESCRIBE on the cluster.
+pub(super) fn contexts(call: &Call, state: &State) -> Result<Vec<u8>> {
+    let is_visible = |context: &&str| {
+        let scope = subject::join(context, "");
+        may_describe(&call.caller, &scope) || state.subjects(&scope).any(|name| may_describe(&call.caller, name))
+    };
+    let named = state.contexts().filter(|context| *context != DEFAULT_CONTEXT).filter(is_visible);
+    call.list([DEFAULT_CONTEXT].into_iter().chain(named))
+}
+
+pub(super) fn delete_context(call: &Call, _: &State) -> Result<Command> {
+    Ok(Command::DeleteContext { context: subject::context_name(call.path.parameter(0)) })
+}

@@ -1,0 +1,183 @@
+//! The registry's settings, under Confluent's keys.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use access::{HttpSettings, is_http_key};
+use vltava_client::{AdminConfig, ClientConfig, KeyWarning};
+use vltava_http::{ConfigError, Listener, Properties};
+
+use crate::decide::Defaults;
+use crate::model::Level;
+
+const DEFAULT_LISTENER: &str = "http://localhost:8081";
+const DEFAULT_BOOTSTRAP_SERVERS: &str = "localhost:9092";
+const DEFAULT_LOAD_TIMEOUT_MS: u32 = 60_000;
+
+/// Keys that are common in Confluent's files and have no counterpart here.
+const WITHOUT_EFFECT: &[&str] = &[
+    "access.control.allow.headers",
+    "access.control.allow.methods",
+    "authentication.realm",
+    "authentication.roles",
+    "debug",
+    "kafkastore.group.id",
+    "kafkastore.timeout.ms",
+    "kafkastore.write.max.retries",
+    "metadata.encoder.secret",
+];
+
+/// The settings of a registry.
+#[derive(Clone, Debug)]
+pub struct RegistryConfig {
+    pub(crate) http: HttpSettings,
+    pub(crate) client: ClientConfig,
+    pub(crate) topic: String,
+    /// Lowered to the number of brokers when the topic is created.
+    pub(crate) replication_factor: i16,
+    pub(crate) topic_configs: BTreeMap<String, String>,
+    pub(crate) skips_topic_validation: bool,
+    pub(crate) transactional_id: String,
+    pub(crate) load_timeout: Duration,
+    pub(crate) cluster_name: String,
+    pub(crate) is_writer_eligible: bool,
+    pub(crate) defaults: Defaults,
+    host_name: Option<String>,
+    advertises_https: Option<bool>,
+}
+
+impl RegistryConfig {
+    /// Reads Confluent's keys; of several with one name, the last counts. Also returns a warning for each key that is
+    /// ignored.
+    pub fn from_properties<K: AsRef<str>, V: AsRef<str>>(
+        pairs: impl IntoIterator<Item = (K, V)>,
+    ) -> Result<(RegistryConfig, Vec<String>), ConfigError> {
+        let owned = pairs.into_iter().map(|(key, value)| (key.as_ref().to_owned(), value.as_ref().trim().to_owned()));
+        read(&owned.collect())
+    }
+
+    /// The URL under which other registries reach this one.
+    pub(crate) fn advertised_url(&self, listeners: &[Listener]) -> String {
+        let preferred = listeners.iter().find(|listener| Some(listener.is_https) == self.advertises_https);
+        let Some(mut listener) = preferred.or(listeners.first()).cloned() else { return String::new() };
+        let machine = || listener.is_wildcard().then(|| runtime::host_name().unwrap_or_else(|| "localhost".to_owned()));
+        if let Some(host) = self.host_name.clone().or_else(machine) {
+            listener.host = host;
+        }
+        listener.url()
+    }
+}
+
+fn read(properties: &Properties) -> Result<(RegistryConfig, Vec<String>), ConfigError> {
+    let mut keys = Keys(properties.clone());
+    keys.0.retain(|key, _| !WITHOUT_EFFECT.contains(&key.as_str()) && !is_http_key(key));
+    let topic = keys.text(&["kafkastore.topic"]).unwrap_or_else(|| "_schemas".to_owned());
+    let levels = "NONE, BACKWARD, FORWARD, FULL, or one of the last three with _TRANSITIVE";
+    let level = keys.parsed(&["schema.compatibility.level", "avro.compatibility.level"], levels, Level::parse)?;
+    let protocol = ["inter.instance.protocol", "schema.registry.inter.instance.protocol"];
+    let is_https = |text: &str| ["http", "https"].iter().position(|it| it.eq_ignore_ascii_case(text)).map(|it| it == 1);
+    let advertises_https = keys.parsed(&protocol, "http or https", is_https)?;
+    let factor = |text: &str| text.parse().ok().filter(|factor| *factor > 0);
+    let replication_factor = keys.parsed(&["kafkastore.topic.replication.factor"], "a positive number", factor)?;
+    let load_timeout = keys.parsed(&["kafkastore.init.timeout.ms"], "milliseconds", |text| text.parse().ok())?;
+    let skips_topic_validation = keys.flag(&["kafkastore.topic.skip.validation"])?.unwrap_or(false);
+    let transactional_id = keys.text(&["kafkastore.transactional.id"]);
+    let topic_configs = keys.with_prefix("kafkastore.topic.config.");
+    let (client, mut warnings) = keys.client()?;
+    let config = RegistryConfig {
+        http: HttpSettings::from_properties(properties, DEFAULT_LISTENER, &client)?,
+        client,
+        replication_factor: replication_factor.unwrap_or(3),
+        topic_configs,
+        skips_topic_validation,
+        transactional_id: transactional_id.unwrap_or_else(|| format!("schema-registry-{topic}")),
+        topic,
+        load_timeout: Duration::from_millis(load_timeout.unwrap_or(DEFAULT_LOAD_TIMEOUT_MS).into()),
+        cluster_name: keys.text(&["schema.registry.group.id"]).unwrap_or_else(|| "schema-registry".to_owned()),
+        is_writer_eligible: keys.flag(&["leader.eligibility", "master.eligibility"])?.unwrap_or(true),
+        defaults: Defaults {
+            level: level.unwrap_or(Level::Backward),
+            is_mode_mutable: keys.flag(&["mode.mutability"])?.unwrap_or(true),
+        },
+        host_name: keys.text(&["host.name"]),
+        advertises_https,
+    };
+    warnings.extend(keys.0.keys().map(|key| format!("the key `{key}` is unknown or not supported, and is ignored")));
+    Ok((config, warnings))
+}
+
+/// The keys that have not been read yet.
+struct Keys(Properties);
+
+impl Keys {
+    /// Takes a key and its older names. The first that has a value counts.
+    fn text(&mut self, names: &[&str]) -> Option<String> {
+        let values: Vec<String> = names.iter().filter_map(|name| self.0.remove(*name)).collect();
+        values.into_iter().find(|value| !value.is_empty())
+    }
+
+    fn parsed<T>(
+        &mut self,
+        names: &[&str],
+        expected: &str,
+        parse: fn(&str) -> Option<T>,
+    ) -> Result<Option<T>, ConfigError> {
+        let Some(text) = self.text(names) else { return Ok(None) };
+        parse(&text)
+            .map(Some)
+            .ok_or_else(|| ConfigError(format!("`{}` cannot be `{text}`: expected {expected}", names[0])))
+    }
+
+    fn flag(&mut self, names: &[&str]) -> Result<Option<bool>, ConfigError> {
+        self.parsed(names, "true or false", |text| text.to_ascii_lowercase().parse().ok())
+    }
+
+    fn with_prefix(&mut self, prefix: &str) -> Properties {
+        let taken = self.0.extract_if(.., |key, _| key.starts_with(prefix));
+        taken.map(|(key, value)| (key[prefix.len()..].to_owned(), value)).collect()
+    }
+
+    /// Takes all remaining keys that start with `kafkastore.` as the settings of the Kafka client.
+    fn client(&mut self) -> Result<(ClientConfig, Vec<String>), ConfigError> {
+        let mut pairs = self.with_prefix("kafkastore.");
+        if pairs.remove("connection.url").is_some() && !pairs.contains_key("bootstrap.servers") {
+            let text = "`kafkastore.connection.url` names ZooKeeper: set `kafkastore.bootstrap.servers` instead";
+            return Err(ConfigError(text.to_owned()));
+        }
+        pairs.entry("bootstrap.servers".to_owned()).or_insert_with(|| DEFAULT_BOOTSTRAP_SERVERS.to_owned());
+        pairs.entry("client.id".to_owned()).or_insert_with(|| "schema-registry".to_owned());
+        let parsed =
+            AdminConfig::from_properties(pairs).map_err(|error| ConfigError(format!("`kafkastore.*`: {error}")));
+        let (admin, warnings) = parsed?;
+        let unknown = warnings.iter().filter(|warning| matches!(warning, KeyWarning::Unknown { .. }));
+        Ok((admin.client, unknown.map(|warning| format!("`kafkastore.*`: {warning}")).collect()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_confluent_file_is_read_unchanged() {
+        let (config, warnings) = RegistryConfig::from_properties([
+            ("listeners", "http://0.0.0.0:8081"),
+            ("kafkastore.bootstrap.servers", "PLAINTEXT://kafka:9092"),
+            ("kafkastore.topic", "schemas"),
+            ("avro.compatibility.level", "full_transitive"),
+            ("host.name", "registry-1"),
+            ("debug", "false"),
+            ("resource.extension.class", "com.example.Extension"),
+        ])
+        .unwrap();
+        assert_eq!(config.advertised_url(&config.http.server.listeners), "http://registry-1:8081");
+        assert_eq!((config.topic.as_str(), config.defaults.level), ("schemas", Level::FullTransitive));
+        assert_eq!(warnings, ["the key `resource.extension.class` is unknown or not supported, and is ignored"]);
+    }
+
+    #[test]
+    fn a_file_that_required_passwords_does_not_start_an_open_registry() {
+        let error = RegistryConfig::from_properties([("authentication.method", "BASIC")]).unwrap_err();
+        assert!(error.0.contains("http.authentication=none"), "{error}");
+    }
+}

@@ -1,0 +1,95 @@
+//! Soft and permanent deletion of versions and subjects, and deletion of contexts.
+
+use serde_json::{Value, json};
+
+use super::{Decision, require_writable};
+use crate::error::{Code, Result, subject_not_found};
+use crate::records::{Change, Key, Record};
+use crate::state::{Selector, State, Version};
+use crate::subject::{self, DEFAULT_CONTEXT};
+
+pub(super) fn version(state: &State, subject: &str, selector: Selector, permanent: bool) -> Result<Decision> {
+    let version = state.select(subject, selector, permanent || selector != Selector::Latest)?;
+    let number = version.number;
+    require_writable(state, subject)?;
+    if version.is_deleted != permanent {
+        return Err(match permanent {
+            true => Code::VersionNotSoftDeleted.with(format!(
+                "Subject '{subject}' Version {number} was not deleted first before being permanently deleted"
+            )),
+            false => Code::VersionSoftDeleted.with(format!(
+                "Subject '{subject}' Version {number} was soft deleted. Set permanent=true to delete permanently"
+            )),
+        });
+    }
+    require_unreferenced(version, state.referrers(version), permanent)?;
+    let mut records = match permanent {
+        true => state.tombstones(version.key()),
+        false => {
+            let change = Change::Schema { id: version.id, definition: version.definition.clone(), is_deleted: true };
+            vec![Record::new(version.key(), change)]
+        }
+    };
+    if permanent && state.versions(subject, true).nth(1).is_none() {
+        records.extend(settings_tombstones(state, subject));
+    }
+    Ok(Decision { records, response: json!(number) })
+}
+
+pub(super) fn subject(state: &State, subject: &str, permanent: bool) -> Result<Decision> {
+    let last = state.versions(subject, true).last().ok_or_else(|| subject_not_found(subject))?.number;
+    require_writable(state, subject)?;
+    if state.versions(subject, false).next().is_some() == permanent {
+        return Err(match permanent {
+            true => Code::SubjectNotSoftDeleted
+                .with(format!("Subject '{subject}' was not deleted first before being permanently deleted")),
+            false => Code::SubjectSoftDeleted
+                .with(format!("Subject '{subject}' was soft deleted. Set permanent=true to delete permanently")),
+        });
+    }
+    let versions: Vec<&Version> = state.versions(subject, permanent).collect();
+    for version in &versions {
+        require_unreferenced(version, state.referrers(version).filter(|it| *it.subject != *subject), permanent)?;
+    }
+    let records = match permanent {
+        true => {
+            let tombstones = versions.iter().flat_map(|version| state.tombstones(version.key()));
+            let marker = state.tombstones(Key::DeleteSubject(subject.to_owned()));
+            tombstones.chain(marker).chain(settings_tombstones(state, subject)).collect()
+        }
+        false => vec![Record::new(Key::DeleteSubject(subject.to_owned()), Change::DeleteUpTo(last))],
+    };
+    Ok(Decision { records, response: versions.iter().map(|version| version.number).collect() })
+}
+
+/// A live referrer prevents any deletion, and a soft-deleted one prevents a permanent deletion.
+fn require_unreferenced<'a>(
+    version: &Version,
+    mut referrers: impl Iterator<Item = &'a Version>,
+    permanent: bool,
+) -> Result<()> {
+    let Some(referrer) = referrers.find(|referrer| permanent || !referrer.is_deleted) else { return Ok(()) };
+    Err(Code::Referenced.with(format!(
+        "One or more references exist to version {} of the subject '{}', such as from the schema with id {}.",
+        version.number, version.subject, referrer.id
+    )))
+}
+
+fn settings_tombstones(state: &State, scope: &str) -> Vec<Record> {
+    let config = state.own_config(scope).map(|_| Key::Config(scope.to_owned()));
+    let mode = state.own_mode(scope).map(|_| Key::Mode(scope.to_owned()));
+    config.into_iter().chain(mode).flat_map(|key| state.tombstones(key)).collect()
+}
+
+pub(super) fn context(state: &State, context: &str) -> Result<Decision> {
+    if context == DEFAULT_CONTEXT {
+        return Err(Code::NotPermitted.with("The default context cannot be deleted."));
+    }
+    if state.versions_in(&subject::join(context, "")).next().is_some() {
+        let message = format!("The context '{context}' is not empty: delete its subjects permanently first.");
+        return Err(Code::ContextNotEmpty.with(message));
+    }
+    let records =
+        if state.is_declared(context) { state.tombstones(Key::Context(context.to_owned())) } else { Vec::new() };
+    Ok(Decision { records, response: Value::Null })
+}

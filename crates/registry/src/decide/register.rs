@@ -1,0 +1,153 @@
+//! Registers a schema under a subject.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use super::{Decision, Defaults, require_writable};
+use crate::error::{Code, Result};
+use crate::model::{Definition, SchemaRequest};
+use crate::parse;
+use crate::records::{Change, Key, Record};
+use crate::state::{State, Version};
+use crate::subject::{self, DEFAULT_CONTEXT, context_of};
+
+pub(super) fn register(
+    state: &State,
+    defaults: Defaults,
+    subject: &str,
+    request: &SchemaRequest,
+    normalize: bool,
+) -> Result<Decision> {
+    subject::validate(subject)?;
+    let config = state.config(subject).or_level(defaults.level);
+    let normalize = normalize || config.normalize == Some(true);
+    let (id, number) = (request.id.filter(|id| *id > 0), request.version.filter(|number| *number > 0));
+    let imports = state.mode(subject).imports();
+    let existing = |definition: &Definition| {
+        let fits = |it: &Version| id.is_none_or(|id| id == it.id) && number.is_none_or(|number| number == it.number);
+        let version = state.versions(subject, false).filter(|it| fits(it) && *it.definition == *definition).last()?;
+        Some(Decision { records: Vec::new(), response: response(version.id, version.number, definition) })
+    };
+
+    // Serializers register their schema at every start. If they send the stored text, it need not be parsed.
+    let mut definition = parse::as_sent(state, subject, request)?;
+    if !normalize && let Some(decision) = existing(&definition) {
+        return Ok(decision);
+    }
+    let schema = parse::canonicalize(state, subject, &mut definition, normalize)?;
+    if let Some(decision) = existing(&definition) {
+        return Ok(decision);
+    }
+    if !imports {
+        definition = parse::with_inherited(state, subject, &config, &definition);
+        if let Some(decision) = existing(&definition) {
+            return Ok(decision);
+        }
+    }
+
+    require_writable(state, subject)?;
+    if let Some(rules) = &definition.rule_set {
+        rules.validate()?;
+    }
+    if imports {
+        let (id, number) = imported_numbers(state, subject, &definition, id, number)?;
+        return Ok(new_version(state, subject, id, number, definition));
+    }
+    require_live_references(state, subject, &definition)?;
+    let (id, number) = assigned_numbers(state, subject, &definition, id, number)?;
+    let messages =
+        parse::incompatibilities(state, &config, &definition, &schema, state.versions(subject, false).collect())?;
+    if !messages.is_empty() {
+        return Err(Code::Incompatible.with(format!(
+            "Schema being registered is incompatible with an earlier schema for subject \"{subject}\", details: [{}]",
+            messages.join("; ")
+        )));
+    }
+    Ok(new_version(state, subject, id, number, definition))
+}
+
+fn require_live_references(state: &State, subject: &str, definition: &Definition) -> Result<()> {
+    for reference in &definition.references {
+        let target = state.version(&subject::qualify(context_of(subject), &reference.subject), reference.version);
+        target.filter(|version| !version.is_deleted).ok_or_else(|| parse::missing(reference))?;
+    }
+    Ok(())
+}
+
+fn successor(number: i32, what: &str) -> Result<i32> {
+    number.checked_add(1).ok_or_else(|| Code::NotPermitted.with(format!("The highest possible {what} is in use.")))
+}
+
+fn next_version(state: &State, subject: &str) -> Result<i32> {
+    successor(state.versions(subject, true).last().map_or(0, |version| version.number), "version")
+}
+
+/// The id and the version that the registry assigns. A request may name them only to have them checked.
+fn assigned_numbers(
+    state: &State,
+    subject: &str,
+    definition: &Definition,
+    id: Option<i32>,
+    number: Option<i32>,
+) -> Result<(i32, i32)> {
+    let context = context_of(subject);
+    let has_definition = |id: &i32| state.uses(context, *id).next().is_some_and(|it| *it.definition == *definition);
+    let known = state.ids(context, definition.guid()).filter(has_definition).last();
+    if let Some(id) = id {
+        return Err(match state.versions(subject, false).find(|it| *it.definition == *definition && it.id != id) {
+            Some(it) => Code::IdDoesNotMatch.with(format!("The schema is registered with the id {}, not {id}.", it.id)),
+            None => Code::NotPermitted.with(format!("Subject {subject} is not in import mode")),
+        });
+    }
+    let next = next_version(state, subject)?;
+    if number.is_some_and(|number| number != next) {
+        return Err(
+            Code::InvalidSchema.with(format!("The next version is {next}; other numbers need the mode IMPORT."))
+        );
+    }
+    Ok((known.map_or_else(|| successor(state.highest_id(context), "id"), Ok)?, next))
+}
+
+/// The id and the version that an import names. Neither may belong to another schema.
+fn imported_numbers(
+    state: &State,
+    subject: &str,
+    definition: &Definition,
+    id: Option<i32>,
+    number: Option<i32>,
+) -> Result<(i32, i32)> {
+    let rejected = |message: String| Code::NotPermitted.with(message);
+    let id = id.ok_or_else(|| rejected(format!("Subject {subject} is in import mode: the request needs an id")))?;
+    if state.uses(context_of(subject), id).next().is_some_and(|it| *it.definition != *definition) {
+        return Err(rejected(format!("Overwrite new schema with id {id} is not permitted.")));
+    }
+    let number = number.map_or_else(|| next_version(state, subject), Ok)?;
+    if state.version(subject, number).is_some_and(|it| it.id != id) {
+        return Err(rejected(format!(
+            "Version {number} of the subject '{subject}' has another id; delete it permanently first."
+        )));
+    }
+    Ok((id, number))
+}
+
+fn new_version(state: &State, subject: &str, id: i32, number: i32, definition: Definition) -> Decision {
+    let response = response(id, number, &definition);
+    let (context, mut records) = (context_of(subject), Vec::new());
+    if context != DEFAULT_CONTEXT && !state.is_declared(context) {
+        records.push(Record::new(Key::Context(context.to_owned()), Change::Context));
+    }
+    let change = Change::Schema { id, definition: Arc::new(definition), is_deleted: false };
+    records.push(Record::new(Key::Schema(subject.into(), number), change));
+    // The new version replaces the soft-deleted ones with the same id.
+    let replaced = state.versions(subject, true).filter(|it| it.is_deleted && it.id == id && it.number < number);
+    records
+        .extend(replaced.filter(|it| state.referrers(it).next().is_none()).flat_map(|it| state.tombstones(it.key())));
+    Decision { records, response }
+}
+
+fn response(id: i32, number: i32, definition: &Definition) -> Value {
+    let mut response = json!(definition);
+    (response["id"], response["version"], response["guid"]) = (json!(id), json!(number), json!(definition.guid()));
+    response
+}

@@ -1,0 +1,271 @@
+//! The records of `_schemas`, byte for byte as Confluent writes them.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use formats::schema::SchemaType;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::model::{Config, Definition, Metadata, Mode, Reference, RuleSet, nullable};
+use crate::subject;
+
+/// The subject of the NOOP record that keeps a context's highest id. Other registries skip NOOP records.
+const HIGHEST_ID: &str = "__vltava_highest_id";
+const TENANT: &str = "default";
+
+/// What a key means. Several spellings have the same meaning. An empty scope is written without `subject`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Key {
+    Schema(Arc<str>, i32),
+    DeleteSubject(String),
+    ClearSubject(String),
+    Config(String),
+    Mode(String),
+    Context(String),
+    HighestId(String),
+    Noop,
+}
+
+/// The value that belongs to a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Change {
+    Tombstone,
+    Schema {
+        id: i32,
+        definition: Arc<Definition>,
+        is_deleted: bool,
+    },
+    /// Soft-deletes all versions up to this one.
+    DeleteUpTo(i32),
+    /// Forgets the soft-deleted versions of the scope.
+    Clear,
+    Config(Box<Config>),
+    Mode(Mode),
+    Context,
+    HighestId(i32),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Record {
+    pub(crate) key: Key,
+    /// The key's bytes, if they are not those of [`Key::encode`]. Compaction compares bytes.
+    pub(crate) spelling: Option<Arc<[u8]>>,
+    pub(crate) change: Change,
+}
+
+#[derive(Serialize, Deserialize)]
+struct KeyFields<'a> {
+    #[serde(borrow)]
+    keytype: Cow<'a, str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    subject: Option<Cow<'a, str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<i32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tenant: Option<Cow<'a, str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    context: Option<Cow<'a, str>>,
+    #[serde(default)]
+    magic: i32,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct SchemaValue {
+    id: i32,
+    schema_type: Option<SchemaType>,
+    #[serde(default, deserialize_with = "nullable")]
+    references: Vec<Reference>,
+    metadata: Option<Box<Metadata>>,
+    rule_set: Option<Box<RuleSet>>,
+    schema: String,
+    #[serde(default, deserialize_with = "nullable")]
+    deleted: bool,
+}
+
+#[derive(Serialize)]
+struct SchemaValueRef<'a> {
+    subject: &'a str,
+    version: i32,
+    id: i32,
+    #[serde(flatten)]
+    definition: &'a Definition,
+    deleted: bool,
+}
+
+#[derive(Serialize)]
+struct ConfigValueRef<'a> {
+    #[serde(skip_serializing_if = "str::is_empty")]
+    subject: &'a str,
+    #[serde(flatten)]
+    config: &'a Config,
+}
+
+/// The fields of the values other than SCHEMA and CONFIG.
+#[derive(Default, Serialize, Deserialize)]
+struct SmallValue {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    subject: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<i32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<i32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    mode: Option<Mode>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tenant: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    context: Option<String>,
+}
+
+/// Serializes a type whose maps all have strings as keys, which cannot fail.
+pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).unwrap_or_else(|_| Value::Null.to_string().into_bytes())
+}
+
+impl Key {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        fn fields<'a>(keytype: &'a str, subject: &'a str) -> KeyFields<'a> {
+            let subject = (!subject.is_empty()).then_some(subject.into());
+            KeyFields { keytype: keytype.into(), subject, version: None, tenant: None, context: None, magic: 0 }
+        }
+        to_json(&match self {
+            Key::Schema(subject, version) => {
+                KeyFields { version: Some(*version), magic: 1, ..fields("SCHEMA", subject) }
+            }
+            Key::DeleteSubject(subject) => fields("DELETE_SUBJECT", subject),
+            Key::ClearSubject(scope) => fields("CLEAR_SUBJECT", scope),
+            Key::Config(scope) => fields("CONFIG", scope),
+            Key::Mode(scope) => fields("MODE", scope),
+            Key::Context(name) => {
+                KeyFields { tenant: Some(TENANT.into()), context: Some(name.into()), ..fields("CONTEXT", "") }
+            }
+            Key::HighestId(context) => {
+                KeyFields { subject: Some(subject::join(context, HIGHEST_ID).into()), ..fields("NOOP", "") }
+            }
+            Key::Noop => fields("NOOP", ""),
+        })
+    }
+
+    /// `None` for a key type that this registry does not use.
+    fn decode(bytes: &[u8]) -> Result<Option<Key>, String> {
+        let fields: KeyFields = serde_json::from_slice(bytes).map_err(|error| format!("invalid key: {error}"))?;
+        let subject = fields.subject.unwrap_or_default().into_owned();
+        Ok(Some(match &*fields.keytype {
+            "SCHEMA" => Key::Schema(subject.into(), fields.version.ok_or("the key has no version")?),
+            "DELETE_SUBJECT" => Key::DeleteSubject(subject),
+            "CLEAR_SUBJECT" => Key::ClearSubject(subject),
+            "CONFIG" => Key::Config(subject),
+            "MODE" => Key::Mode(subject),
+            "CONTEXT" => Key::Context(fields.context.ok_or("the key has no context")?.into_owned()),
+            "NOOP" => match subject::split(&subject) {
+                (context, HIGHEST_ID) => Key::HighestId(context.to_owned()),
+                _ => Key::Noop,
+            },
+            _ => return Ok(None),
+        }))
+    }
+}
+
+impl Record {
+    pub(crate) fn new(key: Key, change: Change) -> Record {
+        Record { key, spelling: None, change }
+    }
+
+    pub(crate) fn encode(&self) -> (Vec<u8>, Option<Vec<u8>>) {
+        (self.spelling.as_ref().map_or_else(|| self.key.encode(), |bytes| bytes.to_vec()), self.encode_value())
+    }
+
+    fn encode_value(&self) -> Option<Vec<u8>> {
+        let of =
+            |scope: &str| SmallValue { subject: (!scope.is_empty()).then(|| scope.into()), ..SmallValue::default() };
+        let value = match (&self.key, &self.change) {
+            (Key::Schema(subject, version), Change::Schema { id, definition, is_deleted }) => {
+                let value = SchemaValueRef { subject, version: *version, id: *id, definition, deleted: *is_deleted };
+                return Some(to_json(&value));
+            }
+            (Key::Config(subject), Change::Config(config)) => {
+                return Some(to_json(&ConfigValueRef { subject, config }));
+            }
+            (Key::DeleteSubject(subject), Change::DeleteUpTo(last)) => {
+                SmallValue { version: Some(*last), ..of(subject) }
+            }
+            (Key::ClearSubject(scope), Change::Clear) => of(scope),
+            (Key::Mode(scope), Change::Mode(mode)) => SmallValue { mode: Some(*mode), ..of(scope) },
+            (Key::Context(name), Change::Context) => {
+                SmallValue { tenant: Some(TENANT.to_owned()), context: Some(name.clone()), ..of("") }
+            }
+            (Key::HighestId(_), Change::HighestId(id)) => SmallValue { id: Some(*id), ..of("") },
+            _ => return None,
+        };
+        Some(to_json(&value))
+    }
+
+    /// `None` for a key type that this registry does not use. The schema's text is not parsed.
+    pub(crate) fn decode(key_bytes: &[u8], value: Option<&[u8]>) -> Result<Option<Record>, String> {
+        let Some(key) = Key::decode(key_bytes)? else { return Ok(None) };
+        let change = match value {
+            Some(value) => decode_value(&key, value).map_err(|error| format!("invalid value: {error}"))?,
+            None => Change::Tombstone,
+        };
+        let spelling = (key.encode() != key_bytes).then(|| key_bytes.into());
+        Ok(Some(Record { key, spelling, change }))
+    }
+}
+
+fn decode_value(key: &Key, bytes: &[u8]) -> serde_json::Result<Change> {
+    let small = || serde_json::from_slice::<SmallValue>(bytes);
+    let missing = <serde_json::Error as serde::de::Error>::missing_field;
+    Ok(match key {
+        Key::Schema(..) => {
+            let SchemaValue { id, schema_type, references, metadata, rule_set, schema, deleted } =
+                serde_json::from_slice(bytes)?;
+            let definition =
+                Definition { schema_type: schema_type.unwrap_or_default(), references, metadata, rule_set, schema };
+            Change::Schema { id, definition: Arc::new(definition), is_deleted: deleted }
+        }
+        Key::DeleteSubject(_) => Change::DeleteUpTo(small()?.version.ok_or_else(|| missing("version"))?),
+        Key::ClearSubject(_) => Change::Clear,
+        Key::Config(_) => Change::Config(serde_json::from_slice(bytes)?),
+        Key::Mode(_) => Change::Mode(small()?.mode.ok_or_else(|| missing("mode"))?),
+        Key::Context(_) => Change::Context,
+        Key::HighestId(_) => Change::HighestId(small()?.id.ok_or_else(|| missing("id"))?),
+        Key::Noop => Change::Tombstone,
+    })
+}
+
+/// The context and the id of a SCHEMA record that cannot be decoded, such as one with a custom schema type.
+pub(crate) fn salvage_id(key: &[u8], value: &[u8]) -> Option<(String, i32)> {
+    let Key::Schema(subject, _) = Key::decode(key).ok()?? else { return None };
+    Some((subject::context_of(&subject).to_owned(), serde_json::from_slice::<SmallValue>(value).ok()?.id?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn confluents_records_encode_to_the_same_bytes() {
+        for (key, value) in [
+            (
+                r#"{"keytype":"SCHEMA","subject":"s","version":1,"magic":1}"#,
+                r#"{"subject":"s","version":1,"id":7,"schemaType":"AVRO","references":[{"name":"n","subject":"r","version":2}],"metadata":{"properties":{"a":"b"}},"schema":"\"int\"","deleted":false}"#,
+            ),
+            (r#"{"keytype":"DELETE_SUBJECT","subject":"s","magic":0}"#, r#"{"subject":"s","version":3}"#),
+            (r#"{"keytype":"CONFIG","subject":"s","magic":0}"#, r#"{"subject":"s","compatibilityLevel":"FULL"}"#),
+            (r#"{"keytype":"CONFIG","magic":0}"#, r#"{"compatibilityLevel":"NONE"}"#),
+            (r#"{"keytype":"MODE","subject":"s","magic":0}"#, r#"{"subject":"s","mode":"READONLY"}"#),
+            (r#"{"keytype":"CLEAR_SUBJECT","subject":"s","magic":0}"#, r#"{"subject":"s"}"#),
+            (
+                r#"{"keytype":"CONTEXT","tenant":"default","context":".c","magic":0}"#,
+                r#"{"tenant":"default","context":".c"}"#,
+            ),
+            (r#"{"keytype":"NOOP","subject":":.c:__vltava_highest_id","magic":0}"#, r#"{"id":9}"#),
+        ] {
+            let record = Record::decode(key.as_bytes(), Some(value.as_bytes())).unwrap().unwrap();
+            assert_eq!(record.spelling, None, "{key}");
+            assert_eq!(String::from_utf8(record.encode().1.unwrap()).unwrap(), value);
+        }
+    }
+}

@@ -1,0 +1,248 @@
+//! The task that reads the topic's committed records and publishes snapshots of the state.
+//!
+//! It does nothing until the first request. Then it follows the topic, if there is one. Requests that need the latest
+//! state queue up, and all that are waiting share one ListOffsets request.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::{Instant, timeout};
+use tokio_util::task::AbortOnDropHandle;
+use vltava_client::{
+    Consumer, ConsumerConfig, ConsumerError, ConsumerRecord, IsolationLevel, OffsetReset, TopicPartition,
+};
+
+use super::{Instance, store_failed, topic};
+use crate::RegistryConfig;
+use crate::error::{Code, Result};
+use crate::records::{self, Record};
+use crate::state::State;
+
+/// The header in which a new writer announces its [`Instance`].
+pub(super) const WRITER_HEADER: &str = "vltava.writer";
+/// The time for one request to the cluster, retries included, and for reading without progress.
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a read waits for the latest state before it uses the one in memory.
+const FRESHNESS_TIMEOUT: Duration = Duration::from_secs(1);
+/// After such a timeout, reads do not wait for this long.
+const FRESHNESS_BACKOFF: Duration = Duration::from_secs(5);
+/// How long the broker delays the fetch of an idle registry.
+const FETCH_MAX_WAIT: Duration = Duration::from_secs(5);
+/// A poll does not return when it has only passed a transaction marker, so catching up uses short polls.
+const CATCH_UP_POLL: Duration = Duration::from_millis(1);
+const IDLE_POLL: Duration = Duration::from_secs(3600);
+const MAX_WAITING: usize = 1024;
+
+/// The state at one offset of the topic.
+#[derive(Clone, Default)]
+pub(crate) struct Snapshot {
+    pub(crate) state: Arc<State>,
+    pub(super) writer: Option<Instance>,
+    pub(super) has_topic: bool,
+    /// False until the reader has reached the end of the topic once.
+    is_loaded: bool,
+}
+
+struct CatchUp {
+    /// The offset to reach, if it is known. Otherwise the last stable offset.
+    end: Option<i64>,
+    done: oneshot::Sender<Result<()>>,
+}
+
+pub(crate) struct Reader {
+    snapshots: watch::Receiver<Snapshot>,
+    requests: mpsc::Sender<CatchUp>,
+    load_timeout: Duration,
+    stale_until: watch::Sender<Option<Instant>>,
+    _task: AbortOnDropHandle<()>,
+}
+
+impl Reader {
+    pub(super) fn start(config: Arc<RegistryConfig>) -> Reader {
+        let ((published, snapshots), (requests, queue)) =
+            (watch::channel(Snapshot::default()), mpsc::channel(MAX_WAITING));
+        let (load_timeout, partition) = (config.load_timeout, TopicPartition::new(config.topic.as_str(), 0));
+        let task = Task { config, partition, published, consumer: None, current: Snapshot::default() };
+        let _task = AbortOnDropHandle::new(tokio::spawn(task.run(queue)));
+        Reader { snapshots, requests, load_timeout, stale_until: watch::Sender::new(None), _task }
+    }
+
+    /// The state in memory, unless the topic has not been read yet.
+    pub(crate) fn cached(&self) -> Option<Arc<State>> {
+        let snapshot = self.snapshots.borrow();
+        snapshot.is_loaded.then(|| snapshot.state.clone())
+    }
+
+    /// A snapshot with every write that was acknowledged before this call.
+    pub(crate) async fn latest(&self) -> Result<Snapshot> {
+        self.read_up_to(None).await
+    }
+
+    /// The latest state if the cluster responds soon. `None` if the caller should use the cached one.
+    pub(crate) async fn latest_if_available(&self) -> Option<Arc<State>> {
+        if self.stale_until.borrow().is_some_and(|until| Instant::now() < until) {
+            return None;
+        }
+        let latest = timeout(FRESHNESS_TIMEOUT, self.latest()).await.ok().and_then(Result::ok);
+        if latest.is_none() {
+            self.stale_until.send_replace(Some(Instant::now() + FRESHNESS_BACKOFF));
+        }
+        latest.map(|snapshot| snapshot.state)
+    }
+
+    /// Reads the topic, and retries until the load timeout, so that the registry can start before the cluster.
+    pub(crate) async fn load(&self) -> Result<()> {
+        let deadline = Instant::now() + self.load_timeout;
+        loop {
+            let started = Instant::now();
+            match self.latest().await {
+                // Only an unreachable cluster makes an attempt take this long.
+                Err(error) if started.elapsed() >= REQUEST_TIMEOUT && Instant::now() < deadline => {
+                    tracing::warn!(%error, "cannot load the Schema Registry's topic yet");
+                }
+                outcome => return outcome.map(drop),
+            }
+        }
+    }
+
+    pub(super) async fn read_up_to(&self, end: Option<i64>) -> Result<Snapshot> {
+        let (done, outcome) = oneshot::channel();
+        let wait = async {
+            self.requests.send(CatchUp { end, done }).await.map_err(|_| store_failed("the reader has stopped"))?;
+            outcome.await.map_err(|_| store_failed("the reader has stopped"))?
+        };
+        let timed_out = |_| Code::TimedOut.with("Timed out while reading the registry's topic.");
+        timeout(self.load_timeout.max(REQUEST_TIMEOUT), wait).await.map_err(timed_out)??;
+        Ok(self.snapshots.borrow().clone())
+    }
+}
+
+struct Task {
+    config: Arc<RegistryConfig>,
+    partition: TopicPartition,
+    published: watch::Sender<Snapshot>,
+    consumer: Option<Consumer>,
+    current: Snapshot,
+}
+
+impl Task {
+    async fn run(mut self, mut queue: mpsc::Receiver<CatchUp>) {
+        let mut waiting = Vec::new();
+        loop {
+            let follows = self.current.has_topic && self.current.is_loaded;
+            tokio::select! {
+                biased;
+                _ = queue.recv_many(&mut waiting, MAX_WAITING) => {}
+                // A failure has been logged. The next request starts again.
+                _ = self.poll(IDLE_POLL), if follows => continue,
+            }
+            if waiting.is_empty() {
+                return;
+            }
+            let outcome = Box::pin(self.catch_up(&waiting)).await;
+            for request in waiting.drain(..) {
+                // The request may have timed out.
+                let _ = request.done.send(outcome.clone());
+            }
+        }
+    }
+
+    async fn catch_up(&mut self, requests: &[CatchUp]) -> Result<()> {
+        if !self.current.has_topic && !self.open().await? {
+            self.published.send_replace(Snapshot { is_loaded: true, ..Snapshot::default() });
+            return Ok(());
+        }
+        let mut end = requests.iter().filter_map(|request| request.end).max().unwrap_or(0);
+        if !self.current.is_loaded || requests.iter().any(|request| request.end.is_none()) {
+            let partition = self.partition.clone();
+            let offsets = self.consumer()?.end_offsets([partition]).await.map_err(store_failed)?;
+            end = offsets.into_values().fold(end, i64::max);
+        }
+        let (mut reached, mut deadline) = (-1, Instant::now());
+        loop {
+            let partition = self.partition.clone();
+            let position = self.consumer()?.position(&partition).await.map_err(store_failed)?;
+            if position >= end {
+                break;
+            } else if position > reached {
+                (reached, deadline) = (position, Instant::now() + REQUEST_TIMEOUT);
+            } else if Instant::now() > deadline {
+                return Err(Code::TimedOut.with(format!("Timed out at offset {position} of {end} in {partition}.")));
+            }
+            self.poll(CATCH_UP_POLL).await?;
+        }
+        if !std::mem::replace(&mut self.current.is_loaded, true) {
+            tracing::info!(topic = self.config.topic, end_offset = end, "loaded the Schema Registry's topic");
+            self.published.send_replace(self.current.clone());
+        }
+        Ok(())
+    }
+
+    fn consumer(&mut self) -> Result<&mut Consumer> {
+        let consumer = match self.consumer.take() {
+            Some(consumer) => consumer,
+            None => {
+                let config = ConsumerConfig::new(self.config.client.clone())
+                    .isolation_level(IsolationLevel::ReadCommitted)
+                    .offset_reset(OffsetReset::None)
+                    .allow_auto_create_topics(false)
+                    .fetch_max_wait(FETCH_MAX_WAIT)
+                    .api_timeout(REQUEST_TIMEOUT);
+                Consumer::new(config).map_err(store_failed)?
+            }
+        };
+        Ok(self.consumer.insert(consumer))
+    }
+
+    /// Starts to read from the beginning. False if the topic does not exist.
+    async fn open(&mut self) -> Result<bool> {
+        let (config, partitions) = (self.config.clone(), [self.partition.clone()]);
+        let consumer = self.consumer()?;
+        if !topic::exists(&consumer.admin().within(REQUEST_TIMEOUT), &config).await? {
+            return Ok(false);
+        }
+        consumer
+            .assign(partitions.clone())
+            .and_then(|()| consumer.seek_to_beginning(&partitions))
+            .map_err(store_failed)?;
+        self.current.has_topic = true;
+        Ok(true)
+    }
+
+    /// Applies the next records. It can be cancelled.
+    async fn poll(&mut self, wait: Duration) -> Result<()> {
+        let records = self.consumer()?.poll(wait).await.map_err(|error| self.reset(&error))?;
+        records.iter().for_each(|record| self.apply(record));
+        if self.current.is_loaded && !records.is_empty() {
+            self.published.send_replace(self.current.clone());
+        }
+        Ok(())
+    }
+
+    /// The log may have been truncated or replaced, so the next request reads it again. Until that is complete, the
+    /// published snapshot stays.
+    fn reset(&mut self, error: &ConsumerError) -> vltava_http::HttpError {
+        tracing::warn!(topic = self.config.topic, %error, "cannot read the Schema Registry's topic; it will be reloaded");
+        (self.consumer, self.current) = (None, Snapshot::default());
+        store_failed(error)
+    }
+
+    fn apply(&mut self, record: &ConsumerRecord) {
+        if let Some(header) = record.headers.iter().find(|header| header.key == WRITER_HEADER) {
+            self.current.writer = header.value.as_ref().and_then(|value| serde_json::from_slice(value).ok());
+        }
+        let (key, value) = (record.key.as_deref().unwrap_or_default(), record.value.as_deref());
+        let state = Arc::make_mut(&mut self.current.state);
+        match Record::decode(key, value) {
+            Ok(Some(decoded)) => state.apply(decoded, record.timestamp_ms),
+            Ok(None) => {}
+            Err(error) => {
+                tracing::warn!(topic = self.config.topic, offset = record.offset, error, "skipped an invalid record");
+                if let Some((context, id)) = records::salvage_id(key, value.unwrap_or_default()) {
+                    state.reserve_id(&context, id);
+                }
+            }
+        }
+    }
+}
