@@ -28,3 +28,6 @@ pub use error::HttpError;
 pub use extract::{Body, MAX_JSON_DEPTH, Query, encode_segment, json_response};
 pub use security::{Operation, Principal, Resource};
 pub use server::{BindError, Bound, Server};
+
+#[cfg(test)]
+mod tests;

@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use vltava_client::{
-    Consumer, ConsumerConfig, ConsumerError, ConsumerRecord, IsolationLevel, OffsetReset, TopicPartition,
+    Consumer, ConsumerConfig, ConsumerError, ConsumerRecord, IsolationLevel, OffsetReset, OffsetSpec, TopicPartition,
 };
 
 use super::{Instance, store_failed, topic};
@@ -155,9 +155,11 @@ impl Task {
         }
         let mut end = requests.iter().filter_map(|request| request.end).max().unwrap_or(0);
         if !self.current.is_loaded || requests.iter().any(|request| request.end.is_none()) {
-            let partition = self.partition.clone();
-            let offsets = self.consumer()?.end_offsets([partition]).await.map_err(store_failed)?;
-            end = offsets.into_values().fold(end, i64::max);
+            let admin = self.consumer()?.admin().within(REQUEST_TIMEOUT);
+            let latest = [(self.partition.clone(), OffsetSpec::Latest)];
+            for listed in admin.list_offsets(latest, IsolationLevel::ReadCommitted).await.into_values() {
+                end = end.max(listed.map_err(store_failed)?.offset.unwrap_or(0));
+            }
         }
         let (mut reached, mut deadline) = (-1, Instant::now());
         loop {
@@ -199,7 +201,8 @@ impl Task {
     async fn open(&mut self) -> Result<bool> {
         let (config, partitions) = (self.config.clone(), [self.partition.clone()]);
         let consumer = self.consumer()?;
-        if !topic::exists(&consumer.admin().within(REQUEST_TIMEOUT), &config).await? {
+        let admin = consumer.admin().within(REQUEST_TIMEOUT);
+        if !topic::exists(&admin, &config).await? {
             return Ok(false);
         }
         consumer

@@ -1,0 +1,114 @@
+//! The server's limits and guards, over plain sockets.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::routing::{get, post};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::sync::Notify;
+
+use crate::{Body, HttpError, OpenAccess, Properties, Server, ServerConfig};
+
+async fn serve(router: Router, set: &[(&str, &str)]) -> Server {
+    let properties: Properties = set.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
+    let config = ServerConfig::from_properties(&properties, "127.0.0.1:0").unwrap();
+    let router = router
+        .route("/", get(async || "ok"))
+        .route("/panic", get(async || -> &str { panic!("a handler fails") }))
+        .route("/json", post(async |body: Body| Ok::<_, HttpError>(body.json()?.to_string())));
+    Server::bind(config).await.unwrap().serve(router, Arc::new(OpenAccess::default()))
+}
+
+async fn send(server: &Server, text: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(server.address()).await.unwrap();
+    stream.write_all(text.as_bytes()).await.unwrap();
+    stream
+}
+
+/// What arrives until the server closes or resets the connection.
+async fn rest(mut stream: TcpStream) -> String {
+    let mut bytes = Vec::new();
+    let _ = tokio::time::timeout(Duration::from_secs(30), stream.read_to_end(&mut bytes)).await.unwrap();
+    String::from_utf8(bytes).unwrap()
+}
+
+async fn call(server: &Server, target: &str, headers: &str, body: &str) -> String {
+    rest(send(server, &format!("{target} HTTP/1.1\r\nConnection: close\r\n{headers}\r\n{body}")).await).await
+}
+
+#[tokio::test]
+async fn errors_are_json_and_a_panic_costs_one_request() {
+    let server = serve(Router::new(), &[("http.max.request.bytes", "200")]).await;
+    let (deep, chunked) = ("[".repeat(65) + &"]".repeat(65), format!("c9\r\n{}\r\n0\r\n\r\n", " ".repeat(201)));
+    for (target, headers, body, code) in [
+        ("GET /nothing", "", "", 404),
+        ("PUT /", "", "", 405),
+        ("GET /panic", "", "", 500),
+        ("POST /json", "Content-Length: 1\r\n", "{", 400),
+        ("POST /json", "Content-Length: 130\r\n", &deep, 400),
+        ("POST /json", "Content-Length: 201\r\n", "", 413),
+        ("POST /json", "Transfer-Encoding: chunked\r\n", &chunked, 413),
+    ] {
+        let response = call(&server, target, headers, body).await;
+        assert!(response.contains(&format!(r#"{{"error_code":{code},"#)), "{target}: {response}");
+    }
+    let both =
+        rest(send(&server, "GET /panic HTTP/1.1\r\n\r\nGET / HTTP/1.1\r\nConnection: close\r\n\r\n").await).await;
+    assert!(both.starts_with("HTTP/1.1 500") && both.ends_with("ok"), "{both}");
+}
+
+#[tokio::test]
+async fn pages_of_other_sites_are_rejected() {
+    let set = [("http.allowed.hosts", "proxy.test"), ("access.control.allow.origin", "https://ui.test")];
+    let server = serve(Router::new(), &set).await;
+    for (headers, expected) in [
+        ("Host: localhost:1\r\nOrigin: http://localhost:1\r\n", "200 OK"),
+        ("Host: [::1]:1\r\n", "200 OK"),
+        ("Host: proxy.test\r\n", "200 OK"),
+        ("Host: other.test:1\r\n", "403"),
+        ("Host: localhost:1\r\nOrigin: http://localhost:2\r\n", "403"),
+        ("Host: localhost:1\r\nOrigin: null\r\n", "403"),
+        ("Host: localhost:1\r\nOrigin: https://ui.test\r\n", "access-control-allow-origin: https://ui.test"),
+    ] {
+        let response = call(&server, "GET /", headers, "").await;
+        assert!(response.contains(expected), "{headers}: {response}");
+    }
+}
+
+#[tokio::test]
+async fn slow_clients_are_disconnected() {
+    let server = serve(Router::new(), &[("http.idle.timeout.ms", "50")]).await;
+    assert_eq!(rest(send(&server, "GET / HT").await).await, "");
+    let response = call(&server, "POST /json", "Content-Length: 9\r\n", "{").await;
+    // On a busy machine the head can time out first.
+    assert!(response.is_empty() || response.starts_with("HTTP/1.1 408"), "{response}");
+}
+
+#[tokio::test]
+async fn an_idle_connection_makes_room_for_a_new_one() {
+    let server = serve(Router::new(), &[("http.max.connections", "1")]).await;
+    let idle = send(&server, "").await;
+    assert!(call(&server, "GET /", "", "").await.ends_with("ok"));
+    assert_eq!(rest(idle).await, "");
+}
+
+#[tokio::test]
+async fn a_stop_lets_running_requests_complete() {
+    let (started, released) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+    let (start, release) = (started.clone(), released.clone());
+    let handler = async move || {
+        start.notify_one();
+        release.notified().await;
+        "done"
+    };
+    let server = serve(Router::new().route("/slow", get(handler)), &[]).await;
+    let (idle, running) = (send(&server, "").await, send(&server, "GET /slow HTTP/1.1\r\n\r\n").await);
+    started.notified().await;
+    let stopped = tokio::spawn(server.stop());
+    assert_eq!(rest(idle).await, "");
+    released.notify_one();
+    assert!(rest(running).await.ends_with("done"));
+    stopped.await.unwrap();
+}

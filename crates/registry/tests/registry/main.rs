@@ -1,0 +1,8 @@
+//! The registry against a broker in the test's process.
+
+mod api;
+mod harness;
+mod nodes;
+mod security;
+mod speed;
+mod topic;

@@ -1,0 +1,113 @@
+//! The topic: one that another registry has written, compaction, and settings that would lose schemas.
+
+use std::time::Duration;
+
+use serde_json::Value::Null;
+use serde_json::json;
+use testkit::{TestBroker, eventually};
+use vltava_client::{Consumer, ConsumerConfig, NewTopic, OffsetReset, TopicPartition};
+
+use crate::harness::{Api, compacted, fill_topic, record, start};
+
+fn old_records() -> Vec<(String, String)> {
+    let records = [
+        (
+            r#"{"subject":"old","version":1,"magic":0,"keytype":"SCHEMA"}"#,
+            r#"{"subject":"old","version":1,"id":41,"schema":"\"int\""}"#,
+        ),
+        (
+            r#"{"keytype":"SCHEMA","subject":"bad","version":1,"magic":1}"#,
+            r#"{"subject":"bad","version":1,"id":7,"schema":"{oops","deleted":false}"#,
+        ),
+        (
+            r#"{"keytype":"SCHEMA","subject":"gone","version":1,"magic":1}"#,
+            r#"{"subject":"gone","version":1,"id":8,"schema":"\"long\""}"#,
+        ),
+        (r#"{"keytype":"DELETE_SUBJECT","subject":"gone","magic":0}"#, r#"{"subject":"gone","version":1}"#),
+        (r#"{"keytype":"CONFIG","subject":null,"magic":0}"#, r#"{"compatibilityLevel":"FULL"}"#),
+        (r#"{"keytype":"ASSOC","magic":0}"#, "{}"),
+        ("not JSON", "at all"),
+    ];
+    records.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
+}
+
+/// The values in the topic, as one text.
+async fn values(broker: &TestBroker) -> String {
+    let config = ConsumerConfig::new(broker.address().to_string()).offset_reset(OffsetReset::Earliest);
+    let (mut consumer, partition) = (Consumer::new(config).expect("valid"), TopicPartition::new("_schemas", 0));
+    consumer.assign([partition.clone()]).expect("assigned");
+    let end = consumer.end_offsets([partition.clone()]).await.expect("offsets")[&partition];
+    let mut text = String::new();
+    while consumer.position(&partition).await.expect("a position") < end {
+        for record in &consumer.poll(Duration::from_millis(10)).await.expect("records") {
+            text += &String::from_utf8_lossy(record.value.as_deref().unwrap_or_default());
+        }
+    }
+    text
+}
+
+#[tokio::test]
+async fn an_existing_topic_opens_with_the_same_ids() {
+    let broker = TestBroker::in_memory().await;
+    let mut records = old_records();
+    let custom = r#"{"subject":"x","version":1,"id":50,"schemaType":"XSD","schema":"<a/>"}"#;
+    records.push((r#"{"keytype":"SCHEMA","subject":"x","version":1,"magic":1}"#.to_owned(), custom.to_owned()));
+    fill_topic(&broker, compacted(), &records).await;
+    let registry = start(&broker, &[]).await;
+    let api = Api::of(&registry);
+    assert_eq!(api.get("/schemas/ids/7").await["schema"], "{oops");
+    assert_eq!(api.get("/subjects").await, json!(["bad", "old"]));
+    assert_eq!(api.get("/config").await["compatibilityLevel"], "FULL");
+    assert_eq!(api.register("new", json!({"schema": "\"int\""})).await, 41);
+    assert_eq!(api.register("newer", record(&[])).await, 51);
+    let written = r#"{"subject":"new","version":1,"id":41,"schemaType":"AVRO","schema":"\"int\"","deleted":false}"#;
+    assert!(values(&broker).await.contains(written));
+}
+
+#[tokio::test]
+async fn after_compaction_deleted_schemas_stay_deleted_and_their_ids_unused() {
+    let broker = TestBroker::in_memory_with(&[("log.cleaner.backoff.ms", "20")]).await;
+    let eager = compacted()
+        .config("segment.ms", "1")
+        .config("min.cleanable.dirty.ratio", "0")
+        .config("delete.retention.ms", "0");
+    fill_topic(&broker, eager, &old_records()).await;
+    let registry = start(&broker, &[]).await;
+    let api = Api::of(&registry);
+    api.delete("/subjects/old").await;
+    api.delete("/subjects/old?permanent=true").await;
+    api.delete("/config").await;
+    eventually("the deleted records are compacted away", async || {
+        api.ok("PUT /config/filler", json!({"normalize": true})).await;
+        let values = values(&broker).await;
+        !values.contains(r#""subject":"old""#) && !values.contains("FULL")
+    })
+    .await;
+    registry.stop().await;
+    let registry = start(&broker, &[]).await;
+    let api = Api::of(&registry);
+    api.fails("GET /schemas/ids/41", Null, 40403).await;
+    assert_eq!(api.get("/config").await["compatibilityLevel"], "BACKWARD");
+    assert_eq!(api.register("new", record(&[])).await, 42);
+}
+
+#[tokio::test]
+async fn a_topic_with_retention_is_rejected() {
+    let broker = TestBroker::in_memory().await;
+    fill_topic(&broker, NewTopic::new("_schemas", 1, 1), &[]).await;
+    let registry = start(&broker, &[]).await;
+    assert!(registry.load().await.unwrap_err().to_string().contains("cleanup.policy=compact"));
+    Api::of(&registry).fails("POST /subjects/s/versions", record(&[]), 50001).await;
+}
+
+#[tokio::test]
+async fn known_schemas_are_served_while_the_cluster_is_down() {
+    let broker = TestBroker::in_memory().await;
+    let registry = start(&broker, &[]).await;
+    let api = Api::of(&registry);
+    api.register("s", record(&[])).await;
+    broker.stop().await;
+    assert_eq!(api.get("/schemas/ids/1").await["subject"], "s");
+    assert_eq!(api.get("/subjects/s/versions/latest").await["id"], 1);
+    assert_eq!(api.register("s", record(&[])).await, 1);
+}
