@@ -15,6 +15,9 @@ use crate::model::{Config, Definition, Level, Metadata, Reference, RuleSet, Sche
 use crate::state::{Selector, State, Version};
 use crate::subject::{self, context_of};
 
+/// The newest versions of a subject that are compared with a Protobuf descriptor.
+const MAX_DESCRIPTOR_CANDIDATES: usize = 100;
+
 fn invalid(reason: impl Display) -> HttpError {
     Code::InvalidSchema.with(format!("Invalid schema: {reason}"))
 }
@@ -63,6 +66,29 @@ pub(crate) fn canonicalize(
         definition.references.sort_by(|a, b| (&a.subject, a.version).cmp(&(&b.subject, b.version)));
     }
     Ok(schema)
+}
+
+/// The live version that has the same Protobuf file as a request with a descriptor. A descriptor loses how the file was
+/// written, such as relative type names, so the normalized texts are compared.
+pub(crate) fn find_by_descriptor<'a>(
+    state: &'a State,
+    subject: &str,
+    request: &SchemaRequest,
+    definition: &Definition,
+    schema: &Schema,
+) -> Option<&'a Version> {
+    if definition.schema_type != SchemaType::Protobuf || request.schema.contains([';', '{']) {
+        return None;
+    }
+    let candidates = state.versions(subject, false).filter(|version| {
+        let Definition { schema_type, references, metadata, rule_set, .. } = &*version.definition;
+        (schema_type, references) == (&definition.schema_type, &definition.references)
+            && (definition.metadata.is_none() || *metadata == definition.metadata)
+            && (definition.rule_set.is_none() || *rule_set == definition.rule_set)
+    });
+    let (candidates, text): (Vec<&Version>, _) = (candidates.collect(), schema.stored_text(true));
+    let is_equal = |it: &&Version| parse(state, subject, &it.definition).is_ok_and(|old| old.stored_text(true) == text);
+    candidates.into_iter().rev().take(MAX_DESCRIPTOR_CANDIDATES).find(is_equal)
 }
 
 /// The definition with the metadata and rules of the latest version, unless it has its own, between the configured

@@ -82,8 +82,9 @@ pub(super) fn look_up(call: &Call, state: &State) -> Result<Vec<u8>> {
     let mut definition = parse::as_sent(state, &subject, &request)?;
     let mut found = find(&definition).filter(|_| !normalize);
     if found.is_none() {
-        parse::canonicalize(state, &subject, &mut definition, normalize)?;
+        let schema = parse::canonicalize(state, &subject, &mut definition, normalize)?;
         found = find(&definition).or_else(|| find(&parse::with_inherited(state, &subject, &config, &definition)));
+        found = found.or_else(|| parse::find_by_descriptor(state, &subject, &request, &definition, &schema));
     }
     Ok(to_json(&call.entry(state, found.ok_or_else(schema_not_found)?)?))
 }

@@ -44,6 +44,10 @@ pub(super) fn register(
         if let Some(decision) = existing(&definition) {
             return Ok(decision);
         }
+        let twin = parse::find_by_descriptor(state, subject, request, &definition, &schema);
+        if let Some(decision) = twin.and_then(|version| existing(&version.definition)) {
+            return Ok(decision);
+        }
     }
 
     require_writable(state, subject)?;

@@ -27,8 +27,8 @@ pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const FRESHNESS_TIMEOUT: Duration = Duration::from_secs(1);
 /// After such a timeout, reads do not wait for this long.
 const FRESHNESS_BACKOFF: Duration = Duration::from_secs(5);
-/// How long the broker delays the fetch of an idle registry.
-const FETCH_MAX_WAIT: Duration = Duration::from_secs(5);
+/// How long the broker delays the fetch of an idle registry. A broker that stops may wait as long.
+const FETCH_MAX_WAIT: Duration = Duration::from_secs(1);
 /// A poll does not return when it has only passed a transaction marker, so catching up uses short polls.
 const CATCH_UP_POLL: Duration = Duration::from_millis(1);
 const IDLE_POLL: Duration = Duration::from_secs(3600);

@@ -14,7 +14,7 @@ async fn running() -> (TestBroker, Registry, Api) {
     (broker, registry, api)
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn reads_and_rejected_writes_create_no_topic() {
     let (broker, _registry, api) = running().await;
     assert_eq!(api.get("/subjects/").await, json!([]));
@@ -50,7 +50,7 @@ async fn reads_and_rejected_writes_create_no_topic() {
     assert!(admin(&broker).list_topics().await.unwrap().is_empty());
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn schemas_get_ids_and_versions_and_are_checked() {
     let (_broker, _registry, api) = running().await;
     let registered = api.ok("POST /subjects/s/versions", json!({"schema": r#"{ "type": "int" }"#})).await;
@@ -89,7 +89,7 @@ async fn schemas_get_ids_and_versions_and_are_checked() {
     assert_eq!(api.delete("/config/r").await, json!({"compatibilityLevel": "BACKWARD_TRANSITIVE", "normalize": true}));
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn deletion_is_soft_first() {
     let (_broker, _registry, api) = running().await;
     api.register("s", record(&["a"])).await;
@@ -113,7 +113,7 @@ async fn deletion_is_soft_first() {
     assert_eq!((&again["id"], &again["version"]), (&json!(3), &json!(1)));
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn references_resolve_and_protect_their_targets() {
     let (_broker, _registry, api) = running().await;
     let order = json!({
@@ -127,7 +127,8 @@ async fn references_resolve_and_protect_their_targets() {
     let serialized = api.get("/schemas/ids/2?format=serialized").await;
     assert_eq!(serialized["references"][0]["version"], 1);
     assert!(!serialized["schema"].as_str().unwrap().contains(' '));
-    assert_eq!(api.ok("POST /subjects/order", serialized).await["id"], 2);
+    assert_eq!(api.ok("POST /subjects/order", serialized.clone()).await["id"], 2);
+    assert_eq!(api.register("order", serialized).await, 2);
     assert_eq!(api.get("/subjects/money/versions/1/referencedby").await, json!([2]));
     api.fails("DELETE /subjects/money", Null, 42206).await;
     api.delete("/subjects/order").await;
@@ -135,7 +136,7 @@ async fn references_resolve_and_protect_their_targets() {
     api.fails("DELETE /subjects/money?permanent=true", Null, 42206).await;
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn modes_restrict_writes_and_import_keeps_numbers() {
     let (_broker, _registry, api) = running().await;
     api.register("s", record(&[])).await;
@@ -155,7 +156,7 @@ async fn modes_restrict_writes_and_import_keeps_numbers() {
     assert_eq!(api.get("/subjects/s/versions").await, json!([1, 5, 6]));
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn contexts_aliases_and_metadata() {
     let (_broker, _registry, api) = running().await;
     assert_eq!(api.register(":.prod:s", record(&["a"])).await, 1);

@@ -28,7 +28,7 @@ pub async fn fill_topic(broker: &TestBroker, topic: NewTopic, records: &[(String
         .for_each(|it| drop(it.expect("created")));
     let producer = Producer::new(ProducerConfig::new(broker.address().to_string())).expect("valid settings");
     for (key, value) in records {
-        producer.send(ProducerRecord::to("_schemas").key(key).value(value)).await.expect("sent");
+        drop(producer.send(ProducerRecord::to("_schemas").key(key).value(value)).await.expect("sent"));
     }
     producer.close().await;
 }

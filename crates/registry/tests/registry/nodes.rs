@@ -77,7 +77,7 @@ async fn no_id_is_lost_or_given_twice_in_a_long_run() {
     register_while_killing(250, &[]).await;
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn an_ineligible_registry_only_forwards() {
     let broker = TestBroker::in_memory().await;
     let (writer, follower) = (start(&broker, &[]).await, start(&broker, &[("leader.eligibility", "false")]).await);

@@ -38,7 +38,7 @@ async fn until_allowed(api: &Api, path: &str) {
     eventually("the ACL takes effect", async || !matches!(api.call("GET", path, &Null).await, Err((40301, _)))).await;
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn every_route_rejects_a_user_without_permissions() {
     let broker = TestBroker::secured_with(&[]).await;
     let registry = start_as(&broker, "admin", &[]).await;
@@ -69,7 +69,7 @@ async fn every_route_rejects_a_user_without_permissions() {
     with_password(&registry, "admin", "").fails("GET /subjects", Null, 401).await;
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn subjects_follow_their_topics_acls_also_through_the_writer() {
     let broker = TestBroker::secured_with(&[]).await;
     let writer = start_as(&broker, "admin", &[]).await;
@@ -96,19 +96,22 @@ async fn subjects_follow_their_topics_acls_also_through_the_writer() {
     bob.fails("GET /subjects/orders/versions/1", Null, 40301).await;
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_registry_that_cannot_read_the_acls_allows_nothing() {
     let broker = TestBroker::secured_with(&[]).await;
     let registry = start_as(&broker, "alice", &[]).await;
     user(&registry, "admin").fails("GET /subjects", Null, 503).await;
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn bearer_tokens_are_verified_by_the_cluster() {
     let module = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required unsecuredLoginStringClaim_sub=\"x\";";
+    let validator =
+        "org.apache.kafka.common.security.oauthbearer.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler";
     let broker = TestBroker::secured_with(&[
         ("sasl.enabled.mechanisms", "PLAIN,OAUTHBEARER"),
         ("listener.name.sasl_plaintext.oauthbearer.sasl.jaas.config", module),
+        ("listener.name.sasl_plaintext.oauthbearer.sasl.server.callback.handler.class", validator),
     ])
     .await;
     let registry = start_as(&broker, "admin", &[]).await;
@@ -124,7 +127,7 @@ async fn bearer_tokens_are_verified_by_the_cluster() {
     with_token("admin", 1000).fails("GET /mode", Null, 401).await;
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_client_certificate_is_a_principal() {
     let (broker, authority) = (TestBroker::secured_with(&[]).await, Authority::default());
     let (trusted, own, client) = (authority.certificate(), authority.issue("localhost"), authority.issue("alice"));

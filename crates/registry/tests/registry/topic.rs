@@ -46,7 +46,7 @@ async fn values(broker: &TestBroker) -> String {
     text
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn an_existing_topic_opens_with_the_same_ids() {
     let broker = TestBroker::in_memory().await;
     let mut records = old_records();
@@ -64,7 +64,7 @@ async fn an_existing_topic_opens_with_the_same_ids() {
     assert!(values(&broker).await.contains(written));
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn after_compaction_deleted_schemas_stay_deleted_and_their_ids_unused() {
     let broker = TestBroker::in_memory_with(&[("log.cleaner.backoff.ms", "20")]).await;
     let eager = compacted()
@@ -91,7 +91,7 @@ async fn after_compaction_deleted_schemas_stay_deleted_and_their_ids_unused() {
     assert_eq!(api.register("new", record(&[])).await, 42);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_topic_with_retention_is_rejected() {
     let broker = TestBroker::in_memory().await;
     fill_topic(&broker, NewTopic::new("_schemas", 1, 1), &[]).await;
@@ -100,7 +100,7 @@ async fn a_topic_with_retention_is_rejected() {
     Api::of(&registry).fails("POST /subjects/s/versions", record(&[]), 50001).await;
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn known_schemas_are_served_while_the_cluster_is_down() {
     let broker = TestBroker::in_memory().await;
     let registry = start(&broker, &[]).await;
