@@ -29,6 +29,7 @@ mod password;
 mod profile;
 mod quorum;
 mod quotas;
+mod registry;
 mod serve;
 mod settings;
 mod stdio;
@@ -85,6 +86,7 @@ enum Command {
     Connect(worker::Connect),
     Profile(profile::Profile),
     Certs(certs::Certs),
+    Registry(registry::Registry),
     Log(log::Log),
     Bench(bench::Bench),
     Completion(completion::Completion),
@@ -128,6 +130,7 @@ fn main() -> ExitCode {
         Command::Connect(command) => command.run(),
         Command::Profile(command) => command.run(),
         Command::Certs(command) => command.run(),
+        Command::Registry(command) => command.run(),
         Command::Log(command) => command.run(),
         Command::Bench(command) => command.run(),
         Command::Completion(command) => command.run(command_line().subcommands(kafka::commands())),

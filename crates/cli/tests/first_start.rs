@@ -5,6 +5,8 @@
 mod cluster;
 #[path = "first_start/containers.rs"]
 mod containers;
+#[path = "first_start/registry.rs"]
+mod registry;
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
@@ -56,9 +58,14 @@ struct Node {
 impl Node {
     /// `vltava serve` with these arguments; what it warns of and logs goes into the file `log` of the directory.
     fn start(directory: &Path, arguments: &[&str]) -> Node {
-        let log = File::create(directory.join("log")).expect("a file can be made");
         let mut command = Command::new(VLTAVA);
-        command.arg("serve").args(arguments).args(["--set", "vltava.metrics.listener=localhost:0"]);
+        command.args(["serve", "--set", "vltava.registry.listener="]).args(arguments);
+        Node::run(command.args(["--set", "vltava.metrics.listener=localhost:0"]), directory)
+    }
+
+    /// Runs a command that prints a start page.
+    fn run(command: &mut Command, directory: &Path) -> Node {
+        let log = File::create(directory.join("log")).expect("a file can be made");
         command.current_dir(directory).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log);
         let mut child = command.spawn().expect("the program runs");
         let mut output = BufReader::new(child.stdout.take().expect("it is a pipe"));

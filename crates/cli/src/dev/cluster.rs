@@ -43,7 +43,8 @@ impl Cluster {
     pub(crate) fn run(self) -> Result<ExitCode, Failure> {
         block_on(async {
             let mut signals = Signals::listen()?;
-            let layout = Layout::plan(&self.dir, self.nodes, self.port, self.set.clone())?;
+            let mut layout = Layout::plan(&self.dir, self.nodes, self.port, self.set.clone())?;
+            layout.add_registry().await;
             let _lock = layout.prepare().await?;
             let mut nodes = Nodes::new(&layout);
             let outcome = tokio::select! {
@@ -96,12 +97,14 @@ fn report(layout: &Layout, nodes: &Nodes<'_>) -> Report {
     let bootstrap = layout.ids().map(|id| layout.address(id)).collect::<Vec<_>>().join(",");
     let mut report = Report::new();
     report.line(format!("Vltava {}, cluster {}", env!("CARGO_PKG_VERSION"), layout.cluster_id()));
-    report.lines(format!("bootstrap.servers={bootstrap}\n"));
+    let registry = layout.registry_url().map(|url| format!("schema.registry.url={url}\n"));
+    report.lines(format!("bootstrap.servers={bootstrap}\n{}", registry.unwrap_or_default()));
     // Not fitted to the terminal: a truncated path cannot be copied.
     report.data(table.text(None));
     report.line("Stop with Ctrl-C.");
     report.set("cluster_id", layout.cluster_id());
     report.set("bootstrap_servers", bootstrap);
+    report.set("schema_registry_url", layout.registry_url());
     report.set("nodes", Value::Array(described));
     report
 }

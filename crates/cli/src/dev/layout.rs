@@ -18,7 +18,7 @@ use types::{NodeId, Uuid};
 
 use crate::exit::Failure;
 use crate::output::terminal;
-use crate::{config_file, connect};
+use crate::{config_file, connect, registry};
 
 pub(super) const DEFAULT_PORT: u16 = 9092;
 /// Every node is a voter, and a larger quorum only commits more slowly.
@@ -45,6 +45,8 @@ pub(super) struct Layout {
     nodes: NodeId,
     port: u16,
     set: Vec<(String, String)>,
+    /// The address of the first node's Schema Registry, unless `--set` decides about registries.
+    registry: Option<String>,
 }
 
 impl Layout {
@@ -73,7 +75,23 @@ impl Layout {
             (Some(stored), _) => stored,
             (None, nodes) => (Uuid::from_random(runtime::random_bytes()).to_string(), nodes.unwrap_or(DEFAULT_NODES)),
         };
-        Ok(Layout { directory: directory.to_owned(), absolute, cluster_id, nodes, port, set })
+        Ok(Layout { directory: directory.to_owned(), absolute, cluster_id, nodes, port, set, registry: None })
+    }
+
+    /// Gives the first node a Schema Registry on the default port, if that is free.
+    pub(super) async fn add_registry(&mut self) {
+        if self.set.iter().any(|(key, _)| key == registry::LISTENER_KEY) {
+            return;
+        }
+        let port = registry::DEFAULT_PORT;
+        match Port::open("localhost", port, 1).await {
+            Ok(_) => self.registry = Some(format!("localhost:{port}")),
+            Err(error) => terminal::warn(&format!("the cluster runs without a Schema Registry: port {port}: {error}")),
+        }
+    }
+
+    pub(super) fn registry_url(&self) -> Option<String> {
+        self.registry.as_ref().map(|address| format!("http://{address}"))
     }
 
     /// Checks the settings and ports, then writes the configuration files and formats new directories. The lock keeps
@@ -132,6 +150,9 @@ impl Layout {
         let mut pairs = Vec::new();
         self.identity(id).iter().for_each(|(key, value)| connect::set(&mut pairs, key, value));
         defaults.iter().for_each(|(key, value)| connect::set(&mut pairs, key, value));
+        if let Some(address) = self.registry.as_ref().filter(|_| id == 1) {
+            connect::set(&mut pairs, registry::LISTENER_KEY, address);
+        }
         self.set.iter().for_each(|(key, value)| connect::set(&mut pairs, key, value));
         pairs
     }

@@ -20,6 +20,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use crate::config_file;
 use crate::exit::Failure;
 use crate::output::terminal;
+use crate::registry;
 pub(crate) use start_page::READY_LINE;
 
 /// A node that is told to stop before it is up may take so long to be up and stop cleanly.
@@ -81,7 +82,11 @@ impl Serve {
         if self.from_env {
             return environment::load(self.file.as_deref(), &self.set, &self.default);
         }
-        let (settings, mut warnings) = config_file::load(self.file.as_deref(), &self.set)?;
+        let (mut settings, mut warnings) = config_file::load(self.file.as_deref(), &self.set)?;
+        if self.file.is_none() && registry::is_on_by_default(&settings) {
+            let default = format!("{}=localhost:{}", registry::LISTENER_KEY, registry::DEFAULT_PORT);
+            (settings, _) = config_file::load(None, &[&self.set[..], &[default]].concat())?;
+        }
         warnings.extend(environment::ignored(&settings));
         Ok((ServerOptions { formats_itself: self.file.is_none(), ..ServerOptions::new(settings) }, warnings))
     }

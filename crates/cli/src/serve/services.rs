@@ -21,7 +21,7 @@ const MAX_THREADS: usize = 4;
 pub(crate) type Run = fn(Service) -> Pin<Box<dyn Future<Output = Result<(), Failure>>>>;
 
 /// The services. `vltava.NAME.listener` turns one on.
-const SERVICES: &[(&str, Run)] = &[("connect", crate::worker::serve::in_node)];
+const SERVICES: &[(&str, Run)] = &[("connect", crate::worker::serve::in_node), ("registry", crate::registry::in_node)];
 
 /// What a service is started with.
 pub(crate) struct Service {
@@ -98,7 +98,7 @@ fn properties(name: &str, server: &Server, settings: &Settings) -> Option<Vec<(S
     own.retain(|(key, _)| key != "listener");
     let mut pairs = vec![("listeners".to_owned(), url)];
     if let Some((address, protocol)) = own_listener(server, settings)
-        && !own.iter().any(|(key, _)| key.ends_with("bootstrap.servers"))
+        && !own.iter().any(|(key, _)| matches!(key.as_str(), "bootstrap.servers" | "kafkastore.bootstrap.servers"))
     {
         pairs.push(("bootstrap.servers".to_owned(), address));
         pairs.push(("security.protocol".to_owned(), protocol.to_string()));

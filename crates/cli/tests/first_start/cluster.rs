@@ -39,7 +39,10 @@ impl Cluster {
     fn start(directory: &Path, arguments: &[&str], port: u16) -> Cluster {
         let log = File::create(directory.join("log")).expect("a file can be made");
         let mut command = Command::new(VLTAVA);
-        command.args(arguments).args(["--port", &port.to_string()]).current_dir(directory);
+        command
+            .args(arguments)
+            .args(["--port", &port.to_string(), "--set", "vltava.registry.listener="])
+            .current_dir(directory);
         let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log).spawn().expect("it runs");
         let mut output = BufReader::new(child.stdout.take().expect("a pipe"));
         let mut page = String::new();

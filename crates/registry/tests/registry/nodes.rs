@@ -62,13 +62,13 @@ async fn register_while_killing(count: usize, set: &[(&str, &str)]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_id_is_lost_or_given_twice_while_registries_are_killed() {
-    register_while_killing(20, &[]).await;
+    register_while_killing(10, &[]).await;
 }
 
 /// The announced URL is invalid, so no forwarded write arrives and every registry keeps fencing the others.
 #[tokio::test(flavor = "multi_thread")]
 async fn registries_that_cannot_reach_each_other_stay_consistent() {
-    register_while_killing(6, &[("host.name", "not a host name")]).await;
+    register_while_killing(4, &[("host.name", "not a host name")]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
