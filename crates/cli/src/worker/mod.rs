@@ -71,5 +71,7 @@ impl Connect {
 
 /// The plug-ins of this build.
 fn plugins() -> Plugins {
-    Plugins::new(connectors::all())
+    let mut plugins = Plugins::new(connectors::all());
+    connectors::left_out().iter().for_each(|connector| plugins.add_left_out(connector.names, connector.feature));
+    plugins
 }
