@@ -1,0 +1,179 @@
+//! Codecs for strings, bytes, numbers, JSON and null.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{Codec, CodecError, Fetch, Field};
+
+/// A `String` as UTF-8.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Str;
+
+impl Codec<String> for Str {
+    fn encode(&self, _: &Field, value: &String, out: &mut Vec<u8>) -> Result<(), CodecError> {
+        out.extend_from_slice(value.as_bytes());
+        Ok(())
+    }
+
+    fn decode(&self, _: &Field, bytes: &[u8]) -> Result<String, CodecError> {
+        str::from_utf8(bytes).map(str::to_owned).map_err(CodecError::invalid)
+    }
+
+    fn decode_into(&self, _: &Field, bytes: &[u8], target: &mut String) -> Result<(), CodecError> {
+        str::from_utf8(bytes).map_err(CodecError::invalid)?.clone_into(target);
+        Ok(())
+    }
+}
+
+/// A `Vec<u8>`, unchanged.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Raw;
+
+impl Codec<Vec<u8>> for Raw {
+    fn encode(&self, _: &Field, value: &Vec<u8>, out: &mut Vec<u8>) -> Result<(), CodecError> {
+        out.extend_from_slice(value);
+        Ok(())
+    }
+
+    fn decode(&self, _: &Field, bytes: &[u8]) -> Result<Vec<u8>, CodecError> {
+        Ok(bytes.to_vec())
+    }
+
+    fn decode_into(&self, _: &Field, bytes: &[u8], target: &mut Vec<u8>) -> Result<(), CodecError> {
+        bytes.clone_into(target);
+        Ok(())
+    }
+}
+
+macro_rules! number_codecs {
+    ($($codec:ident $number:ident,)*) => {$(
+        #[doc = concat!("An `", stringify!($number), "` in big-endian byte order.")]
+        #[derive(Clone, Copy, Debug, Default)]
+        pub struct $codec;
+
+        impl Codec<$number> for $codec {
+            fn encode(&self, _: &Field, value: &$number, out: &mut Vec<u8>) -> Result<(), CodecError> {
+                out.extend_from_slice(&value.to_be_bytes());
+                Ok(())
+            }
+
+            fn decode(&self, _: &Field, bytes: &[u8]) -> Result<$number, CodecError> {
+                bytes.try_into().map($number::from_be_bytes).map_err(|_| {
+                    let (name, size) = (stringify!($number), size_of::<$number>());
+                    CodecError::invalid(format!("an {name} has {size} bytes, not {}", bytes.len()))
+                })
+            }
+        }
+    )*};
+}
+
+number_codecs! { I16 i16, I32 i32, I64 i64, F32 f32, F64 f64, }
+
+/// A `bool` as one byte.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Bool;
+
+impl Codec<bool> for Bool {
+    fn encode(&self, _: &Field, value: &bool, out: &mut Vec<u8>) -> Result<(), CodecError> {
+        out.push(u8::from(*value));
+        Ok(())
+    }
+
+    fn decode(&self, _: &Field, bytes: &[u8]) -> Result<bool, CodecError> {
+        match bytes {
+            [0] => Ok(false),
+            [1] => Ok(true),
+            _ => Err(CodecError::invalid("a bool is the byte 0 or 1")),
+        }
+    }
+}
+
+/// Any serde type as JSON.
+///
+/// Name the type where it is read: `topology.stream::<String, Order>("orders", Str, Json)`. `Json` writes `None` as the
+/// text `null`; `Opt(Json)` writes it as a tombstone.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Json;
+
+impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
+    fn encode(&self, _: &Field, value: &T, out: &mut Vec<u8>) -> Result<(), CodecError> {
+        serde_json::to_writer(out, value).map_err(CodecError::invalid)
+    }
+
+    fn decode(&self, _: &Field, bytes: &[u8]) -> Result<T, CodecError> {
+        serde_json::from_slice(bytes).map_err(CodecError::invalid)
+    }
+}
+
+/// Reads anything as `()`, and writes null. Use it for keys that the application does not need.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Ignore;
+
+impl Codec<()> for Ignore {
+    fn encode(&self, _: &Field, (): &(), _: &mut Vec<u8>) -> Result<(), CodecError> {
+        Ok(())
+    }
+
+    fn decode(&self, _: &Field, _: &[u8]) -> Result<(), CodecError> {
+        Ok(())
+    }
+
+    fn null(&self) -> Option<()> {
+        Some(())
+    }
+
+    fn is_null(&self, (): &()) -> bool {
+        true
+    }
+}
+
+/// Reads anything but null as `()`, and writes zero bytes. Use it for values that are only counted.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Empty;
+
+impl Codec<()> for Empty {
+    fn encode(&self, _: &Field, (): &(), _: &mut Vec<u8>) -> Result<(), CodecError> {
+        Ok(())
+    }
+
+    fn decode(&self, _: &Field, _: &[u8]) -> Result<(), CodecError> {
+        Ok(())
+    }
+}
+
+/// An `Option`: `None` is null, and the inner codec converts everything else.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Opt<C>(pub C);
+
+impl<T, C: Codec<T>> Codec<Option<T>> for Opt<C> {
+    fn encode(&self, field: &Field, value: &Option<T>, out: &mut Vec<u8>) -> Result<(), CodecError> {
+        value.as_ref().map_or(Ok(()), |value| self.0.encode(field, value, out))
+    }
+
+    fn decode(&self, field: &Field, bytes: &[u8]) -> Result<Option<T>, CodecError> {
+        self.0.decode(field, bytes).map(Some)
+    }
+
+    fn decode_into(&self, field: &Field, bytes: &[u8], target: &mut Option<T>) -> Result<(), CodecError> {
+        match target {
+            Some(previous) => self.0.decode_into(field, bytes, previous),
+            None => self.decode(field, bytes).map(|value| *target = value),
+        }
+    }
+
+    fn null(&self) -> Option<Option<T>> {
+        Some(None)
+    }
+
+    fn is_null(&self, value: &Option<T>) -> bool {
+        value.as_ref().is_none_or(|value| self.0.is_null(value))
+    }
+
+    fn partition_key<'a>(&self, encoded: &'a [u8]) -> &'a [u8] {
+        self.0.partition_key(encoded)
+    }
+
+    fn prepare(&self, field: &Field) -> Option<Fetch> {
+        self.0.prepare(field)
+    }
+}

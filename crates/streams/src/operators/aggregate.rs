@@ -1,0 +1,190 @@
+//! What all aggregations share: their inputs, the functions that change an aggregate, and the aggregation by key.
+
+use std::sync::Arc;
+
+use super::GroupedStream;
+use super::stream::StreamPort;
+use super::to_table::stored_table;
+use crate::codec::{Codec, Serde, SharedCodec};
+use crate::error::Flow;
+use crate::store::{Fold, RowWriter};
+use crate::task::Context;
+use crate::topology::NodeId;
+use crate::{Data, Materialized, Table, Topology};
+
+/// What an aggregator does with its row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RowAction {
+    /// Store and emit the aggregate.
+    Keep,
+    /// Delete the row and emit a tombstone. The next record starts from the initial value.
+    Delete,
+}
+
+/// The return type of an aggregator: `()` to always keep the row, or a [`RowAction`].
+#[diagnostic::on_unimplemented(
+    message = "an aggregator must return `()` or `RowAction`, not `{Self}`",
+    note = "an aggregator changes its first argument in place: `|total, _key, value| *total += value`"
+)]
+pub trait AggregateOutcome {
+    /// Returns what happens to the row.
+    fn action(self) -> RowAction;
+}
+
+impl AggregateOutcome for () {
+    fn action(self) -> RowAction {
+        RowAction::Keep
+    }
+}
+
+impl AggregateOutcome for RowAction {
+    fn action(self) -> RowAction {
+        self
+    }
+}
+
+/// Returns the value that an absent row starts from. A reduction has none.
+pub(super) type Initializer<A> = Arc<dyn Fn() -> Option<Arc<A>> + Send + Sync>;
+
+/// Applies a key and a value to a row.
+pub(super) type Adder<K, V, A> = Arc<dyn Fn(&mut Option<Arc<A>>, &K, &V) + Send + Sync>;
+
+pub(super) fn initializer<A>(initial: impl Fn() -> A + Send + Sync + 'static) -> Initializer<A> {
+    Arc::new(move || Some(Arc::new(initial())))
+}
+
+pub(super) fn no_initializer<A>() -> Initializer<A> {
+    Arc::new(|| None)
+}
+
+/// Wraps a user's aggregator. It changes the cached aggregate in place, unless an old value still refers to it.
+pub(super) fn adder<K, V, A: Data, R: AggregateOutcome>(
+    add: impl Fn(&mut A, &K, &V) -> R + Send + Sync + 'static,
+) -> Adder<K, V, A> {
+    Arc::new(move |row, key, value| {
+        if row.as_mut().is_some_and(|aggregate| add(Arc::make_mut(aggregate), key, value).action() == RowAction::Delete)
+        {
+            *row = None;
+        }
+    })
+}
+
+/// Wraps a user's reducer. The first value of a row is taken as it is.
+pub(super) fn reducer<K, V: Data, R: AggregateOutcome>(
+    reduce: impl Fn(&mut V, &V) -> R + Send + Sync + 'static,
+) -> Adder<K, V, V> {
+    Arc::new(move |row, _, value| {
+        match row.as_mut().map(|aggregate| reduce(Arc::make_mut(aggregate), value).action()) {
+            None => *row = Some(Arc::new(value.clone())),
+            Some(RowAction::Delete) => *row = None,
+            Some(RowAction::Keep) => {}
+        }
+    })
+}
+
+/// Finds the rows that a record belongs to. There is one for each kind of window, and one without windows.
+pub(super) trait Aggregator<K, A>: Send + Sync {
+    fn drops_null_values(&self) -> bool;
+
+    /// Applies `fold` to the record's rows. `key_bytes` holds the encoded key, and may be changed. Returns false if
+    /// the record is too late for all of its windows.
+    fn add(&self, cx: &mut Context, key: &K, key_bytes: &mut Vec<u8>, fold: Fold<'_, A>) -> Flow<bool>;
+}
+
+/// A grouped stream with its aggregator function, without the type of its values.
+pub(super) trait Input<K, A>: Send + Sync {
+    /// Repartitions the stream under `name` if it needs that. Returns the node whose records are aggregated.
+    fn partition(&self, name: &str) -> NodeId;
+
+    /// Connects the partitioned stream to `aggregator`, which is at `node`.
+    fn connect(&self, node: NodeId, key: Serde<K>, initial: Initializer<A>, aggregator: Arc<dyn Aggregator<K, A>>);
+}
+
+pub(super) struct StreamInput<K, V, A> {
+    pub stream: GroupedStream<K, V>,
+    pub add: Adder<K, V, A>,
+    /// The node and the port of the stream of late records.
+    pub late: Option<(NodeId, StreamPort<K, V>)>,
+}
+
+impl<K: Data, V: Data, A: Data> Input<K, A> for StreamInput<K, V, A> {
+    fn partition(&self, name: &str) -> NodeId {
+        self.stream.partitioned(name).node
+    }
+
+    fn connect(
+        &self,
+        node: NodeId,
+        key_serde: Serde<K>,
+        initial: Initializer<A>,
+        aggregator: Arc<dyn Aggregator<K, A>>,
+    ) {
+        let stream = self.stream.partitioned("");
+        let late = self.late.as_ref().map(|(late_node, port)| {
+            stream.topology.add_parent(*late_node, node);
+            port.clone()
+        });
+        let (add, codec) = (self.add.clone(), aggregator.drops_null_values().then(|| self.stream.value.clone()));
+        stream.connect(move |cx, key, value| {
+            let fold = |row: &mut Option<Arc<A>>| {
+                if row.is_none() {
+                    *row = initial();
+                }
+                add(row, key, value);
+            };
+            cx.with_buffer(|cx, buffer| {
+                if codec.as_ref().is_some_and(|codec| codec.is_null(value)) || key_serde.encode(key, buffer)?.is_none()
+                {
+                    return cx.drop_record();
+                }
+                if aggregator.add(cx, key, buffer, &fold)? {
+                    return Ok(());
+                }
+                cx.drop_late_record()?;
+                late.as_ref().map_or(Ok(()), |late| late.send(cx, key, value))
+            })
+        });
+    }
+}
+
+/// The inputs of one aggregate. There are several in a cogroup.
+#[derive(Clone)]
+pub(super) struct Aggregation<K, A> {
+    pub topology: Topology,
+    pub key: SharedCodec<K>,
+    pub initial: Initializer<A>,
+    pub inputs: Vec<Arc<dyn Input<K, A>>>,
+}
+
+impl<K: Data, A: Data> Aggregation<K, A> {
+    /// Repartitions the inputs that need it, and adds the aggregate's node after them.
+    pub fn add_node(&self, kind: &'static str, store: &str) -> NodeId {
+        let name = |index| if index == 0 { store.to_owned() } else { format!("{store}-{index}") };
+        let parents: Vec<_> =
+            self.inputs.iter().enumerate().map(|(index, input)| input.partition(&name(index))).collect();
+        if parents.len() > 1 { self.topology.add_join(kind, &parents) } else { self.topology.add_node(kind, &parents) }
+    }
+
+    pub fn connect(&self, node: NodeId, key: &Serde<K>, aggregator: Arc<dyn Aggregator<K, A>>) {
+        self.inputs.iter().for_each(|input| input.connect(node, key.clone(), self.initial.clone(), aggregator.clone()));
+    }
+
+    /// Builds the aggregation without windows.
+    pub fn by_key(&self, options: Materialized, value: SharedCodec<A>) -> Table<K, A> {
+        let node = self.add_node("aggregate", &options.name);
+        let codecs = self.topology.store_codecs(&options.name, self.key.clone(), value);
+        let (table, writer) = stored_table(&self.topology, node, &options, codecs);
+        self.connect(node, &table.key, writer);
+        table
+    }
+}
+
+impl<K: Data, A: Data> Aggregator<K, A> for RowWriter<K, A> {
+    fn drops_null_values(&self) -> bool {
+        true
+    }
+
+    fn add(&self, cx: &mut Context, key: &K, key_bytes: &mut Vec<u8>, fold: Fold<'_, A>) -> Flow<bool> {
+        self.update(cx, key_bytes, Some(key), fold).map(|()| true)
+    }
+}

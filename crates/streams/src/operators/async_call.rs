@@ -1,0 +1,96 @@
+//! Calls another service for each record, with bounded concurrency and results in input order.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::Poll;
+
+use super::stream::{Partitioning, StreamPort};
+use crate::error::Flow;
+use crate::task::{Context, RecordContext, Slot};
+use crate::topology::Hook;
+use crate::{BoxError, Data, FailureKind, Stream};
+
+type CallFuture<R> = Pin<Box<dyn Future<Output = Result<R, BoxError>> + Send>>;
+
+struct Call<K, R> {
+    key: K,
+    record: RecordContext,
+    future: CallFuture<R>,
+    result: Option<Result<R, BoxError>>,
+}
+
+/// The calls whose results have not been emitted, oldest first. Only the first `concurrency` are polled. The task stops
+/// reading input at that number, so the queue exceeds it only by what one input record or one cache flush produces.
+struct Calls<K, R> {
+    queue: Slot<VecDeque<Call<K, R>>>,
+    concurrency: usize,
+    next: StreamPort<K, R>,
+}
+
+impl<K: Data, R: Data> Calls<K, R> {
+    fn push(&self, cx: &mut Context, key: &K, future: CallFuture<R>) {
+        let call = Call { key: key.clone(), record: cx.record.clone(), future, result: None };
+        let queue = cx.state(self.queue);
+        queue.push_back(call);
+        cx.saturated_operators += usize::from(queue.len() == self.concurrency);
+        cx.pending_calls += 1;
+    }
+
+    fn poll(&self, cx: &mut Context, queue: &mut VecDeque<Call<K, R>>) -> Flow {
+        loop {
+            for call in queue.iter_mut().take(self.concurrency).filter(|call| call.result.is_none()) {
+                cx.with_record(&mut call.record, |cx| {
+                    if let Poll::Ready(result) =
+                        call.future.as_mut().poll(&mut std::task::Context::from_waker(&cx.waker))
+                    {
+                        call.result = Some(result);
+                    }
+                    Ok(())
+                })?;
+            }
+            let length = queue.len();
+            while let Some(Call { key, mut record, result: Some(result), .. }) =
+                queue.pop_front_if(|call| call.result.is_some())
+            {
+                cx.saturated_operators -= usize::from(queue.len() + 1 == self.concurrency);
+                cx.pending_calls -= 1;
+                cx.with_record(&mut record, |cx| match result {
+                    Ok(value) => self.next.send(cx, &key, &value),
+                    Err(error) => cx.fail(FailureKind::Process, error),
+                })?;
+            }
+            if length <= self.concurrency || queue.len() == length {
+                return Ok(());
+            }
+        }
+    }
+}
+
+impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
+    /// Replaces each value with the result of an asynchronous call, such as a request to another service.
+    ///
+    /// Each task runs up to `concurrency` calls at once, and emits the results in the order of the records. An error goes
+    /// to the [`ErrorHandler`](crate::ErrorHandler). A commit waits for the calls in flight, so give each call a timeout.
+    /// After a failure, calls are repeated, even with exactly-once processing.
+    pub fn map_values_async<R: Data, E: Into<BoxError>, F: Future<Output = Result<R, E>> + Send + 'static>(
+        &self,
+        concurrency: usize,
+        call: impl Fn(&K, &V) -> F + Send + Sync + 'static,
+    ) -> Stream<K, R, P> {
+        let (topology, output) = (&self.topology, self.child("map-values-async"));
+        if concurrency == 0 {
+            topology.reject("`map_values_async` needs a concurrency of at least 1".to_owned());
+        }
+        let calls = Arc::new(Calls { queue: topology.slot(), concurrency, next: output.port.clone() });
+        let polled = calls.clone();
+        topology
+            .hook(output.node, Hook::Poll, move |cx| cx.with_state(polled.queue, |cx, queue| polled.poll(cx, queue)));
+        self.connect(move |cx, key, value| {
+            let future = call(key, value);
+            calls.push(cx, key, Box::pin(async move { future.await.map_err(Into::into) }));
+            Ok(())
+        });
+        output
+    }
+}

@@ -1,0 +1,266 @@
+//! Joins a table with another by a foreign key in its values (KIP-213).
+//!
+//! ```text
+//! left change ──subscription topic──▶ subscription store + right table ──response topic──▶ join with the left row
+//! ```
+//!
+//! A change of a right row responds to all of its subscribers. The left side drops a response whose hash is not that
+//! of its current row, because a newer subscription is then under way.
+
+use std::sync::Arc;
+
+use super::foreign_key_messages::Instruction::{
+    self, AlwaysRespond, RespondIfPresent, Unsubscribe, UnsubscribeAndRespondNull,
+};
+use super::foreign_key_messages::{Response, Subscription, hash, subscription_key};
+use super::table::NoStore;
+use super::{Change, Need, TablePort, View};
+use crate::codec::{Codec, CodecError};
+use crate::error::Flow;
+use crate::store::{ByteStore, Codecs, Layout, StoreId};
+use crate::task::{Context, RecordRef, Route};
+use crate::topology::{Source, TopicId};
+use crate::{Data, FailureKind, Nullable, Table};
+
+/// The names of a foreign-key join's two internal topics and its store. A plain name converts to the names that Java
+/// derives from it, such as `<name>-subscription-store`.
+#[derive(Clone, Debug)]
+pub struct ForeignKeyNames {
+    subscriptions: String,
+    store: String,
+    responses: String,
+}
+
+impl ForeignKeyNames {
+    /// Sets the exact names, to take over from a Java application that generated them. The topics are
+    /// `<application id>-<name>-topic`.
+    pub fn exact(subscriptions: &str, store: &str, responses: &str) -> ForeignKeyNames {
+        ForeignKeyNames {
+            subscriptions: subscriptions.to_owned(),
+            store: store.to_owned(),
+            responses: responses.to_owned(),
+        }
+    }
+}
+
+impl From<&str> for ForeignKeyNames {
+    fn from(name: &str) -> ForeignKeyNames {
+        let [subscriptions, store, responses] =
+            ["registration", "store", "response"].map(|part| format!("{name}-subscription-{part}"));
+        ForeignKeyNames { subscriptions, store, responses }
+    }
+}
+
+type ForeignKey<K, V, K2> = Box<dyn Fn(&K, &V) -> Option<K2> + Send + Sync>;
+type Joiner<V, R, O> = Box<dyn Fn(&V, Option<&R>) -> Option<O> + Send + Sync>;
+
+/// An internal topic whose records an operator reads as bytes.
+struct RawSource<F>(F);
+
+impl<F: Fn(&mut Context, &RecordRef<'_>) -> Flow + Send + Sync> Source for RawSource<F> {
+    fn decode(&self, _: &mut Context, record: &RecordRef<'_>) -> Result<i64, CodecError> {
+        Ok(record.timestamp)
+    }
+
+    fn forward(&self, cx: &mut Context, record: &RecordRef<'_>) -> Flow {
+        self.0(cx, record)
+    }
+}
+
+/// The part that runs in the tasks of the left table.
+struct LeftSide<K, V, K2, R, O> {
+    view: Arc<dyn View<K, V>>,
+    left: Codecs<K, V>,
+    right: Codecs<K2, R>,
+    subscriptions: TopicId,
+    is_left_join: bool,
+    foreign_key: ForeignKey<K, V, K2>,
+    join: Joiner<V, R, O>,
+    next: TablePort<K, O>,
+}
+
+impl<K: Data, V: Data, K2: Data, R: Data, O: Data> LeftSide<K, V, K2, R, O> {
+    fn subscribe(&self, cx: &mut Context, key: &K, change: Change<'_, V>) -> Flow {
+        if !change.is_latest {
+            return cx.drop_late_record();
+        }
+        let foreign_key =
+            |row: Option<&V>| self.right.key.to_vec(row.and_then(|row| (self.foreign_key)(key, row)).as_ref());
+        let (new, old) = (foreign_key(change.new)?, foreign_key(change.old)?);
+        let primary_key = self.left.key.to_vec(Some(key))?.unwrap_or_default();
+        let hash = self.left.value.to_vec(change.new)?.as_deref().map(hash);
+        let mut send = |foreign_key: &Option<Vec<u8>>, instruction: Instruction| {
+            let subscription =
+                Subscription { instruction, hash, primary_key: &primary_key, primary_partition: cx.partition };
+            let route = Route::of_key(foreign_key.as_ref().map(|key| self.right.key.codec.partition_key(key)));
+            cx.send(self.subscriptions, route, foreign_key.as_deref(), Some(&subscription.encode()));
+        };
+        if old.is_some() && old != new {
+            send(&old, if self.is_left_join || new.is_some() { Unsubscribe } else { UnsubscribeAndRespondNull });
+        }
+        if self.is_left_join && change.new.or(change.old).is_some() {
+            send(&new, AlwaysRespond);
+        } else if new.is_some() {
+            send(&new, if change.old.is_none() || old == new { RespondIfPresent } else { AlwaysRespond });
+        }
+        Ok(())
+    }
+
+    fn resolve(&self, cx: &mut Context, record: &RecordRef<'_>) -> Flow {
+        let Some((key, response)) = record.key.zip(record.value.and_then(Response::decode)) else {
+            return cx.fail(FailureKind::Decode, "not a response of a foreign-key join".into());
+        };
+        let key = self.left.key.decode(key)?;
+        let row = self.view.get(cx, &key, i64::MAX)?;
+        let left = row.as_ref().map(|row| &*row.value);
+        if self.left.value.to_vec(left)?.as_deref().map(hash) != response.hash {
+            return Ok(());
+        }
+        let right = self.right.value.decode_option(response.value)?;
+        let joined = left.and_then(|left| (self.join)(left, right.as_ref()));
+        self.next.send(cx, &key, Change::latest(joined.as_ref(), None))
+    }
+}
+
+/// The part that runs in the tasks of the right table.
+struct RightSide<K2, R> {
+    view: Arc<dyn View<K2, R>>,
+    codecs: Codecs<K2, R>,
+    store: StoreId,
+    responses: TopicId,
+}
+
+impl<K2: Data, R: Data> RightSide<K2, R> {
+    fn respond(&self, cx: &mut Context, subscription: &Subscription<'_>, value: Option<&[u8]>) {
+        let response = Response { hash: subscription.hash, value }.encode();
+        cx.send(
+            self.responses,
+            Route::Partition(subscription.primary_partition),
+            Some(subscription.primary_key),
+            Some(&response),
+        );
+    }
+
+    fn on_subscription(&self, cx: &mut Context, record: &RecordRef<'_>) -> Flow {
+        let Some(subscription) = record.value.and_then(Subscription::decode) else {
+            return cx.fail(FailureKind::Decode, "not a subscription of a foreign-key join".into());
+        };
+        let subscribes = matches!(subscription.instruction, AlwaysRespond | RespondIfPresent);
+        let mut row = None;
+        if let Some(key) = record.key {
+            cx.put(self.store, &subscription_key(key, subscription.primary_key), record.value.filter(|_| subscribes))?;
+            row = self.view.get(cx, &self.codecs.key.decode(key)?, i64::MAX)?;
+        }
+        if subscription.instruction == Unsubscribe || (subscription.instruction == RespondIfPresent && row.is_none()) {
+            return Ok(());
+        }
+        let value = self.codecs.value.to_vec(row.as_ref().filter(|_| subscribes).map(|row| &*row.value))?;
+        let timestamp = cx.timestamp().max(row.map_or(-1, |row| row.timestamp));
+        cx.at(timestamp, |cx| self.respond(cx, &subscription, value.as_deref()));
+        Ok(())
+    }
+
+    fn on_change(&self, cx: &mut Context, key: &K2, change: Change<'_, R>) -> Flow {
+        if !change.is_latest {
+            return cx.drop_late_record();
+        }
+        let Some(key) = self.codecs.key.to_vec(Some(key))? else { return cx.drop_record() };
+        let (prefix, value) = (subscription_key(&key, &[]), self.codecs.value.to_vec(change.new)?);
+        let mut cursor = ByteStore::with_prefix(&prefix);
+        while let Some(page) = cx.store(self.store)?.next_entries(&mut cursor)? {
+            for entry in page {
+                match Subscription::decode(&entry.value) {
+                    Some(subscription) => self.respond(cx, &subscription, value.as_deref()),
+                    None => return Err(cx.store(self.store)?.info.corrupt().into()),
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl<K: Data, V: Data> Table<K, V> {
+    /// Joins each row with the row of `other` whose key `foreign_key` returns, which may be an `Option`.
+    ///
+    /// The result has this table's keys, and changes when either row changes. The tables need not be co-partitioned.
+    /// Call [`materialize`](Table::materialize) on the result before joining or grouping it.
+    pub fn join_by_foreign_key<K2: Data, R: Data, G: Nullable<K2>, O: Data>(
+        &self,
+        other: &Table<K2, R>,
+        names: impl Into<ForeignKeyNames>,
+        foreign_key: impl Fn(&K, &V) -> G + Send + Sync + 'static,
+        join: impl Fn(&V, &R) -> O + Send + Sync + 'static,
+    ) -> Table<K, O> {
+        let foreign_key = Box::new(move |key: &K, value: &V| foreign_key(key, value).non_null().cloned());
+        self.foreign_key_join(
+            other,
+            names.into(),
+            false,
+            foreign_key,
+            Box::new(move |left, right| Some(join(left, right?))),
+        )
+    }
+
+    /// Like [`join_by_foreign_key`](Table::join_by_foreign_key), and joins a row without a partner with `None`.
+    pub fn left_join_by_foreign_key<K2: Data, R: Data, G: Nullable<K2>, O: Data>(
+        &self,
+        other: &Table<K2, R>,
+        names: impl Into<ForeignKeyNames>,
+        foreign_key: impl Fn(&K, &V) -> G + Send + Sync + 'static,
+        join: impl Fn(&V, Option<&R>) -> O + Send + Sync + 'static,
+    ) -> Table<K, O> {
+        let foreign_key = Box::new(move |key: &K, value: &V| foreign_key(key, value).non_null().cloned());
+        self.foreign_key_join(
+            other,
+            names.into(),
+            true,
+            foreign_key,
+            Box::new(move |left, right| Some(join(left, right))),
+        )
+    }
+
+    fn foreign_key_join<K2: Data, R: Data, O: Data>(
+        &self,
+        other: &Table<K2, R>,
+        names: ForeignKeyNames,
+        is_left_join: bool,
+        foreign_key: ForeignKey<K, V, K2>,
+        join: Joiner<V, R, O>,
+    ) -> Table<K, O> {
+        const OPERATOR: &str = "a foreign-key join";
+        let topology = &self.topology;
+        let (Some(left_value), Some(right_value)) = (self.require_codec(OPERATOR), other.require_codec(OPERATOR))
+        else {
+            return self.derive(self.node, Arc::new(NoStore), None);
+        };
+        topology.owns(&other.topology);
+        self.require(Need::OldValues, OPERATOR);
+        other.require(Need::Lookups, OPERATOR);
+        let (subscriptions, _) = topology.repartition_topic(&format!("{}-topic", names.subscriptions), None);
+        let (responses, _) = topology.repartition_topic(&format!("{}-topic", names.responses), None);
+        let right = Codecs { key: other.key.clone(), value: right_value };
+
+        topology.add_sink(topology.add_node("subscribe", &[self.node]), subscriptions);
+        let subscription_source = topology.add_node("source", &[]);
+        let respond = topology.add_join("respond", &[subscription_source, other.node]);
+        topology.add_sink(respond, responses);
+        let store = topology.add_internal_store(respond, &names.store, Layout::KeyValue, 0);
+        let side = Arc::new(RightSide { view: other.view.clone(), codecs: right.clone(), store, responses });
+        let shared = side.clone();
+        let source = RawSource(move |cx: &mut Context, record: &RecordRef<'_>| shared.on_subscription(cx, record));
+        topology.add_source(subscription_source, subscriptions, Arc::new(source));
+        other.connect(move |cx, key, change| side.on_change(cx, key, change));
+
+        let response_source = topology.add_node("source", &[]);
+        let table =
+            self.derive(topology.add_join("foreign-key-join", &[response_source, self.node]), Arc::new(NoStore), None);
+        let (view, left, next) =
+            (self.view.clone(), Codecs { key: self.key.clone(), value: left_value }, table.port.clone());
+        let side = Arc::new(LeftSide { view, left, right, subscriptions, is_left_join, foreign_key, join, next });
+        let shared = side.clone();
+        let source = RawSource(move |cx: &mut Context, record: &RecordRef<'_>| shared.resolve(cx, record));
+        topology.add_source(response_source, responses, Arc::new(source));
+        self.connect(move |cx, key, change| side.subscribe(cx, key, change));
+        table
+    }
+}

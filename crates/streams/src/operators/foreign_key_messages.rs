@@ -1,0 +1,119 @@
+//! The records that the two sides of a foreign-key join exchange, in Java's formats.
+
+use crate::binary::{Reader, put_sized, split_last_i32};
+
+/// Set in the version byte of a message without a hash.
+const NO_HASH: u8 = 0x80;
+const SUBSCRIPTION_VERSION: u8 = 1;
+const RESPONSE_VERSION: u8 = 0;
+
+/// The hash of a left row. A response with another hash than the current row's is outdated.
+pub(super) type Hash = [u8; 16];
+
+/// What the right side does with a subscription.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Instruction {
+    Unsubscribe = 0,
+    UnsubscribeAndRespondNull = 1,
+    AlwaysRespond = 2,
+    RespondIfPresent = 3,
+}
+
+pub(super) struct Subscription<'a> {
+    pub instruction: Instruction,
+    pub hash: Option<Hash>,
+    pub primary_key: &'a [u8],
+    pub primary_partition: i32,
+}
+
+impl<'a> Subscription<'a> {
+    pub fn encode(&self) -> Vec<u8> {
+        let head = [version_byte(SUBSCRIPTION_VERSION, self.hash), self.instruction as u8];
+        [&head, hash_bytes(&self.hash), self.primary_key, &self.primary_partition.to_be_bytes()].concat()
+    }
+
+    pub fn decode(bytes: &'a [u8]) -> Option<Subscription<'a>> {
+        use Instruction::{AlwaysRespond, RespondIfPresent, Unsubscribe, UnsubscribeAndRespondNull};
+        let mut reader = Reader(bytes);
+        let (version, instruction) = (reader.u8()?, usize::from(reader.u8()?));
+        let instruction =
+            *[Unsubscribe, UnsubscribeAndRespondNull, AlwaysRespond, RespondIfPresent].get(instruction)?;
+        let hash = read_hash(&mut reader, version, SUBSCRIPTION_VERSION)?;
+        let (primary_key, primary_partition) = split_last_i32(reader.0)?;
+        Some(Subscription { instruction, hash, primary_key, primary_partition })
+    }
+}
+
+pub(super) struct Response<'a> {
+    pub hash: Option<Hash>,
+    /// The right row. The format cannot tell an empty value from null.
+    pub value: Option<&'a [u8]>,
+}
+
+impl<'a> Response<'a> {
+    pub fn encode(&self) -> Vec<u8> {
+        [&[version_byte(RESPONSE_VERSION, self.hash)], hash_bytes(&self.hash), self.value.unwrap_or_default()].concat()
+    }
+
+    pub fn decode(bytes: &'a [u8]) -> Option<Response<'a>> {
+        let mut reader = Reader(bytes);
+        let version = reader.u8()?;
+        let hash = read_hash(&mut reader, version, RESPONSE_VERSION)?;
+        Some(Response { hash, value: Some(reader.0).filter(|value| !value.is_empty()) })
+    }
+}
+
+fn version_byte(version: u8, hash: Option<Hash>) -> u8 {
+    if hash.is_some() { version } else { version | NO_HASH }
+}
+
+fn hash_bytes(hash: &Option<Hash>) -> &[u8] {
+    hash.as_ref().map_or(&[], |hash| hash)
+}
+
+fn read_hash(reader: &mut Reader<'_>, version_byte: u8, expected: u8) -> Option<Option<Hash>> {
+    if version_byte == expected {
+        reader.array().map(Some)
+    } else {
+        (version_byte == expected | NO_HASH).then_some(None)
+    }
+}
+
+/// Returns the key of a subscription in its store. With an empty primary key, it is the prefix of all subscriptions to
+/// the foreign key.
+pub(super) fn subscription_key(foreign_key: &[u8], primary_key: &[u8]) -> Vec<u8> {
+    let mut key = Vec::with_capacity(4 + foreign_key.len() + primary_key.len());
+    put_sized(&mut key, Some(foreign_key));
+    key.extend_from_slice(primary_key);
+    key
+}
+
+/// MurmurHash3 x64-128 with Kafka Streams' seed, as two big-endian numbers.
+pub(super) fn hash(bytes: &[u8]) -> Hash {
+    const SEED: u64 = 104_729;
+    const C1: u64 = 0x87c3_7b91_1142_53d5;
+    const C2: u64 = 0x4cf5_ad43_2745_937f;
+    let mix = |block: [u8; 16]| {
+        let block = u128::from_le_bytes(block);
+        let (low, high) = (block as u64, (block >> 64) as u64);
+        (low.wrapping_mul(C1).rotate_left(31).wrapping_mul(C2), high.wrapping_mul(C2).rotate_left(33).wrapping_mul(C1))
+    };
+    let finish = |mut h: u64| {
+        h = (h ^ h >> 33).wrapping_mul(0xff51_afd7_ed55_8ccd);
+        h = (h ^ h >> 33).wrapping_mul(0xc4ce_b9fe_1a85_ec53);
+        h ^ h >> 33
+    };
+    let ((blocks, tail), mut h1, mut h2) = (bytes.as_chunks(), SEED, SEED);
+    for (k1, k2) in blocks.iter().copied().map(mix) {
+        h1 = (h1 ^ k1).rotate_left(27).wrapping_add(h2).wrapping_mul(5).wrapping_add(0x52dc_e729);
+        h2 = (h2 ^ k2).rotate_left(31).wrapping_add(h1).wrapping_mul(5).wrapping_add(0x3849_5ab5);
+    }
+    let mut last = [0; 16];
+    last[..tail.len()].copy_from_slice(tail);
+    let ((k1, k2), length) = (mix(last), bytes.len() as u64);
+    (h1, h2) = (h1 ^ k1 ^ length, h2 ^ k2 ^ length);
+    h1 = h1.wrapping_add(h2);
+    (h1, h2) = (finish(h1), finish(h2.wrapping_add(h1)));
+    h1 = h1.wrapping_add(h2);
+    (u128::from(h1) << 64 | u128::from(h2.wrapping_add(h1))).to_be_bytes()
+}

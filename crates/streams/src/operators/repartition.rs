@@ -1,0 +1,69 @@
+//! Sends a stream through an internal topic, so that each record reaches the partition of its key.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::sink::Sink;
+use super::stream::{Extractor, Partitioning};
+use crate::codec::{Codec, SharedCodec};
+use crate::{Data, Stream};
+
+/// The name and the options of a repartition topic. A plain name converts to it.
+///
+/// The topic is `<application id>-<name>-repartition`.
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct Repartition {
+    name: String,
+    partitions: Option<i32>,
+}
+
+impl Repartition {
+    /// A topic with as many partitions as the topics before it, or as the topics that it is joined with.
+    pub fn new(name: impl Into<String>) -> Repartition {
+        Repartition { name: name.into(), partitions: None }
+    }
+
+    /// Sets the number of partitions, which is the number of tasks after the topic.
+    pub fn partitions(self, partitions: i32) -> Repartition {
+        Repartition { partitions: Some(partitions), ..self }
+    }
+}
+
+impl From<&str> for Repartition {
+    fn from(name: &str) -> Repartition {
+        Repartition::new(name)
+    }
+}
+
+impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
+    /// Moves each record to the partition of its key. Records with null keys are dropped, unless a left or outer join
+    /// follows.
+    pub fn repartition(&self, topic: impl Into<Repartition>, key: impl Codec<K>, value: impl Codec<V>) -> Stream<K, V> {
+        self.through(topic.into(), SharedCodec::new(key), SharedCodec::new(value))
+    }
+
+    /// Repartitions the stream if its keys may have changed.
+    pub(super) fn partitioned(&self, name: &str, key: SharedCodec<K>, value: SharedCodec<V>) -> Stream<K, V> {
+        if P::IS_REKEYED { self.through(name.into(), key, value) } else { self.assume_partitioned() }
+    }
+
+    pub(super) fn through(&self, options: Repartition, key: SharedCodec<K>, value: SharedCodec<V>) -> Stream<K, V> {
+        let topology = &self.topology;
+        if options.partitions.is_some_and(|partitions| partitions < 1) {
+            topology.reject(format!("repartition {} needs at least one partition", options.name));
+        }
+        let (topic, name) = topology.repartition_topic(&format!("{}-repartition", options.name), options.partitions);
+        let keeps_null_keys = topology.add_sink(topology.add_node("sink", &[self.node]), topic);
+        let sink = Sink { topic, codecs: topology.written_codecs(&name, key, value.clone()) };
+        let mut output = Stream::of(topology, topology.add_node("source", &[]));
+        output.value_codec = Some(value);
+        topology.read_into(&output, topic, sink.codecs.clone(), Extractor::default());
+        self.connect(move |cx, key, value| {
+            if sink.codecs.key.codec.is_null(key) && !keeps_null_keys.load(Relaxed) {
+                return cx.drop_record();
+            }
+            sink.write(cx, key, Some(value), None)
+        });
+        output
+    }
+}

@@ -1,0 +1,58 @@
+//! Session windows. A session is `[start, end]`, and is open while its end is at or after the close time, which is the
+//! stream time minus the grace period and the gap.
+
+use std::sync::Arc;
+
+use super::aggregate::{Adder, Aggregator, Initializer};
+use super::window_close::WindowState;
+use crate::codec::put_session_suffix;
+use crate::error::Flow;
+use crate::store::Fold;
+use crate::task::Context;
+use crate::{Data, Windowed};
+
+pub(super) struct SessionAggregator<K, A> {
+    pub state: Arc<WindowState<K, A>>,
+    pub gap: i64,
+    pub initial: Initializer<A>,
+    pub merge: Option<Adder<K, A, A>>,
+}
+
+impl<K: Data, A: Data> Aggregator<K, A> for SessionAggregator<K, A> {
+    fn drops_null_values(&self) -> bool {
+        false
+    }
+
+    fn add(&self, cx: &mut Context, key: &K, key_bytes: &mut Vec<u8>, fold: Fold<'_, A>) -> Flow<bool> {
+        let (timestamp, close_time, writer) = (cx.timestamp(), self.state.advance(cx), &self.state.writer);
+        let mut sessions = cx.store(self.state.store)?.fetch(key_bytes, timestamp - self.gap, i64::MAX)?;
+        sessions.retain(|session| session.discriminator <= timestamp + self.gap);
+        let start = sessions.iter().map(|session| session.discriminator).fold(timestamp, i64::min);
+        let end = sessions.iter().map(|session| session.time).fold(timestamp, i64::max);
+        if end < close_time {
+            return Ok(false);
+        }
+        let (mut window, key_length) = (Windowed { key: key.clone(), start, end }, key_bytes.len());
+        let mut write = |cx: &mut Context, (start, end), new: Option<&A>, old: Option<&A>| {
+            (window.start, window.end) = (start, end);
+            key_bytes.truncate(key_length);
+            put_session_suffix(key_bytes, start, end);
+            cx.at(end, |cx| writer.write(cx, key_bytes, Some(&window), new, old))
+        };
+        let (mut aggregate, mut replaced) = ((self.initial)(), None);
+        for session in &sessions {
+            let value = writer.rows.value.decode(&session.value)?;
+            self.merge.iter().for_each(|merge| merge(&mut aggregate, key, &value));
+            // A session of one millisecond that keeps its bounds is updated. Every other one is deleted first.
+            if start == end {
+                replaced = Some(value);
+            } else {
+                write(cx, (session.discriminator, session.time), None, Some(&value))?;
+            }
+        }
+        fold(&mut aggregate);
+        write(cx, (start, end), aggregate.as_deref(), replaced.as_ref())?;
+        self.state.emit_closed(cx, close_time)?;
+        Ok(true)
+    }
+}

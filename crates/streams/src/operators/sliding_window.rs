@@ -1,0 +1,142 @@
+//! Sliding windows (KIP-450). A window is `[start, start + difference]`, and is open while its end is at or after the
+//! close time.
+//!
+//! A record at `t` defines its left window, which ends at `t`, and its right window, which starts at `t + 1` and exists
+//! only once it holds a record. The timestamp of a window is that of its latest record.
+
+use std::sync::Arc;
+
+use super::aggregate::Aggregator;
+use super::window_close::WindowState;
+use crate::Data;
+use crate::codec::put_window_suffix;
+use crate::error::Flow;
+use crate::store::{Fold, TimedEntry};
+use crate::task::Context;
+
+pub(super) struct SlidingAggregator<K, A> {
+    pub state: Arc<WindowState<K, A>>,
+    pub difference: i64,
+}
+
+impl<K: Data, A: Data> Aggregator<K, A> for SlidingAggregator<K, A> {
+    fn drops_null_values(&self) -> bool {
+        true
+    }
+
+    fn add(&self, cx: &mut Context, _: &K, key: &mut Vec<u8>, fold: Fold<'_, A>) -> Flow<bool> {
+        let (time, close_time, difference) = (cx.timestamp(), self.state.advance(cx), self.difference);
+        if time + difference < close_time {
+            return Ok(false);
+        }
+        let windows = cx.store(self.state.store)?.fetch(key, time - 2 * difference, time + 1)?;
+        let state = &*self.state;
+        let mut step = Step { cx, state, key, fold, windows: &windows, time, difference, close_time, was_added: false };
+        if time < difference {
+            step.add_early()?
+        } else {
+            step.add()?
+        }
+        let was_added = step.was_added;
+        self.state.emit_closed(cx, close_time)?;
+        Ok(was_added)
+    }
+}
+
+/// The processing of one record.
+struct Step<'a, K, A> {
+    cx: &'a mut Context,
+    state: &'a WindowState<K, A>,
+    key: &'a mut Vec<u8>,
+    fold: Fold<'a, A>,
+    /// The key's windows near the record, by start, as they were before the record.
+    windows: &'a [TimedEntry],
+    time: i64,
+    difference: i64,
+    close_time: i64,
+    was_added: bool,
+}
+
+impl<'a, K: Data, A: Data> Step<'a, K, A> {
+    fn find(&self, start: i64) -> Option<&'a TimedEntry> {
+        self.windows.iter().find(|window| window.time == start)
+    }
+
+    fn add(&mut self) -> Flow {
+        let (time, left_start) = (self.time, self.time - self.difference);
+        let containing = self.windows.iter().rev().filter(|window| (left_start..=time).contains(&window.time));
+        for window in containing.clone() {
+            self.add_to(window.time, Some(window))?;
+        }
+        let left = self.find(left_start);
+        if left.is_some_and(|left| left.timestamp >= time) {
+            return Ok(());
+        }
+        let before = self.windows.iter().rfind(|window| window.time < left_start);
+        if let Some(previous) = before.or(left) {
+            self.add_right_window_of(previous.timestamp)?;
+        }
+        if left.is_none() {
+            self.add_to(left_start, before.filter(|before| before.timestamp >= left_start))?;
+        }
+        self.copy_to_right_window(containing.clone().next().filter(|latest| latest.time > left_start))
+    }
+
+    /// Adds a record whose left window would start before 0. All such records share the window that starts at 0.
+    fn add_early(&mut self) -> Flow {
+        let (time, first, mut latest) = (self.time, self.find(0), self.find(0));
+        for window in self.windows.iter().filter(|window| (1..=time).contains(&window.time)) {
+            self.add_to(window.time, Some(window))?;
+            latest = Some(window);
+        }
+        self.copy_to_right_window(latest)?;
+        if let Some(first) = first.filter(|first| first.timestamp < time) {
+            self.add_right_window_of(first.timestamp)?;
+        }
+        self.add_to(0, first)
+    }
+
+    /// Creates the right window of the record at `previous`, if it is missing and contains the current record.
+    fn add_right_window_of(&mut self, previous: i64) -> Flow {
+        let start = previous + 1;
+        if self.find(start).is_none() && start + self.difference >= self.time {
+            self.add_to(start, None)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Creates the current record's right window from `source`, if it is missing and `source` has later records.
+    fn copy_to_right_window(&mut self, source: Option<&TimedEntry>) -> Flow {
+        let start = self.time + 1;
+        match source.filter(|source| source.timestamp >= start && self.find(start).is_none()) {
+            Some(source) => {
+                let aggregate = self.state.writer.rows.value.decode(&source.value)?;
+                self.write(start, source.timestamp, Some(&aggregate), None)
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Sets the window at `start` to the aggregate of `base` plus the record, if that window is open.
+    fn add_to(&mut self, start: i64, base: Option<&TimedEntry>) -> Flow {
+        if start + self.difference < self.close_time {
+            return Ok(());
+        }
+        let rows = &self.state.writer.rows;
+        let mut aggregate = rows.value.decode_option(base.map(|base| &base.value[..]))?.map(Arc::new);
+        let old = aggregate.clone().filter(|_| rows.sends_old_values() && base.is_some_and(|base| base.time == start));
+        (self.fold)(&mut aggregate);
+        self.was_added = true;
+        let timestamp = base.map_or(self.time, |base| base.timestamp.max(self.time));
+        self.write(start, timestamp, aggregate.as_deref(), old.as_deref())
+    }
+
+    fn write(&mut self, start: i64, timestamp: i64, new: Option<&A>, old: Option<&A>) -> Flow {
+        let key_length = self.key.len();
+        put_window_suffix(self.key, start, 0);
+        self.cx.at(timestamp, |cx| self.state.writer.write(cx, self.key, None, new, old))?;
+        self.key.truncate(key_length);
+        Ok(())
+    }
+}

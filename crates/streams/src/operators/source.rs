@@ -1,0 +1,139 @@
+//! Reads topics as a stream.
+
+use std::sync::Arc;
+
+use super::stream::{Extractor, Partitioning, StreamPort};
+use crate::codec::{Codec, CodecError, Field, SharedCodec};
+use crate::data::MAX_TIMESTAMP;
+use crate::error::Flow;
+use crate::store::Codecs;
+use crate::task::{Context, RecordRef, Slot};
+use crate::topology::{Source, TopicId};
+use crate::{Data, FailureKind, Stream, Topology};
+
+/// One or more topic names. A name, an array of names and a `Vec<String>` convert to it.
+#[derive(Clone, Debug)]
+pub struct Topics(Vec<String>);
+
+impl From<&str> for Topics {
+    fn from(name: &str) -> Topics {
+        Topics(vec![name.to_owned()])
+    }
+}
+
+impl From<String> for Topics {
+    fn from(name: String) -> Topics {
+        Topics(vec![name])
+    }
+}
+
+impl<const N: usize> From<[&str; N]> for Topics {
+    fn from(names: [&str; N]) -> Topics {
+        Topics(names.map(str::to_owned).into())
+    }
+}
+
+impl From<Vec<String>> for Topics {
+    fn from(names: Vec<String>) -> Topics {
+        Topics(names)
+    }
+}
+
+/// The first record of an input, decoded. The next record reuses its memory.
+pub(super) type Decoded<K, V> = Slot<(Option<K>, Option<V>)>;
+
+struct StreamSource<K, V> {
+    codecs: Codecs<K, V>,
+    decoded: Decoded<K, V>,
+    extractor: Extractor<K, V>,
+    next: StreamPort<K, V>,
+}
+
+impl<K: Data, V: Data> Source for StreamSource<K, V> {
+    fn decode(&self, cx: &mut Context, record: &RecordRef<'_>) -> Result<i64, CodecError> {
+        let (key, value) = cx.state(self.decoded);
+        self.codecs.key.decode_into(record.key, key)?;
+        self.codecs.value.decode_into(record.value, value)?;
+        Ok(match (self.extractor.get(), key, value) {
+            (Some(extract), Some(key), Some(value)) => extract(key, value),
+            _ => record.timestamp,
+        })
+    }
+
+    fn forward(&self, cx: &mut Context, _: &RecordRef<'_>) -> Flow {
+        cx.with_state(self.decoded, |cx, decoded| match decoded {
+            (Some(key), Some(value)) => self.next.send(cx, key, value),
+            _ => Ok(()),
+        })
+    }
+}
+
+impl Topology {
+    /// Reads one or more topics as a stream. A topology can read each topic once.
+    pub fn stream<K: Data, V: Data>(
+        &self,
+        topics: impl Into<Topics>,
+        key: impl Codec<K>,
+        value: impl Codec<V>,
+    ) -> Stream<K, V> {
+        self.external_stream(topics.into(), SharedCodec::new(key), SharedCodec::new(value))
+    }
+
+    fn external_stream<K: Data, V: Data>(
+        &self,
+        topics: Topics,
+        key: SharedCodec<K>,
+        value: SharedCodec<V>,
+    ) -> Stream<K, V> {
+        let (mut stream, extractor) = (Stream::of(self, self.add_node("source", &[])), Extractor::default());
+        if topics.0.is_empty() {
+            self.reject("a stream has an empty list of topics; name at least one".to_owned());
+        }
+        for name in &topics.0 {
+            let codecs = self.read_codecs(name, key.clone(), value.clone());
+            self.read_into(&stream, self.external_topic(name), codecs, extractor.clone());
+        }
+        (stream.value_codec, stream.extractor) = (Some(value), Some(extractor));
+        stream
+    }
+
+    pub(super) fn read_codecs<K: Data, V: Data>(
+        &self,
+        topic: &str,
+        key: SharedCodec<K>,
+        value: SharedCodec<V>,
+    ) -> Codecs<K, V> {
+        Codecs { key: self.bind(key, Field::key(topic)), value: self.bind(value, Field::value(topic)) }
+    }
+
+    /// Makes `topic` a source of `stream`.
+    pub(super) fn read_into<K: Data, V: Data>(
+        &self,
+        stream: &Stream<K, V>,
+        topic: TopicId,
+        codecs: Codecs<K, V>,
+        extractor: Extractor<K, V>,
+    ) {
+        let source = StreamSource { codecs, decoded: self.slot(), extractor, next: stream.port.clone() };
+        self.add_source(stream.node, topic, Arc::new(source));
+    }
+}
+
+impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
+    /// Sets the timestamp of each record, in milliseconds. A negative timestamp goes to the error handler.
+    ///
+    /// Directly after [`Topology::stream`], this is Java's timestamp extractor. It then applies to every use of that
+    /// stream, and also decides the order among the task's inputs and the task's stream time.
+    pub fn with_timestamps(&self, extract: impl Fn(&K, &V) -> i64 + Send + Sync + 'static) -> Stream<K, V, P> {
+        if let Some(extractor) = &self.extractor {
+            if extractor.set(Box::new(extract)).is_err() {
+                self.topology.reject("a source has two timestamp extractors; call `with_timestamps` once".to_owned());
+            }
+            return self.clone();
+        }
+        self.pipe(self.child_with_values("timestamps"), move |cx, key, value, next| match extract(key, value) {
+            timestamp @ 0..=MAX_TIMESTAMP => cx.at(timestamp, |cx| next.send(cx, key, value)),
+            timestamp => cx.fail(FailureKind::Process, format!("the timestamp {timestamp} is out of range").into()),
+        })
+    }
+}

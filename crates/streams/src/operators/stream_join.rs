@@ -1,0 +1,260 @@
+//! Joins two streams by key within a time window.
+//!
+//! Each side keeps its records in a store, and looks up the other side's store. There is no test for lateness: a late
+//! record joins whatever the other store still retains.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::stream::{Partitioning, StreamPort};
+use super::unmatched::{Side, Unmatched};
+use crate::codec::{Codec, SharedCodec, put_window_suffix};
+use crate::data::millis;
+use crate::error::Flow;
+use crate::store::{Codecs, Layout, StoreId};
+use crate::task::{Clock, Context};
+use crate::{Data, Stream};
+
+/// How far apart in time two joined records may be.
+#[derive(Clone, Copy, Debug)]
+#[must_use]
+pub struct JoinWindows {
+    before: i64,
+    after: i64,
+    grace: i64,
+}
+
+impl JoinWindows {
+    /// Joins records whose timestamps differ by at most `difference`.
+    pub fn within(difference: Duration) -> JoinWindows {
+        JoinWindows::between(difference, difference)
+    }
+
+    /// Joins a left record at `t` with the right records from `t - before` to `t + after`.
+    pub fn between(before: Duration, after: Duration) -> JoinWindows {
+        JoinWindows { before: millis(before), after: millis(after), grace: 0 }
+    }
+
+    /// Waits this much longer for out-of-order records. The default is zero.
+    pub fn grace(self, grace: Duration) -> JoinWindows {
+        JoinWindows { grace: millis(grace), ..self }
+    }
+
+    /// How far before and after a record of `side` its partners may be.
+    fn reach(self, side: Side) -> (i64, i64) {
+        if side == Side::Left { (self.before, self.after) } else { (self.after, self.before) }
+    }
+}
+
+/// The name, the window and the codecs of a join of two streams (Java's `StreamJoined`).
+///
+/// The stores have the names that Java derives from `name`, such as `<name>-this-join-store`. A rekeyed input is
+/// repartitioned as `<name>-left` or `<name>-right`.
+#[derive(Clone)]
+#[must_use]
+pub struct StreamJoin<K, L, R> {
+    name: String,
+    windows: JoinWindows,
+    key: SharedCodec<K>,
+    left: SharedCodec<L>,
+    right: SharedCodec<R>,
+    store_names: Option<[String; 3]>,
+}
+
+impl<K: Data, L: Data, R: Data> StreamJoin<K, L, R> {
+    /// Takes the codecs of the key, the left values and the right values.
+    pub fn new(
+        name: &str,
+        windows: JoinWindows,
+        key: impl Codec<K>,
+        left: impl Codec<L>,
+        right: impl Codec<R>,
+    ) -> Self {
+        let (key, left, right) = (SharedCodec::new(key), SharedCodec::new(left), SharedCodec::new(right));
+        StreamJoin { name: name.to_owned(), windows, key, left, right, store_names: None }
+    }
+
+    /// Sets the exact names of the stores, to take over from a Java application that generated them. Only left and
+    /// outer joins have the `unmatched` store.
+    pub fn store_names(self, left: &str, right: &str, unmatched: &str) -> Self {
+        StreamJoin { store_names: Some([left, right, unmatched].map(str::to_owned)), ..self }
+    }
+}
+
+fn default_store_names(name: &str, [is_right_outer, is_left_outer]: [bool; 2]) -> [String; 3] {
+    let outer = |is_outer| if is_outer { "outer-" } else { "" };
+    [
+        format!("{name}-{}this-join-store", outer(is_right_outer)),
+        format!("{name}-{}other-join-store", outer(is_left_outer)),
+        format!("{name}-{}-shared-join-store", if is_right_outer { "outer" } else { "left" }),
+    ]
+}
+
+/// Joins two values, or returns `None` if the join has no result for them.
+type Joiner<L, R, O> = Box<dyn Fn(Option<&L>, Option<&R>) -> Option<O> + Send + Sync>;
+
+/// The arrays are indexed by [`Side`].
+struct Join<K, L, R, O> {
+    left: Codecs<K, L>,
+    right: Codecs<K, R>,
+    stores: [StoreId; 2],
+    sequences: [Clock; 2],
+    is_outer: [bool; 2],
+    unmatched: Option<Unmatched>,
+    stream_time: Clock,
+    windows: JoinWindows,
+    join: Joiner<L, R, O>,
+    next: StreamPort<K, O>,
+}
+
+/// Emits the current record joined with an encoded partner, or with none.
+type Emit<'a> = &'a dyn Fn(&mut Context, Option<&[u8]>) -> Flow;
+
+impl<K: Data, L: Data, R: Data, O: Data> Join<K, L, R, O> {
+    fn emit(&self, cx: &mut Context, key: &K, left: Option<&L>, right: Option<&R>) -> Flow {
+        (self.join)(left, right).map_or(Ok(()), |joined| self.next.send(cx, key, &joined))
+    }
+
+    fn on_left(&self, cx: &mut Context, key: &K, value: &L) -> Flow {
+        cx.with_buffers(|cx, key_buffer, value_buffer| {
+            let (key_bytes, value_bytes) =
+                (self.left.key.encode(key, key_buffer)?, self.left.value.encode(value, value_buffer)?);
+            self.on_record(cx, Side::Left, key_bytes, value_bytes, &|cx, partner| {
+                self.emit(cx, key, Some(value), self.right.value.decode_option(partner)?.as_ref())
+            })
+        })
+    }
+
+    fn on_right(&self, cx: &mut Context, key: &K, value: &R) -> Flow {
+        cx.with_buffers(|cx, key_buffer, value_buffer| {
+            let (key_bytes, value_bytes) =
+                (self.left.key.encode(key, key_buffer)?, self.right.value.encode(value, value_buffer)?);
+            self.on_record(cx, Side::Right, key_bytes, value_bytes, &|cx, partner| {
+                self.emit(cx, key, self.left.value.decode_option(partner)?.as_ref(), Some(value))
+            })
+        })
+    }
+
+    fn on_record(
+        &self,
+        cx: &mut Context,
+        side: Side,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+        emit: Emit<'_>,
+    ) -> Flow {
+        let (timestamp, stream_time) = (cx.timestamp(), cx.advance(self.stream_time));
+        self.release_unmatched(cx, stream_time)?;
+        let is_outer = self.is_outer[side as usize];
+        let (key, value) = match (key, value) {
+            (Some(key), Some(value)) => (key, value),
+            (None, Some(_)) if is_outer => return emit(cx, None),
+            _ => return cx.drop_record(),
+        };
+        let (before, after) = self.windows.reach(side);
+        let partners =
+            cx.store(self.stores[side.other() as usize])?.fetch(key, timestamp - before, timestamp + after)?;
+        for partner in &partners {
+            if let Some(unmatched) = self.unmatched.as_ref().filter(|_| self.is_outer[side.other() as usize]) {
+                unmatched.remove(cx, side.other(), key, partner.time)?;
+            }
+            cx.at(timestamp.max(partner.time), |cx| emit(cx, Some(&partner.value)))?;
+        }
+        if let Some(unmatched) = self.unmatched.as_ref().filter(|_| is_outer && partners.is_empty()) {
+            if timestamp + after < stream_time { emit(cx, None)? } else { unmatched.add(cx, side, key, value)? }
+        }
+        let mut store_key = key.to_vec();
+        put_window_suffix(&mut store_key, timestamp, cx.next_sequence(self.sequences[side as usize]));
+        cx.put(self.stores[side as usize], &store_key, Some(value))
+    }
+
+    /// Emits the records whose window and grace period have passed without a partner.
+    fn release_unmatched(&self, cx: &mut Context, stream_time: i64) -> Flow {
+        let Some(unmatched) = &self.unmatched else { return Ok(()) };
+        for side in [Side::Left, Side::Right].into_iter().filter(|side| self.is_outer[*side as usize]) {
+            let limit = stream_time - self.windows.reach(side).1 - self.windows.grace;
+            unmatched.release(cx, side, limit, &|cx, key, value| {
+                let key = self.left.key.decode(key)?;
+                match side {
+                    Side::Left => self.emit(cx, &key, Some(&self.left.value.decode(value)?), None),
+                    Side::Right => self.emit(cx, &key, None, Some(&self.right.value.decode(value)?)),
+                }
+            })?;
+        }
+        Ok(())
+    }
+}
+
+impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
+    /// Joins each pair of records with the same key whose timestamps are within the window. The result has the later
+    /// timestamp. Records with null keys or values are dropped. The topics must be co-partitioned.
+    pub fn join<R: Data, O: Data>(
+        &self,
+        other: &Stream<K, R, impl Partitioning>,
+        options: StreamJoin<K, V, R>,
+        join: impl Fn(&V, &R) -> O + Send + Sync + 'static,
+    ) -> Stream<K, O> {
+        self.join_streams(other, options, [false, false], Box::new(move |left, right| Some(join(left?, right?))))
+    }
+
+    /// Like [`join`](Stream::join). A record of this stream without a partner is joined with `None` once its window
+    /// and the grace period have passed, or at once if its key is null.
+    pub fn left_join<R: Data, O: Data>(
+        &self,
+        other: &Stream<K, R, impl Partitioning>,
+        options: StreamJoin<K, V, R>,
+        join: impl Fn(&V, Option<&R>) -> O + Send + Sync + 'static,
+    ) -> Stream<K, O> {
+        self.join_streams(other, options, [false, true], Box::new(move |left, right| Some(join(left?, right))))
+    }
+
+    /// Like [`left_join`](Stream::left_join), for the records of both streams.
+    pub fn outer_join<R: Data, O: Data>(
+        &self,
+        other: &Stream<K, R, impl Partitioning>,
+        options: StreamJoin<K, V, R>,
+        join: impl Fn(Option<&V>, Option<&R>) -> O + Send + Sync + 'static,
+    ) -> Stream<K, O> {
+        self.join_streams(other, options, [true, true], Box::new(move |left, right| Some(join(left, right))))
+    }
+
+    fn join_streams<R: Data, O: Data>(
+        &self,
+        other: &Stream<K, R, impl Partitioning>,
+        options: StreamJoin<K, V, R>,
+        is_outer: [bool; 2],
+        join: Joiner<V, R, O>,
+    ) -> Stream<K, O> {
+        let (topology, StreamJoin { name, windows, key, left, right, store_names }) = (&self.topology, options);
+        let this = self.partitioned(&format!("{name}-left"), key.clone(), left.clone());
+        let other = other.partitioned(&format!("{name}-right"), key.clone(), right.clone());
+        if topology.owns(&other.topology) {
+            let outer_inputs = [other.node, this.node].into_iter().zip(is_outer).filter(|(_, is_outer)| *is_outer);
+            outer_inputs.for_each(|(node, _)| topology.keep_null_keys(node));
+        }
+        let node = topology.add_join("stream-join", &[this.node, other.node]);
+        let [left_name, right_name, unmatched_name] =
+            store_names.unwrap_or_else(|| default_store_names(&name, is_outer));
+        let (names, retention) = ([&right_name, &left_name], windows.before + windows.after + windows.grace);
+        let output = Stream::of(topology, node);
+        let join = Arc::new(Join {
+            left: topology.store_codecs(&left_name, key.clone(), left),
+            right: topology.store_codecs(&right_name, key, right),
+            stores: names.map(|name| topology.add_internal_store(node, name, Layout::Join, retention)),
+            sequences: names.map(|name| topology.clock(node, format!("{name}.sequence"))),
+            is_outer,
+            unmatched: is_outer.contains(&true).then(|| Unmatched {
+                store: topology.add_internal_store(node, &unmatched_name, Layout::KeyValue, 0),
+                released: topology.slot(),
+            }),
+            stream_time: topology.clock(node, format!("{left_name}.stream-time")),
+            windows,
+            join,
+            next: output.port.clone(),
+        });
+        let shared = join.clone();
+        this.connect(move |cx, key, value| shared.on_left(cx, key, value));
+        other.connect(move |cx, key, value| join.on_right(cx, key, value));
+        output
+    }
+}

@@ -1,0 +1,207 @@
+//! Joins a stream with a table, at once or after a grace period. Only stream records produce results.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Need;
+use super::stream::{PartitionedByKey, Partitioning};
+use super::waiting_record::WaitingRecord;
+use crate::binary::{Reader, split_last_i32};
+use crate::codec::{Codec, SharedCodec};
+use crate::data::millis;
+use crate::error::Flow;
+use crate::store::{ByteStore, Codecs, Layout, StoreId};
+use crate::task::{Clock, Context, Slot};
+use crate::{Data, Nullable, Stream, Table};
+
+/// Delays the records of a stream before a join with a versioned table, so that late table updates are seen.
+///
+/// Records wait in the store `<name>-Buffer` until the stream has advanced by the grace period, and leave it in
+/// timestamp order.
+#[derive(Clone)]
+pub struct JoinGrace<K, V> {
+    name: String,
+    grace: i64,
+    key: SharedCodec<K>,
+    value: SharedCodec<V>,
+}
+
+impl<K: Data, V: Data> JoinGrace<K, V> {
+    /// The grace period must be shorter than the table's history. The codecs are those of the stream.
+    pub fn new(name: &str, grace: Duration, key: impl Codec<K>, value: impl Codec<V>) -> Self {
+        let (key, value) = (SharedCodec::new(key), SharedCodec::new(value));
+        JoinGrace { name: format!("{name}-Buffer"), grace: millis(grace), key, value }
+    }
+}
+
+impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
+    /// Joins each record with the table's row of the same key. The topics must be co-partitioned.
+    ///
+    /// A record without a row is dropped, and so is one whose value was read as null. A versioned table gives the row
+    /// that was valid at the record's timestamp.
+    pub fn join_table<K2: Data, R: Data, O: Data>(
+        &self,
+        table: &Table<K2, R>,
+        join: impl Fn(&V, &R) -> O + Send + Sync + 'static,
+    ) -> Stream<K, O>
+    where
+        K: Nullable<K2>,
+        P: PartitionedByKey,
+    {
+        self.look_up(table, false, move |value, row| Some(join(value, row?)))
+    }
+
+    /// Like [`join_table`](Stream::join_table), and joins a record without a row or with a null key with `None`.
+    pub fn left_join_table<K2: Data, R: Data, O: Data>(
+        &self,
+        table: &Table<K2, R>,
+        join: impl Fn(&V, Option<&R>) -> O + Send + Sync + 'static,
+    ) -> Stream<K, O>
+    where
+        K: Nullable<K2>,
+        P: PartitionedByKey,
+    {
+        self.look_up(table, true, move |value, row| Some(join(value, row)))
+    }
+
+    /// Like [`join_table`](Stream::join_table) with a versioned table, after a grace period.
+    pub fn join_table_with_grace<K2: Data, R: Data, O: Data>(
+        &self,
+        table: &Table<K2, R>,
+        grace: JoinGrace<K, V>,
+        join: impl Fn(&V, &R) -> O + Send + Sync + 'static,
+    ) -> Stream<K, O>
+    where
+        K: Nullable<K2>,
+        P: PartitionedByKey,
+    {
+        self.delay(grace, table.view.history(), false).join_table(table, join)
+    }
+
+    /// Like [`left_join_table`](Stream::left_join_table) with a versioned table, after a grace period.
+    pub fn left_join_table_with_grace<K2: Data, R: Data, O: Data>(
+        &self,
+        table: &Table<K2, R>,
+        grace: JoinGrace<K, V>,
+        join: impl Fn(&V, Option<&R>) -> O + Send + Sync + 'static,
+    ) -> Stream<K, O>
+    where
+        K: Nullable<K2>,
+        P: PartitionedByKey,
+    {
+        self.delay(grace, table.view.history(), true).left_join_table(table, join)
+    }
+
+    fn look_up<K2: Data, R: Data, O: Data>(
+        &self,
+        table: &Table<K2, R>,
+        is_left: bool,
+        join: impl Fn(&V, Option<&R>) -> Option<O> + Send + Sync + 'static,
+    ) -> Stream<K, O>
+    where
+        K: Nullable<K2>,
+    {
+        let topology = &self.topology;
+        topology.owns(&table.topology);
+        table.require(Need::Lookups, "a join with a stream");
+        if is_left {
+            topology.keep_null_keys(self.node);
+        }
+        let output = Stream::of(topology, topology.add_join("stream-table-join", &[self.node, table.node]));
+        let (view, is_null) = (table.view.clone(), self.null_test());
+        self.pipe(output, move |cx, key, value, next| {
+            if is_null(value) || (key.non_null().is_none() && !is_left) {
+                return cx.drop_record();
+            }
+            let timestamp = cx.timestamp();
+            let row = key.non_null().map(|key| view.get(cx, key, timestamp)).transpose()?.flatten();
+            join(value, row.as_ref().map(|row| &*row.value)).map_or(Ok(()), |joined| next.send(cx, key, &joined))
+        })
+    }
+
+    fn delay(&self, options: JoinGrace<K, V>, history: Option<i64>, keeps_null_keys: bool) -> Stream<K, V, P> {
+        let (topology, JoinGrace { name, grace, key, value }) = (&self.topology, options);
+        if history.is_none_or(|history| history <= grace) {
+            topology.reject(format!(
+                "the join with buffer {name} needs a versioned table with a history longer than its grace"
+            ));
+        }
+        let output: Self = self.child("join-grace");
+        let buffer = Arc::new(GraceBuffer {
+            store: topology.add_internal_store(output.node, &name, Layout::KeyValue, 0),
+            codecs: topology.store_codecs(&name, key, value),
+            stream_time: topology.clock(output.node, format!("{name}.stream-time")),
+            sequence: topology.clock(output.node, format!("{name}.sequence")),
+            scanned: topology.slot(),
+            grace,
+            keeps_null_keys,
+        });
+        self.pipe(output, move |cx, key, value, next| {
+            buffer.add(cx, key, value, &|cx, key, value| next.send(cx, key, value))
+        })
+    }
+}
+
+/// Holds records under Java's keys: a zero byte, the timestamp, the key and a sequence number.
+struct GraceBuffer<K, V> {
+    store: StoreId,
+    codecs: Codecs<K, V>,
+    stream_time: Clock,
+    sequence: Clock,
+    /// The buffer has no records before this time.
+    scanned: Slot<i64>,
+    grace: i64,
+    keeps_null_keys: bool,
+}
+
+type Next<'a, K, V> = &'a dyn Fn(&mut Context, &K, &V) -> Flow;
+
+fn time_prefix(time: i64) -> Vec<u8> {
+    [&[0][..], &time.max(0).to_be_bytes()].concat()
+}
+
+impl<K: Data, V: Data> GraceBuffer<K, V> {
+    fn add(&self, cx: &mut Context, key: &K, value: &V, next: Next<'_, K, V>) -> Flow {
+        let (key_bytes, value_bytes) = (self.codecs.key.to_vec(Some(key))?, self.codecs.value.to_vec(Some(value))?);
+        if value_bytes.is_none() || (key_bytes.is_none() && !self.keeps_null_keys) {
+            return cx.drop_record();
+        }
+        let due = cx.advance(self.stream_time) - self.grace;
+        match key_bytes.filter(|_| cx.timestamp() >= due) {
+            Some(key_bytes) => {
+                let (timestamp, sequence) = (cx.timestamp(), cx.next_sequence(self.sequence));
+                let new = value_bytes.as_deref();
+                let waiting =
+                    WaitingRecord { record: cx.record.clone(), prior: None, old: None, new, buffer_time: 0 }.encode(cx);
+                cx.put(
+                    self.store,
+                    &[&time_prefix(timestamp)[..], &key_bytes, &sequence.to_be_bytes()].concat(),
+                    Some(&waiting),
+                )?;
+                let scanned = cx.state(self.scanned);
+                *scanned = timestamp.min(*scanned);
+            }
+            None => next(cx, key, value)?,
+        }
+        self.release(cx, due, next)
+    }
+
+    /// Passes on the records whose timestamp is at most `due`.
+    fn release(&self, cx: &mut Context, due: i64, next: Next<'_, K, V>) -> Flow {
+        let from = std::mem::replace(cx.state(self.scanned), due + 1);
+        let mut cursor = ByteStore::keys(&time_prefix(from), Some(&time_prefix(due + 1)));
+        while let Some(page) = cx.store(self.store)?.next_entries(&mut cursor)? {
+            for entry in page {
+                let mut reader = Reader(&entry.key);
+                let key = reader.take(9).and_then(|_| split_last_i32(reader.0));
+                let Some(((key, _), mut waiting)) = key.zip(WaitingRecord::decode(cx, &entry.value)) else {
+                    return Err(cx.store(self.store)?.info.corrupt().into());
+                };
+                let (key, value) = (self.codecs.key.decode(key)?, self.codecs.value.decode_nullable(waiting.new)?);
+                cx.with_record(&mut waiting.record, |cx| next(cx, &key, &value))?;
+                cx.put(self.store, &entry.key, None)?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,59 @@
+//! Keeps some rows of a table.
+
+use std::sync::Arc;
+
+use super::{Change, Need, View};
+use crate::error::Flow;
+use crate::store::Row;
+use crate::task::Context;
+use crate::{Data, Table};
+
+type Predicate<K, V> = Box<dyn Fn(&K, &V) -> bool + Send + Sync>;
+
+struct Filter<K, V> {
+    parent: Arc<dyn View<K, V>>,
+    keep: Predicate<K, V>,
+}
+
+impl<K, V> View<K, V> for Filter<K, V> {
+    fn get(&self, cx: &mut Context, key: &K, time: i64) -> Flow<Option<Row<V>>> {
+        Ok(self.parent.get(cx, key, time)?.filter(|row| (self.keep)(key, &row.value)))
+    }
+
+    fn require(&self, need: Need) -> bool {
+        self.parent.require(need)
+    }
+
+    fn history(&self) -> Option<i64> {
+        self.parent.history()
+    }
+}
+
+impl<K: Data, V: Data> Table<K, V> {
+    /// Keeps the rows for which `keep` returns true. A row that stops matching is deleted from the result.
+    pub fn filter(&self, keep: impl Fn(&K, &V) -> bool + Send + Sync + 'static) -> Table<K, V> {
+        self.filter_boxed(Box::new(keep))
+    }
+
+    /// Drops the rows for which `reject` returns true.
+    pub fn filter_not(&self, reject: impl Fn(&K, &V) -> bool + Send + Sync + 'static) -> Table<K, V> {
+        self.filter(move |key, value| !reject(key, value))
+    }
+
+    fn filter_boxed(&self, keep: Predicate<K, V>) -> Table<K, V> {
+        // In a versioned table every tombstone matters, because it has a timestamp.
+        let skips_absent_rows = self.view.require(Need::OldValues) && self.view.history().is_none();
+        let filter = Arc::new(Filter { parent: self.view.clone(), keep });
+        let table =
+            self.derive(self.topology.add_node("table-filter", &[self.node]), filter.clone(), self.value.clone());
+        let next = table.port.clone();
+        self.connect(move |cx, key, change| {
+            let [new, old] = [change.new, change.old].map(|value| value.filter(|value| (filter.keep)(key, value)));
+            if skips_absent_rows && new.is_none() && old.is_none() {
+                return Ok(());
+            }
+            next.send(cx, key, Change { new, old, ..change })
+        });
+        table
+    }
+}

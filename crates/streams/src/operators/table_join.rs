@@ -1,0 +1,127 @@
+//! Joins two tables by their keys.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::{Change, Need, TablePort, View};
+use crate::error::Flow;
+use crate::store::Row;
+use crate::task::Context;
+use crate::{Data, Table};
+
+/// Joins two rows, or returns `None` if the join has no row for them.
+type JoinFn<'a, L, R, O> = dyn Fn(Option<&L>, Option<&R>) -> Option<O> + Send + Sync + 'a;
+type Joiner<L, R, O> = Box<JoinFn<'static, L, R, O>>;
+
+struct Join<K, L, R, O> {
+    left: Arc<dyn View<K, L>>,
+    right: Arc<dyn View<K, R>>,
+    join: Joiner<L, R, O>,
+    sends_old_values: AtomicBool,
+}
+
+impl<K, L, R, O> View<K, O> for Join<K, L, R, O> {
+    fn get(&self, cx: &mut Context, key: &K, _: i64) -> Flow<Option<Row<O>>> {
+        let (left, right) = (self.left.get(cx, key, i64::MAX)?, self.right.get(cx, key, i64::MAX)?);
+        let timestamp = left.as_ref().map(|row| row.timestamp).max(right.as_ref().map(|row| row.timestamp));
+        let value = (self.join)(left.as_ref().map(|row| &*row.value), right.as_ref().map(|row| &*row.value));
+        Ok(value.zip(timestamp).map(|(value, timestamp)| Row { value: Arc::new(value), timestamp }))
+    }
+
+    fn require(&self, need: Need) -> bool {
+        if need == Need::OldValues {
+            // An old value is joined with the other side's current row. That row must have been emitted already.
+            self.require(Need::EveryUpdate);
+            self.sends_old_values.store(true, Relaxed);
+        }
+        self.left.require(need) & self.right.require(need)
+    }
+}
+
+/// One side of a join, which looks up rows of type `Other`.
+struct Side<K, Other, O> {
+    other: Arc<dyn View<K, Other>>,
+    is_outer: bool,
+    next: TablePort<K, O>,
+}
+
+impl<K, Other, O> Side<K, Other, O> {
+    fn on_change<This>(
+        &self,
+        cx: &mut Context,
+        key: &K,
+        change: Change<'_, This>,
+        sends_old_values: bool,
+        join: &JoinFn<'_, This, Other, O>,
+    ) -> Flow {
+        if !change.is_latest {
+            return cx.drop_late_record();
+        }
+        let row = self.other.get(cx, key, i64::MAX)?;
+        if row.is_none() && !(self.is_outer && change.new.or(change.old).is_some()) {
+            return Ok(());
+        }
+        let other = row.as_ref().map(|row| &*row.value);
+        let (new, old) = (join(change.new, other), sends_old_values.then(|| join(change.old, other)).flatten());
+        let timestamp = cx.timestamp().max(row.as_ref().map_or(-1, |row| row.timestamp));
+        cx.at(timestamp, |cx| self.next.send(cx, key, Change::latest(new.as_ref(), old.as_ref())))
+    }
+}
+
+impl<K: Data, V: Data> Table<K, V> {
+    /// Has a row for each key that both tables have. The tables must be co-partitioned.
+    pub fn join<R: Data, O: Data>(
+        &self,
+        other: &Table<K, R>,
+        join: impl Fn(&V, &R) -> O + Send + Sync + 'static,
+    ) -> Table<K, O> {
+        self.join_tables(other, [false, false], Box::new(move |left, right| Some(join(left?, right?))))
+    }
+
+    /// Has a row for each key of this table.
+    pub fn left_join<R: Data, O: Data>(
+        &self,
+        other: &Table<K, R>,
+        join: impl Fn(&V, Option<&R>) -> O + Send + Sync + 'static,
+    ) -> Table<K, O> {
+        self.join_tables(other, [true, false], Box::new(move |left, right| Some(join(left?, right))))
+    }
+
+    /// Has a row for each key of either table.
+    pub fn outer_join<R: Data, O: Data>(
+        &self,
+        other: &Table<K, R>,
+        join: impl Fn(Option<&V>, Option<&R>) -> O + Send + Sync + 'static,
+    ) -> Table<K, O> {
+        let join =
+            move |left: Option<&V>, right: Option<&R>| (left.is_some() || right.is_some()).then(|| join(left, right));
+        self.join_tables(other, [true, true], Box::new(join))
+    }
+
+    fn join_tables<R: Data, O: Data>(
+        &self,
+        other: &Table<K, R>,
+        is_outer: [bool; 2],
+        join: Joiner<V, R, O>,
+    ) -> Table<K, O> {
+        self.topology.owns(&other.topology);
+        self.require(if is_outer[0] { Need::OldValues } else { Need::Lookups }, "a join of tables");
+        other.require(if is_outer[1] { Need::OldValues } else { Need::Lookups }, "a join of tables");
+        let (left, right) = (self.view.clone(), other.view.clone());
+        let joined = Arc::new(Join { left: left.clone(), right: right.clone(), join, sends_old_values: false.into() });
+        let table = self.derive(self.topology.add_join("table-join", &[self.node, other.node]), joined.clone(), None);
+
+        let (side, shared) = (Side { other: right, is_outer: is_outer[0], next: table.port.clone() }, joined.clone());
+        self.connect(move |cx, key, change| {
+            side.on_change(cx, key, change, shared.sends_old_values.load(Relaxed), &shared.join)
+        });
+        let side = Side { other: left, is_outer: is_outer[1], next: table.port.clone() };
+        other.connect(move |cx, key, change| {
+            side.on_change(cx, key, change, joined.sends_old_values.load(Relaxed), &|right, left| {
+                (joined.join)(left, right)
+            })
+        });
+        table
+    }
+}

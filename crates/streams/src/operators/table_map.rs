@@ -1,0 +1,54 @@
+//! Replaces the values of a table.
+
+use std::sync::Arc;
+
+use super::{Change, Need, View};
+use crate::error::Flow;
+use crate::store::Row;
+use crate::task::Context;
+use crate::{Data, Table};
+
+type Mapper<K, V, V2> = Box<dyn Fn(&K, &V) -> V2 + Send + Sync>;
+
+struct Mapped<K, V, V2> {
+    parent: Arc<dyn View<K, V>>,
+    map: Mapper<K, V, V2>,
+}
+
+impl<K, V, V2> View<K, V2> for Mapped<K, V, V2> {
+    fn get(&self, cx: &mut Context, key: &K, time: i64) -> Flow<Option<Row<V2>>> {
+        let row = self.parent.get(cx, key, time)?;
+        Ok(row.map(|row| Row { value: Arc::new((self.map)(key, &row.value)), timestamp: row.timestamp }))
+    }
+
+    fn require(&self, need: Need) -> bool {
+        self.parent.require(need)
+    }
+
+    fn history(&self) -> Option<i64> {
+        self.parent.history()
+    }
+}
+
+impl<K: Data, V: Data> Table<K, V> {
+    /// Replaces each value. `map` must be deterministic, because it also runs for look-ups and for old values.
+    pub fn map_values<V2: Data>(&self, map: impl Fn(&V) -> V2 + Send + Sync + 'static) -> Table<K, V2> {
+        self.map_boxed(Box::new(move |_, value| map(value)))
+    }
+
+    /// Replaces each value with one that also depends on the key.
+    pub fn map_values_with_key<V2: Data>(&self, map: impl Fn(&K, &V) -> V2 + Send + Sync + 'static) -> Table<K, V2> {
+        self.map_boxed(Box::new(map))
+    }
+
+    fn map_boxed<V2: Data>(&self, map: Mapper<K, V, V2>) -> Table<K, V2> {
+        let mapped = Arc::new(Mapped { parent: self.view.clone(), map });
+        let table = self.derive(self.topology.add_node("table-map-values", &[self.node]), mapped.clone(), None);
+        let next = table.port.clone();
+        self.connect(move |cx, key, change| {
+            let [new, old] = [change.new, change.old].map(|value| value.map(|value| (mapped.map)(key, value)));
+            next.send(cx, key, Change { new: new.as_ref(), old: old.as_ref(), is_latest: change.is_latest })
+        });
+        table
+    }
+}

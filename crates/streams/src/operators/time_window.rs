@@ -1,0 +1,39 @@
+//! Tumbling and hopping windows. A window is `[start, start + size)`, and is open while its end is after the close time.
+
+use std::sync::Arc;
+
+use super::aggregate::Aggregator;
+use super::window_close::WindowState;
+use crate::Data;
+use crate::codec::put_window_suffix;
+use crate::error::Flow;
+use crate::store::Fold;
+use crate::task::Context;
+
+pub(super) struct TimeAggregator<K, A> {
+    pub state: Arc<WindowState<K, A>>,
+    pub size: i64,
+    pub advance: i64,
+}
+
+impl<K: Data, A: Data> Aggregator<K, A> for TimeAggregator<K, A> {
+    fn drops_null_values(&self) -> bool {
+        false
+    }
+
+    fn add(&self, cx: &mut Context, _: &K, key: &mut Vec<u8>, fold: Fold<'_, A>) -> Flow<bool> {
+        let (timestamp, close_time, key_length) = (cx.timestamp(), self.state.advance(cx), key.len());
+        // The first window that ends after both the record and the close time.
+        let mut start = (timestamp.max(close_time) - self.size + self.advance).max(0) / self.advance * self.advance;
+        let is_in_time = start <= timestamp;
+        while start <= timestamp {
+            key.truncate(key_length);
+            put_window_suffix(key, start, 0);
+            cx.store(self.state.store)?.observe(start);
+            self.state.writer.update(cx, key, None, fold)?;
+            start += self.advance;
+        }
+        self.state.emit_closed(cx, close_time)?;
+        Ok(is_in_time)
+    }
+}

@@ -1,0 +1,32 @@
+//! Turns the changes of a table into a stream.
+
+use crate::codec::{Opt, SharedCodec};
+use crate::{Data, Stream, Table};
+
+impl<K: Data, V: Data> Table<K, V> {
+    /// Returns the changes as a stream. A deleted row has the value `None`.
+    pub fn to_stream(&self) -> Stream<K, Option<V>> {
+        let mut stream = Stream::of(&self.topology, self.topology.add_node("to-stream", &[self.node]));
+        stream.value_codec = self.value.as_ref().map(|value| SharedCodec::new(Opt(value.codec.clone())));
+        let (next, scratch) = (stream.port.clone(), self.topology.slot::<Option<V>>());
+        self.connect(move |cx, key, change| {
+            let Some(new) = change.new else { return next.send(cx, key, &None) };
+            cx.with_state(scratch, |cx, value| {
+                match value {
+                    Some(previous) => previous.clone_from(new),
+                    None => *value = Some(new.clone()),
+                }
+                next.send(cx, key, value)
+            })
+        });
+        stream
+    }
+
+    /// Returns the new and updated rows as a stream, without the deletions.
+    pub fn updates(&self) -> Stream<K, V> {
+        let stream = Stream::of(&self.topology, self.topology.add_node("updates", &[self.node]));
+        let next = stream.port.clone();
+        self.connect(move |cx, key, change| change.new.map_or(Ok(()), |value| next.send(cx, key, value)));
+        stream
+    }
+}

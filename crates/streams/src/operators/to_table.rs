@@ -1,0 +1,158 @@
+//! Stores rows as a table: from a topic, from a stream, or from a computed table.
+
+use std::sync::Arc;
+
+use super::expire;
+use super::source::Decoded;
+use super::stream::Partitioning;
+use crate::codec::{Codec, CodecError, Opt, SharedCodec};
+use crate::error::Flow;
+use crate::store::{Codecs, RowWriter, Rows};
+use crate::task::{Context, RecordRef};
+use crate::topology::{NodeId, Port, Source};
+use crate::{Data, Materialized, Nullable, Stream, Table, Topology};
+
+/// Adds a key-value store to `node`. Returns the table and the writer of its rows.
+pub(super) fn stored_table<K: Data, V: Data>(
+    topology: &Topology,
+    node: NodeId,
+    options: &Materialized,
+    codecs: Codecs<K, V>,
+) -> (Table<K, V>, Arc<RowWriter<K, V>>) {
+    let (layout, retention) = options.key_value_layout();
+    let store = topology.add_store(Some(node), options, layout, retention, Some(Box::new(codecs.clone())));
+    let rows = Rows::new(topology, &store, codecs.key.clone(), codecs.value.clone(), !store.is_global);
+    let port = Port::new();
+    let writer = RowWriter::new(topology, node, options, rows.clone(), Some(port.clone()));
+    expire::register(topology, node, options, &writer);
+    let (topology, value) = (topology.clone(), Some(codecs.value));
+    (Table { topology, node, port, view: rows, key: codecs.key, value, close_delay: None }, writer)
+}
+
+/// Writes the records of a topic to a table's store. The store receives the record's own bytes.
+struct TableSource<K, V> {
+    codecs: Codecs<K, V>,
+    decoded: Decoded<K, V>,
+    writer: Arc<RowWriter<K, V>>,
+}
+
+impl<K: Data, V: Data> Source for TableSource<K, V> {
+    fn decode(&self, cx: &mut Context, record: &RecordRef<'_>) -> Result<i64, CodecError> {
+        let (key, value) = cx.state(self.decoded);
+        if record.key.is_some() {
+            self.codecs.key.decode_into(record.key, key)?;
+            if record.value.is_some() {
+                self.codecs.value.decode_into(record.value, value)?;
+            }
+        }
+        Ok(record.timestamp)
+    }
+
+    fn forward(&self, cx: &mut Context, record: &RecordRef<'_>) -> Flow {
+        cx.with_state(self.decoded, |cx, (key, value)| {
+            let (Some(_), Some(key)) = (record.key, key) else { return cx.drop_record() };
+            // Look-ups encode their keys, so the stored key must be encoded in the same way.
+            cx.with_buffer(|cx, buffer| match self.writer.rows.key.encode(key, buffer)? {
+                Some(key_bytes) => {
+                    self.writer.replace(cx, key_bytes, key, record.value.and(value.as_ref()), record.value)
+                }
+                None => cx.drop_record(),
+            })
+        })
+    }
+}
+
+impl Topology {
+    /// Reads a topic as a table. A record replaces the row of its key, and a null value deletes it. Records with null
+    /// keys are dropped.
+    pub fn table<K: Data, V: Data>(
+        &self,
+        topic: &str,
+        store: impl Into<Materialized>,
+        key: impl Codec<K>,
+        value: impl Codec<V>,
+    ) -> Table<K, V> {
+        let (options, key, value) = (store.into(), SharedCodec::new(key), SharedCodec::new(value));
+        let stored = self.store_codecs(&options.name, key.clone(), value.clone());
+        self.read_table("table", topic, &options, self.read_codecs(topic, key, value), stored)
+    }
+
+    pub(super) fn read_table<K: Data, V: Data>(
+        &self,
+        kind: &'static str,
+        topic: &str,
+        options: &Materialized,
+        read: Codecs<K, V>,
+        stored: Codecs<K, V>,
+    ) -> Table<K, V> {
+        let node = self.add_node(kind, &[]);
+        let (table, writer) = stored_table(self, node, options, stored);
+        let source = TableSource { codecs: read, decoded: self.slot(), writer };
+        self.add_source(node, self.external_topic(topic), Arc::new(source));
+        table
+    }
+}
+
+impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
+    /// Treats the records as updates of a table. A `None` value deletes the row, and a `None` key drops the record.
+    /// A rekeyed stream is repartitioned under the store's name.
+    pub fn to_table<K2: Data, V2: Data>(
+        &self,
+        store: impl Into<Materialized>,
+        key: impl Codec<K2>,
+        value: impl Codec<V2>,
+    ) -> Table<K2, V2>
+    where
+        K: Nullable<K2>,
+        V: Nullable<V2>,
+    {
+        let (options, key, value) = (store.into(), SharedCodec::new(key), SharedCodec::new(value));
+        let keyed = self.unwrap_keys::<K2>();
+        if P::IS_REKEYED {
+            let updates = keyed.map_values(|value| value.non_null().cloned());
+            let updates = updates.partitioned(&options.name, key.clone(), SharedCodec::new(Opt(value.clone())));
+            return updates.store_updates(&options, key, value, Option::as_ref);
+        }
+        keyed.assume_partitioned().store_updates(&options, key, value, V::non_null)
+    }
+
+    /// Drops the records with null keys.
+    pub(super) fn unwrap_keys<K2: Data>(&self) -> Stream<K2, V, P>
+    where
+        K: Nullable<K2>,
+    {
+        let mut output = Stream::of(&self.topology, self.node);
+        output.value_codec = self.value_codec.clone();
+        self.pipe(output, |cx, key, value, next| match key.non_null() {
+            Some(key) => next.send(cx, key, value),
+            None => cx.drop_record(),
+        })
+    }
+}
+
+impl<K: Data, V: Data> Stream<K, V> {
+    fn store_updates<V2: Data>(
+        &self,
+        options: &Materialized,
+        key: SharedCodec<K>,
+        value: SharedCodec<V2>,
+        row: fn(&V) -> Option<&V2>,
+    ) -> Table<K, V2> {
+        let topology = &self.topology;
+        let codecs = topology.store_codecs(&options.name, key, value);
+        let (table, writer) = stored_table(topology, topology.add_node("to-table", &[self.node]), options, codecs);
+        self.connect(move |cx, key, value| writer.put(cx, key, row(value)));
+        table
+    }
+}
+
+impl<K: Data, V: Data> Table<K, V> {
+    /// Keeps the rows of a computed table in a store, so that they can be queried and are not computed again.
+    pub fn materialize(&self, store: impl Into<Materialized>, value: impl Codec<V>) -> Table<K, V> {
+        let (topology, options) = (&self.topology, store.into());
+        let codecs = topology.store_codecs(&options.name, self.key.codec.clone(), SharedCodec::new(value));
+        let (table, writer) = stored_table(topology, topology.add_node("materialize", &[self.node]), &options, codecs);
+        self.connect(move |cx, key, change| writer.put(cx, key, change.new));
+        Table { close_delay: self.close_delay, ..table }
+    }
+}

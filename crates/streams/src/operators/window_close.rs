@@ -1,0 +1,108 @@
+//! The stream time of a windowed aggregation, and the final results that it emits when windows close.
+
+use std::sync::Arc;
+
+use super::windows::{Shape, WindowSpec};
+use super::{Change, TablePort};
+use crate::codec::Serde;
+use crate::error::Flow;
+use crate::store::{ByteStore, Layout, RowWriter, StoreId, StoreInfo};
+use crate::task::{Clock, Context, RecordContext, Slot};
+use crate::topology::{Hook, NodeId};
+use crate::{Data, Topology, Windowed};
+
+/// What all kinds of windowed aggregations have.
+pub(super) struct WindowState<K, A> {
+    pub writer: Arc<RowWriter<Windowed<K>, A>>,
+    pub store: StoreId,
+    layout: Layout,
+    spec: WindowSpec,
+    key: Serde<K>,
+    port: TablePort<Windowed<K>, A>,
+    stream_time: Clock,
+    /// The close time up to which final results were emitted. Java saves it under the same name.
+    emitted: Clock,
+    idle: Slot<Option<IdleStart>>,
+}
+
+/// The moment since which the operator has received no record and its task has had no lag.
+#[derive(Clone, Copy)]
+struct IdleStart {
+    wall_clock: i64,
+    stream_time: i64,
+}
+
+impl<K: Data, A: Data> WindowState<K, A> {
+    pub fn new(
+        topology: &Topology,
+        node: NodeId,
+        store: &StoreInfo,
+        spec: WindowSpec,
+        key: Serde<K>,
+        writer: Arc<RowWriter<Windowed<K>, A>>,
+        port: TablePort<Windowed<K>, A>,
+    ) -> Arc<Self> {
+        let stream_time = topology.clock(node, format!("{}.stream-time", store.name));
+        let (emitted, idle) = (topology.clock(node, store.name.clone()), topology.slot());
+        let (store, layout) = (store.id, store.layout);
+        let state = Arc::new(WindowState { writer, store, layout, spec, key, port, stream_time, emitted, idle });
+        if let Some(timeout) = spec.idle_timeout {
+            let state = state.clone();
+            topology.hook(node, Hook::WallClock, move |cx| state.advance_if_idle(cx, timeout));
+        }
+        state
+    }
+
+    /// Advances the stream time to the current record. Returns the close time.
+    pub fn advance(&self, cx: &mut Context) -> i64 {
+        if self.spec.idle_timeout.is_some() {
+            *cx.state(self.idle) = None;
+        }
+        cx.advance(self.stream_time) - self.spec.close_delay()
+    }
+
+    /// Emits the windows that have closed since the last call, if the operator emits final results.
+    pub fn emit_closed(&self, cx: &mut Context, close_time: i64) -> Flow {
+        let previous = *cx.clock(self.emitted);
+        if !self.spec.emits_on_close || close_time <= previous {
+            return Ok(());
+        }
+        *cx.clock(self.emitted) = close_time;
+        let (after, until) = (previous - self.spec.span(), close_time - self.spec.span());
+        if let Shape::Hopping { advance, .. } = self.spec.shape
+            && after.div_euclid(advance) == until.div_euclid(advance)
+        {
+            return Ok(());
+        }
+        self.writer.flush(cx)?;
+        let mut cursor = ByteStore::times(after + 1, until);
+        while let Some(page) = cx.store(self.store)?.next_timed(&mut cursor)? {
+            for (key, entry) in page {
+                let key = entry.window(self.layout, self.key.decode(&key)?);
+                let value = self.writer.rows.value.decode(&entry.value)?;
+                let timestamp = if self.layout == Layout::Session { key.end } else { entry.timestamp };
+                cx.at(timestamp, |cx| self.port.send(cx, &key, Change::latest(Some(&value), None)))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn advance_if_idle(&self, cx: &mut Context, timeout: i64) -> Flow {
+        let (wall_clock, stream_time) = (cx.wall_clock, *cx.clock(self.stream_time));
+        if !cx.is_caught_up || stream_time < 0 {
+            *cx.state(self.idle) = None;
+            return Ok(());
+        }
+        let start = *cx.state(self.idle).get_or_insert(IdleStart { wall_clock, stream_time });
+        let idle_time = wall_clock - start.wall_clock;
+        // Time stops when the last window has closed, so that later records are not late without need.
+        let last_close = cx.store(self.store)?.time() + self.spec.span() + self.spec.close_delay();
+        let advanced = (start.stream_time + idle_time).min(last_close);
+        if idle_time < timeout || advanced <= stream_time {
+            return Ok(());
+        }
+        *cx.clock(self.stream_time) = advanced;
+        let close_time = advanced - self.spec.close_delay();
+        cx.with_record(&mut RecordContext::punctuation(advanced), |cx| self.emit_closed(cx, close_time))
+    }
+}

@@ -1,0 +1,128 @@
+//! The definitions of windows, and when each kind closes.
+
+use std::marker::PhantomData;
+use std::time::Duration;
+
+use crate::data::millis;
+
+/// Marks tumbling, hopping and sliding [`Windows`].
+#[derive(Clone, Copy, Debug)]
+pub struct FixedSize;
+
+/// Marks session [`Windows`], whose aggregates also need a function that merges them.
+#[derive(Clone, Copy, Debug)]
+pub struct Sessions;
+
+/// How records are grouped by time, and when results are emitted.
+///
+/// Each windowed operator has its own stream time: the largest timestamp that has reached it. A window closes when that
+/// time passes the window's end by the [grace](Windows::grace) period. Records for closed windows are late.
+#[derive(Clone, Copy, Debug)]
+#[must_use]
+pub struct Windows<Kind> {
+    pub(super) spec: WindowSpec,
+    kind: PhantomData<Kind>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Shape {
+    Hopping { size: i64, advance: i64 },
+    Sliding { difference: i64 },
+    Session { gap: i64 },
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct WindowSpec {
+    pub shape: Shape,
+    pub grace: i64,
+    pub emits_on_close: bool,
+    pub idle_timeout: Option<i64>,
+}
+
+impl Windows<FixedSize> {
+    /// Windows of `size` that do not overlap. They start at multiples of the size.
+    pub fn tumbling(size: Duration) -> Self {
+        Windows::hopping(size, size)
+    }
+
+    /// Windows of `size` that start at multiples of `advance`.
+    pub fn hopping(size: Duration, advance: Duration) -> Self {
+        Windows::of(Shape::Hopping { size: millis(size), advance: millis(advance) })
+    }
+
+    /// One window for each distinct set of a key's records that are at most `difference` apart.
+    pub fn sliding(difference: Duration) -> Self {
+        Windows::of(Shape::Sliding { difference: millis(difference) })
+    }
+}
+
+impl Windows<Sessions> {
+    /// Sessions of a key's records that follow each other within `gap`.
+    pub fn session(gap: Duration) -> Self {
+        Windows::of(Shape::Session { gap: millis(gap) })
+    }
+}
+
+impl<Kind> Windows<Kind> {
+    fn of(shape: Shape) -> Self {
+        Windows { spec: WindowSpec { shape, grace: 0, emits_on_close: false, idle_timeout: None }, kind: PhantomData }
+    }
+
+    /// Keeps windows open for out-of-order records for this long after their end. The default is zero.
+    pub fn grace(mut self, grace: Duration) -> Self {
+        self.spec.grace = millis(grace);
+        self
+    }
+
+    /// Emits only the final result of each window, when it closes.
+    pub fn emit_on_close(mut self) -> Self {
+        self.spec.emits_on_close = true;
+        self
+    }
+
+    /// Like [`emit_on_close`](Windows::emit_on_close), and also closes windows when no more records arrive.
+    ///
+    /// Once the operator has received no record for `timeout` and its task has no lag, its stream time advances with the
+    /// wall clock until its last window is closed. Results then depend on when records arrive.
+    pub fn close_when_idle(mut self, timeout: Duration) -> Self {
+        self.spec.idle_timeout = Some(millis(timeout));
+        self.emit_on_close()
+    }
+}
+
+impl WindowSpec {
+    /// How far the close time is behind the stream time.
+    pub fn close_delay(&self) -> i64 {
+        match self.shape {
+            Shape::Session { gap } => self.grace + gap,
+            _ => self.grace,
+        }
+    }
+
+    /// A window is closed once its time in the store plus this span is at most the close time.
+    pub fn span(&self) -> i64 {
+        match self.shape {
+            Shape::Hopping { size, .. } => size,
+            Shape::Sliding { difference } => difference + 1,
+            Shape::Session { .. } => 1,
+        }
+    }
+
+    pub fn minimum_retention(&self) -> i64 {
+        match self.shape {
+            Shape::Hopping { size, .. } => size + self.grace,
+            Shape::Sliding { difference } => 2 * difference + self.grace,
+            Shape::Session { gap } => gap + self.grace,
+        }
+    }
+
+    pub fn problem(&self) -> Option<&'static str> {
+        match self.shape {
+            Shape::Hopping { size: 0, .. } => Some("the size must be at least 1 ms"),
+            Shape::Hopping { size, advance } if advance == 0 || advance > size => {
+                Some("the advance must be at least 1 ms and at most the size")
+            }
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,306 @@
+//! One store of one task, as bytes: uncommitted writes over the committed state in a backend.
+//!
+//! Reads see the uncommitted writes. The backend receives them only after the Kafka commit, together with the changelog
+//! offset. A crash therefore leaves an older but consistent state, and only the changelog's tail is replayed.
+
+use std::ops::Bound::{Excluded, Included};
+use std::sync::Arc;
+
+use super::StoreInfo;
+use super::backend::{Backend, Visitor, WriteBatch};
+use super::layout::{INDEX, Layout, STORE_TIME_KEY, TimedKey, plain_key};
+use crate::StoreError;
+use crate::binary::Reader;
+
+/// The number of entries that a paged scan holds in memory at once.
+const PAGE_ENTRIES: usize = 1024;
+
+/// The estimated memory of an uncommitted write, without its key and value.
+const WRITE_OVERHEAD: usize = 96;
+
+/// An entry of a key-value store.
+pub(crate) struct Entry {
+    pub key: Vec<u8>,
+    pub timestamp: i64,
+    pub value: Vec<u8>,
+}
+
+/// An entry of a store with a time. [`Layout`] says what the time and the discriminator are.
+pub(crate) struct TimedEntry {
+    pub time: i64,
+    pub discriminator: i64,
+    pub timestamp: i64,
+    pub value: Vec<u8>,
+}
+
+/// The remaining local keys of a paged scan. The store may change between pages.
+pub(crate) struct Cursor {
+    from: Vec<u8>,
+    to: Vec<u8>,
+}
+
+pub(crate) struct ByteStore {
+    pub info: Arc<StoreInfo>,
+    backend: Arc<dyn Backend>,
+    uncommitted: WriteBatch,
+    uncommitted_bytes: usize,
+    /// The largest time that was put, or -1. Retention counts back from it.
+    time: i64,
+    /// The time index has no entries before this time.
+    expired_before: i64,
+    /// The value that was last read from the backend.
+    value: Vec<u8>,
+}
+
+impl ByteStore {
+    pub fn open(info: Arc<StoreInfo>, backend: Arc<dyn Backend>) -> Result<ByteStore, StoreError> {
+        let mut value = Vec::new();
+        let has_time = info.layout.is_timed() && backend.get(STORE_TIME_KEY, &mut value)?;
+        let time = if has_time { Reader(&value).i64().ok_or_else(|| info.corrupt())? } else { -1 };
+        let uncommitted = WriteBatch::new();
+        Ok(ByteStore { info, backend, uncommitted, uncommitted_bytes: 0, time, expired_before: 0, value })
+    }
+
+    pub fn backend(&self) -> &Arc<dyn Backend> {
+        &self.backend
+    }
+
+    pub fn uncommitted_bytes(&self) -> usize {
+        self.uncommitted_bytes
+    }
+
+    pub fn time(&self) -> i64 {
+        self.time
+    }
+
+    /// Advances the store's time for a write that a cache holds back.
+    pub fn observe(&mut self, time: i64) {
+        self.time = self.time.max(time);
+    }
+
+    /// The earliest time that retention does not hide.
+    pub fn first_visible(&self) -> i64 {
+        self.time - self.info.retention + 1
+    }
+
+    /// Applies a changelog record. Processing and restoring both write through this function.
+    pub fn put(&mut self, key: &[u8], value: Option<&[u8]>, timestamp: i64) -> Result<(), StoreError> {
+        let mut stored = value.map(|value| [&timestamp.to_be_bytes(), value].concat());
+        if !self.info.layout.is_timed() {
+            self.put_local(plain_key(key), stored);
+            return Ok(());
+        }
+        let key = self.info.layout.split(key, timestamp).ok_or_else(|| self.info.corrupt())?;
+        if self.info.layout == Layout::Versioned {
+            stored.get_or_insert_default();
+        }
+        self.observe(key.time);
+        self.expired_before = self.expired_before.min(key.time);
+        self.put_local(key.index_key(), stored.as_ref().map(|_| Vec::new()));
+        self.put_local(key.entry_key(), stored);
+        Ok(())
+    }
+
+    fn put_local(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) {
+        let key_bytes = key.len() + WRITE_OVERHEAD;
+        self.uncommitted_bytes += key_bytes + value.as_ref().map_or(0, Vec::len);
+        if let Some(replaced) = self.uncommitted.insert(key, value) {
+            self.uncommitted_bytes -= key_bytes + replaced.map_or(0, |value| value.len());
+        }
+    }
+
+    /// Returns the timestamp and the value under a changelog key. For a versioned store, this is the latest version.
+    pub fn get(&mut self, key: &[u8]) -> Result<Option<(i64, &[u8])>, StoreError> {
+        match self.info.layout {
+            Layout::Versioned => self.get_as_of(key, i64::MAX),
+            layout if layout.is_timed() => {
+                let key = layout.split(key, 0).ok_or_else(|| self.info.corrupt())?;
+                self.get_local(&key.entry_key())
+            }
+            _ => self.get_local(&plain_key(key)),
+        }
+    }
+
+    fn get_local(&mut self, key: &[u8]) -> Result<Option<(i64, &[u8])>, StoreError> {
+        let stored = match self.uncommitted.get(key) {
+            Some(value) => value.as_deref(),
+            None => self.backend.get(key, &mut self.value)?.then_some(&self.value[..]),
+        };
+        stored.map(|stored| split_value(stored).ok_or_else(|| self.info.corrupt())).transpose()
+    }
+
+    /// Returns the version that was valid at `time`. Before the history, only the latest version can be found.
+    pub fn get_as_of(&mut self, key: &[u8], time: i64) -> Result<Option<(i64, &[u8])>, StoreError> {
+        let is_in_history = time >= self.time - self.info.retention;
+        let version = self.last_version(key, if is_in_history { time } else { i64::MAX })?;
+        Ok(version.filter(|version| *version <= time).and_then(|_| split_value(&self.value)))
+    }
+
+    /// Returns the time of the last version or deletion at or before `time`, and leaves its bytes in `self.value`.
+    pub fn last_version(&mut self, key: &[u8], time: i64) -> Result<Option<i64>, StoreError> {
+        let (from, to) = (TimedKey::first(key, 0), TimedKey::first(key, time.saturating_add(1)));
+        let (mut value, mut found) = (std::mem::take(&mut self.value), None);
+        self.scan(&from.entry_key(), &to.entry_key(), true, &mut |local, stored| {
+            found = TimedKey::from_entry_key(local).map(|key| key.time);
+            stored.clone_into(&mut value);
+            false
+        })?;
+        self.value = value;
+        Ok(found)
+    }
+
+    /// Returns the visible entries of `key` with a time in `from..=to`, by time and discriminator.
+    pub fn fetch(&self, key: &[u8], from: i64, to: i64) -> Result<Vec<TimedEntry>, StoreError> {
+        let from = TimedKey::first(key, from.max(self.first_visible()));
+        let to = TimedKey::first(key, to.saturating_add(1));
+        let mut entries = Vec::new();
+        self.scan(&from.entry_key(), &to.entry_key(), false, &mut |local, stored| {
+            entries.push(TimedKey::from_entry_key(local).zip(split_value(stored)).map(timed_entry));
+            true
+        })?;
+        entries.into_iter().collect::<Option<_>>().ok_or_else(|| self.info.corrupt())
+    }
+
+    /// Starts a scan of the keys in `from..to` of a key-value store. `None` scans to the end.
+    pub fn keys(from: &[u8], to: Option<&[u8]>) -> Cursor {
+        Cursor { from: plain_key(from), to: to.map_or(vec![INDEX], plain_key) }
+    }
+
+    /// Starts a scan of the keys of a key-value store that start with `prefix`.
+    pub fn with_prefix(prefix: &[u8]) -> Cursor {
+        let last = prefix.iter().rposition(|byte| *byte < u8::MAX);
+        ByteStore::keys(prefix, last.map(|last| [&prefix[..last], &[prefix[last] + 1]].concat()).as_deref())
+    }
+
+    /// Starts a scan of the times in `from..=to` of a timed store, which ignores retention.
+    pub fn times(from: i64, to: i64) -> Cursor {
+        Cursor {
+            from: TimedKey::first(&[], from).index_key(),
+            to: TimedKey::first(&[], to.saturating_add(1)).index_key(),
+        }
+    }
+
+    /// Returns the next entries of a scan from [`ByteStore::keys`], or `None` at its end.
+    pub fn next_entries(&self, cursor: &mut Cursor) -> Result<Option<Vec<Entry>>, StoreError> {
+        let entry = |(local, stored): (Vec<u8>, Vec<u8>)| {
+            let (timestamp, value) = split_value(&stored).ok_or_else(|| self.info.corrupt())?;
+            Ok(Entry { key: local[1..].to_vec(), timestamp, value: value.to_vec() })
+        };
+        let page = self.next_page(cursor)?;
+        (!page.is_empty()).then(|| page.into_iter().map(entry).collect()).transpose()
+    }
+
+    /// Returns the next keys and entries of a scan from [`ByteStore::times`], or `None` at its end.
+    pub fn next_timed(&mut self, cursor: &mut Cursor) -> Result<Option<Vec<KeyedEntry>>, StoreError> {
+        let page = self.next_page(cursor)?;
+        let mut entries = Vec::with_capacity(page.len());
+        for (local, _) in &page {
+            let key = TimedKey::from_index_key(local).ok_or_else(|| self.info.corrupt())?;
+            // A query can find an index entry whose entry the task has deleted since.
+            if let Some(stored) = self.get_local(&key.entry_key())? {
+                entries.push((key.key.to_vec(), timed_entry((key, stored))));
+            }
+        }
+        Ok((!page.is_empty()).then_some(entries))
+    }
+
+    fn next_page(&self, cursor: &mut Cursor) -> Result<Vec<LocalEntry>, StoreError> {
+        let mut page = Vec::new();
+        self.scan(&cursor.from, &cursor.to, false, &mut |key, value| {
+            page.push((key.to_vec(), value.to_vec()));
+            page.len() < PAGE_ENTRIES
+        })?;
+        match page.get(PAGE_ENTRIES - 1) {
+            Some((last, _)) => cursor.from = [last, &[0][..]].concat(),
+            None => cursor.to.clear(),
+        }
+        Ok(page)
+    }
+
+    /// Scans local keys, and merges the uncommitted writes into the backend's entries.
+    fn scan(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut Visitor<'_>) -> Result<(), StoreError> {
+        if from >= to {
+            return Ok(());
+        }
+        let mut range = self.uncommitted.range::<[u8], _>((Included(from), Excluded(to)));
+        let mut writes = std::iter::from_fn(|| if reverse { range.next_back() } else { range.next() }).peekable();
+        let mut is_wanted = true;
+        self.backend.scan(from, to, reverse, &mut |key, value| {
+            let is_due = |written: &[u8]| if reverse { written >= key } else { written <= key };
+            while let Some((written, new_value)) = writes.next_if(|(written, _)| is_due(written)) {
+                is_wanted = new_value.as_ref().is_none_or(|value| visit(written, value));
+                if !is_wanted || written == key {
+                    return is_wanted;
+                }
+            }
+            is_wanted = visit(key, value);
+            is_wanted
+        })?;
+        while is_wanted && let Some((key, value)) = writes.next() {
+            is_wanted = value.as_ref().is_none_or(|value| visit(key, value));
+        }
+        Ok(())
+    }
+
+    /// Writes the uncommitted changes and `offset` to the backend, and then deletes expired entries.
+    pub fn commit(&mut self, offset: Option<(i32, i64)>) -> Result<(), StoreError> {
+        if self.uncommitted.is_empty() && offset.is_none() {
+            return Ok(());
+        }
+        let is_timed = self.info.layout.is_timed();
+        if is_timed {
+            self.put_local(STORE_TIME_KEY.to_vec(), Some(self.time.to_be_bytes().to_vec()));
+        }
+        self.uncommitted_bytes = 0;
+        self.backend.write(std::mem::take(&mut self.uncommitted), offset)?;
+        if is_timed { self.delete_expired() } else { Ok(()) }
+    }
+
+    fn delete_expired(&mut self) -> Result<(), StoreError> {
+        // Retention hides a session or a sliding window up to 2 ms before it closes. It must stay until it is emitted.
+        let limit = self.first_visible() - 2;
+        let mut cursor = ByteStore::times(self.expired_before, limit - 1);
+        loop {
+            let mut batch = WriteBatch::new();
+            for (local, _) in self.next_page(&mut cursor)? {
+                let key = TimedKey::from_index_key(&local).ok_or_else(|| self.info.corrupt())?;
+                self.expire(key, &mut batch)?;
+                batch.insert(local, None);
+            }
+            if batch.is_empty() {
+                self.expired_before = self.expired_before.max(limit);
+                return Ok(());
+            }
+            self.backend.write(batch, None)?;
+        }
+    }
+
+    fn expire(&self, key: TimedKey<'_>, batch: &mut WriteBatch) -> Result<(), StoreError> {
+        let local = key.entry_key();
+        if self.info.layout != Layout::Versioned {
+            batch.insert(local, None);
+            return Ok(());
+        }
+        // A version that leaves the history is still valid, unless it is a deletion. The versions before it are not.
+        let (from, to) = (TimedKey::first(key.key, 0), TimedKey::first(key.key, key.time + 1));
+        self.scan(&from.entry_key(), &to.entry_key(), false, &mut |version, stored| {
+            if version != local || stored.is_empty() {
+                batch.insert(version.to_vec(), None);
+            }
+            true
+        })
+    }
+}
+
+type LocalEntry = (Vec<u8>, Vec<u8>);
+
+/// An encoded key and one of its entries.
+type KeyedEntry = (Vec<u8>, TimedEntry);
+
+fn split_value(stored: &[u8]) -> Option<(i64, &[u8])> {
+    stored.split_first_chunk().map(|(timestamp, value)| (i64::from_be_bytes(*timestamp), value))
+}
+
+fn timed_entry((key, (timestamp, value)): (TimedKey<'_>, (i64, &[u8]))) -> TimedEntry {
+    TimedEntry { time: key.time, discriminator: key.discriminator, timestamp, value: value.to_vec() }
+}

@@ -1,0 +1,93 @@
+//! The local keys of each kind of store.
+//!
+//! Changelog keys are Java's. They end with the time, so they sort neither by time nor reliably by key. Locally, a
+//! store with a time keeps each entry under its key, and keeps an index by time for expiry and for closing windows:
+//!
+//! ```text
+//! plain entry   0x00 key                              -> timestamp value
+//! timed entry   0x00 length key time discriminator    -> timestamp value (empty for a deleted version)
+//! time index    0x01 time discriminator key           -> empty
+//! store time    0x02                                  -> the largest time that was put
+//! ```
+
+use crate::binary::{Reader, put_i64, put_sized, split_last_i32, split_last_i64};
+
+pub(super) const ENTRY: u8 = 0;
+pub(super) const INDEX: u8 = 1;
+pub(super) const STORE_TIME_KEY: &[u8] = &[2];
+
+/// The kind of a store, which decides its changelog keys and topic configuration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Layout {
+    KeyValue,
+    /// A key-value store whose changelog records have the version header of Java's suppression buffer.
+    Suppress,
+    /// The time is the window's start.
+    Window {
+        size: i64,
+    },
+    /// The time is the record's, and the discriminator is a sequence number.
+    Join,
+    /// The time is the session's end, and the discriminator is its start.
+    Session,
+    /// The time is the version's timestamp.
+    Versioned,
+}
+
+/// The parts of the key of an entry with a time.
+#[derive(Clone, Copy)]
+pub(super) struct TimedKey<'a> {
+    pub key: &'a [u8],
+    pub time: i64,
+    pub discriminator: i64,
+}
+
+impl Layout {
+    pub(super) fn is_timed(self) -> bool {
+        !matches!(self, Layout::KeyValue | Layout::Suppress)
+    }
+
+    /// Splits the changelog key of a timed store. Returns `None` if it is too short.
+    pub(super) fn split(self, key: &[u8], timestamp: i64) -> Option<TimedKey<'_>> {
+        let (rest, discriminator) = match self {
+            Layout::Window { .. } | Layout::Join => split_last_i32(key).map(|(rest, number)| (rest, number.into()))?,
+            Layout::Session => split_last_i64(key)?,
+            _ => return Some(TimedKey { key, time: timestamp, discriminator: 0 }),
+        };
+        split_last_i64(rest).map(|(key, time)| TimedKey { key, time, discriminator })
+    }
+}
+
+impl<'a> TimedKey<'a> {
+    /// The lowest position of `key` at `time`.
+    pub fn first(key: &'a [u8], time: i64) -> TimedKey<'a> {
+        TimedKey { key, time: time.max(0), discriminator: 0 }
+    }
+
+    pub fn entry_key(self) -> Vec<u8> {
+        let mut out = Vec::with_capacity(self.key.len() + 21);
+        out.push(ENTRY);
+        put_sized(&mut out, Some(self.key));
+        put_i64(&mut out, self.time);
+        put_i64(&mut out, self.discriminator);
+        out
+    }
+
+    pub fn index_key(self) -> Vec<u8> {
+        [&[INDEX][..], &self.time.to_be_bytes(), &self.discriminator.to_be_bytes(), self.key].concat()
+    }
+
+    pub fn from_entry_key(local: &'a [u8]) -> Option<TimedKey<'a>> {
+        let mut reader = Reader(local.get(1..)?);
+        Some(TimedKey { key: reader.sized()??, time: reader.i64()?, discriminator: reader.i64()? })
+    }
+
+    pub fn from_index_key(local: &'a [u8]) -> Option<TimedKey<'a>> {
+        let mut reader = Reader(local.get(1..)?);
+        Some(TimedKey { time: reader.i64()?, discriminator: reader.i64()?, key: reader.0 })
+    }
+}
+
+pub(super) fn plain_key(key: &[u8]) -> Vec<u8> {
+    [&[ENTRY], key].concat()
+}

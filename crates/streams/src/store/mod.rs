@@ -1,0 +1,69 @@
+//! State stores, in layers from the bottom up:
+//!
+//! | Module | Role |
+//! |---|---|
+//! | `backend`, `memory` | Ordered bytes that hold committed state only. Other threads can read them. |
+//! | `layout` | Maps Java's changelog keys to local keys that sort by key and by time. |
+//! | `bytes` | One store of one task: uncommitted writes over a backend, and expiry. |
+//! | `rows`, `cache` | The decoded rows of a table, with a write-back cache. |
+//! | `typed`, `query` | Typed access for processors and for interactive queries. |
+
+mod backend;
+mod bytes;
+mod cache;
+mod layout;
+mod materialized;
+mod memory;
+mod query;
+mod rows;
+mod typed;
+
+use std::any::Any;
+use std::sync::Arc;
+
+pub(crate) use backend::{Backend, BackendProvider};
+pub(crate) use bytes::{ByteStore, TimedEntry};
+pub(crate) use layout::Layout;
+pub use materialized::Materialized;
+pub(crate) use memory::MemoryBackend;
+pub use query::{KeyValueQuery, QueryError, SessionQuery, Stores, WindowQuery};
+pub(crate) use rows::{Fold, RowWriter, Rows};
+pub(crate) use typed::Codecs;
+pub use typed::{KeyValueStore, SessionStore, StateStore, WindowStore};
+
+use crate::StoreError;
+use crate::topology::TopicId;
+
+/// The index of a store in its topology.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct StoreId(pub usize);
+
+/// The definition of a store.
+pub(crate) struct StoreInfo {
+    pub id: StoreId,
+    pub name: String,
+    pub layout: Layout,
+    /// How long entries stay visible, for layouts that have a time.
+    pub retention: i64,
+    /// `None` for global stores and for stores whose changelog is disabled.
+    pub changelog: Option<TopicId>,
+    /// Whether the user asked for the in-memory backend.
+    #[allow(dead_code, reason = "the runtime chooses the backend")]
+    pub in_memory: bool,
+    /// Whether all tasks share one copy, which holds all partitions of a topic.
+    pub is_global: bool,
+    /// The store's [`Codecs`], if it can be queried.
+    pub codecs: Option<Box<dyn Any + Send + Sync>>,
+}
+
+impl StoreInfo {
+    pub fn corrupt(&self) -> StoreError {
+        StoreError::Corrupt(self.name.as_str().into())
+    }
+}
+
+/// A row of a table with its timestamp.
+pub(crate) struct Row<V> {
+    pub value: Arc<V>,
+    pub timestamp: i64,
+}

@@ -1,0 +1,182 @@
+//! Interactive queries: typed reads of the committed state of local stores, from any thread.
+
+use std::collections::BTreeMap;
+use std::ops::RangeBounds;
+use std::sync::Arc;
+
+use parking_lot::RwLock;
+
+use super::{Backend, ByteStore, Codecs, Layout, StoreId, StoreInfo};
+use crate::{Data, TaskError, Windowed};
+
+/// Why a query failed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum QueryError {
+    /// The topology has no such store, or the store is internal to an operator.
+    #[error("the topology has no queryable store named {0}")]
+    UnknownStore(String),
+    /// The store is of another kind, or has other key or value types.
+    #[error("store {store} is not a {expected}; use the kind and the types that the topology gives it")]
+    WrongType {
+        /// The store's name.
+        store: String,
+        /// What the query asked for.
+        expected: String,
+    },
+    /// This instance has no partition of the store at present.
+    #[error("this instance has no partition of store {0}; retry after the rebalance, or query another instance")]
+    NotAvailable(String),
+    /// The store or one of its codecs failed.
+    #[error(transparent)]
+    Read(#[from] TaskError),
+}
+
+type Backends = BTreeMap<(StoreId, i32), Arc<dyn Backend>>;
+
+/// The stores of one instance. Queries see committed state only, and cover the partitions that the instance has.
+#[derive(Clone)]
+pub struct Stores {
+    infos: Arc<[Arc<StoreInfo>]>,
+    backends: Arc<RwLock<Backends>>,
+}
+
+impl Stores {
+    pub(crate) fn new(infos: &[Arc<StoreInfo>]) -> Stores {
+        Stores { infos: infos.into(), backends: Arc::default() }
+    }
+
+    /// Makes a partition of a store available to queries, or withdraws it. A global store has the partition 0.
+    pub(crate) fn set(&self, store: StoreId, partition: i32, backend: Option<Arc<dyn Backend>>) {
+        match backend {
+            Some(backend) => self.backends.write().insert((store, partition), backend),
+            None => self.backends.write().remove(&(store, partition)),
+        };
+    }
+
+    /// Opens a table, a global table, an aggregate without windows, or a processor's key-value store.
+    pub fn key_value<K: Data, V: Data>(&self, name: &str) -> Result<KeyValueQuery<K, V>, QueryError> {
+        self.open(name, "key-value", |layout| matches!(layout, Layout::KeyValue | Layout::Versioned)).map(KeyValueQuery)
+    }
+
+    /// Opens a store of tumbling, hopping or sliding windows. `K` is the key without the window.
+    pub fn window<K: Data, V: Data>(&self, name: &str) -> Result<WindowQuery<K, V>, QueryError> {
+        self.open(name, "window", |layout| matches!(layout, Layout::Window { .. })).map(WindowQuery)
+    }
+
+    /// Opens a store of sessions. `K` is the key without the window.
+    pub fn session<K: Data, V: Data>(&self, name: &str) -> Result<SessionQuery<K, V>, QueryError> {
+        self.open(name, "session", |layout| layout == Layout::Session).map(SessionQuery)
+    }
+
+    fn open<K: Data, V: Data>(
+        &self,
+        name: &str,
+        kind: &str,
+        fits: fn(Layout) -> bool,
+    ) -> Result<Query<K, V>, QueryError> {
+        let info = self.infos.iter().find(|info| info.name == name && info.codecs.is_some());
+        let info = info.ok_or_else(|| QueryError::UnknownStore(name.to_owned()))?;
+        let codecs = info.codecs.as_ref().and_then(|codecs| codecs.downcast_ref::<Codecs<K, V>>());
+        let codecs = codecs.filter(|_| fits(info.layout)).ok_or_else(|| QueryError::WrongType {
+            store: name.to_owned(),
+            expected: format!("{kind} store from {} to {}", std::any::type_name::<K>(), std::any::type_name::<V>()),
+        })?;
+        Ok(Query { stores: self.clone(), info: info.clone(), codecs: codecs.clone() })
+    }
+
+    fn partitions(&self, info: &Arc<StoreInfo>) -> Result<Vec<ByteStore>, QueryError> {
+        let backends: Vec<_> =
+            self.backends.read().range((info.id, 0)..=(info.id, i32::MAX)).map(|(_, b)| b.clone()).collect();
+        if backends.is_empty() {
+            return Err(QueryError::NotAvailable(info.name.clone()));
+        }
+        let open = |backend| ByteStore::open(info.clone(), backend).map_err(|error| QueryError::Read(error.into()));
+        backends.into_iter().map(open).collect()
+    }
+}
+
+#[derive(Clone)]
+struct Query<K, V> {
+    stores: Stores,
+    info: Arc<StoreInfo>,
+    codecs: Codecs<K, V>,
+}
+
+impl<K: Data, V: Data> Query<K, V> {
+    /// Concatenates what `read` returns for each local partition.
+    fn collect<T>(&self, read: &dyn Fn(&mut ByteStore) -> Result<Vec<T>, TaskError>) -> Result<Vec<T>, QueryError> {
+        let mut found = Vec::new();
+        for mut store in self.stores.partitions(&self.info)? {
+            found.append(&mut read(&mut store)?);
+        }
+        Ok(found)
+    }
+}
+
+/// Reads a key-value store.
+#[derive(Clone)]
+pub struct KeyValueQuery<K, V>(Query<K, V>);
+
+impl<K: Data, V: Data> KeyValueQuery<K, V> {
+    /// Returns the value of `key`.
+    pub fn get(&self, key: &K) -> Result<Option<V>, QueryError> {
+        self.get_as_of(key, i64::MAX)
+    }
+
+    /// Returns the value that `key` had at `timestamp`. A store that is not versioned returns the current value.
+    pub fn get_as_of(&self, key: &K, timestamp: i64) -> Result<Option<V>, QueryError> {
+        Ok(self.0.collect(&|store| self.0.codecs.get(store, key, timestamp).map(Vec::from_iter))?.pop())
+    }
+
+    /// Returns the first `limit` rows in `range`, in the order of their encoded keys.
+    pub fn range(&self, range: impl RangeBounds<K>, limit: usize) -> Result<Vec<(K, V)>, QueryError> {
+        let bounds = [range.start_bound(), range.end_bound()];
+        let mut rows = self.0.collect(&|store| self.0.codecs.range(store, bounds, limit))?;
+        rows.sort_by(|a, b| a.0.cmp(&b.0));
+        Ok(rows.into_iter().take(limit).map(|(_, key, value)| (key, value)).collect())
+    }
+
+    /// Returns all rows, in the order of their encoded keys.
+    pub fn all(&self) -> Result<Vec<(K, V)>, QueryError> {
+        self.range(.., usize::MAX)
+    }
+}
+
+/// Reads a store of tumbling, hopping or sliding windows.
+#[derive(Clone)]
+pub struct WindowQuery<K, V>(Query<K, V>);
+
+impl<K: Data, V: Data> WindowQuery<K, V> {
+    /// Returns the windows of `key` that start in `from..=to`, earliest first.
+    pub fn fetch(&self, key: &K, from: i64, to: i64) -> Result<Vec<(Windowed<K>, V)>, QueryError> {
+        self.0.collect(&|store| self.0.codecs.fetch(store, key, from, to))
+    }
+
+    /// Returns the windows of all keys that start in `from..=to`, earliest first.
+    pub fn fetch_all(&self, from: i64, to: i64) -> Result<Vec<(Windowed<K>, V)>, QueryError> {
+        let Codecs { key, value } = &self.0.codecs;
+        let mut windows = self.0.collect(&|store| {
+            let (mut cursor, mut windows) = (ByteStore::times(from.max(store.first_visible()), to), Vec::new());
+            while let Some(page) = store.next_timed(&mut cursor)? {
+                for (encoded, entry) in page {
+                    windows.push((entry.window(store.info.layout, key.decode(&encoded)?), value.decode(&entry.value)?));
+                }
+            }
+            Ok(windows)
+        })?;
+        windows.sort_by_key(|(window, _)| window.start);
+        Ok(windows)
+    }
+}
+
+/// Reads a store of sessions.
+#[derive(Clone)]
+pub struct SessionQuery<K, V>(Query<K, V>);
+
+impl<K: Data, V: Data> SessionQuery<K, V> {
+    /// Returns the sessions of `key` that overlap `from..=to`, in the order of their ends.
+    pub fn fetch(&self, key: &K, from: i64, to: i64) -> Result<Vec<(Windowed<K>, V)>, QueryError> {
+        self.0.collect(&|store| self.0.codecs.fetch(store, key, from, to))
+    }
+}

@@ -1,0 +1,283 @@
+//! The rows of a materialized table: [`Rows`] reads them, and [`RowWriter`] changes them and emits the changes.
+//!
+//! All keys here are changelog keys. Aggregates are written back: they stay decoded in the cache, and are encoded when
+//! the task flushes. Other tables are written through, and use the cache for look-ups.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::cache::Cache;
+use super::{Layout, Materialized, Row, StoreId, StoreInfo};
+use crate::Data;
+use crate::codec::Serde;
+use crate::error::Flow;
+use crate::operators::{Change, Need, TablePort, View};
+use crate::task::{Context, Slot};
+use crate::topology::{Hook, NodeId, Topology};
+
+/// Applies one record to an aggregate. `None` is an absent row, before and after.
+pub(crate) type Fold<'a, V> = &'a dyn Fn(&mut Option<Arc<V>>);
+
+pub(crate) struct Rows<K, V> {
+    pub store: StoreId,
+    pub key: Serde<K>,
+    pub value: Serde<V>,
+    history: Option<i64>,
+    is_cacheable: bool,
+    cache: Slot<Cache<V>>,
+    sends_old_values: AtomicBool,
+    emits_every_update: AtomicBool,
+}
+
+impl<K: Data, V: Data> Rows<K, V> {
+    /// Creates the rows of `store`. Stores that are scanned for every record, and global stores, are not cacheable.
+    pub fn new(
+        topology: &Topology,
+        store: &StoreInfo,
+        key: Serde<K>,
+        value: Serde<V>,
+        is_cacheable: bool,
+    ) -> Arc<Self> {
+        let history = (store.layout == Layout::Versioned).then_some(store.retention);
+        Arc::new(Rows {
+            store: store.id,
+            key,
+            value,
+            history,
+            is_cacheable: is_cacheable && history.is_none(),
+            cache: topology.slot(),
+            sends_old_values: AtomicBool::new(false),
+            emits_every_update: AtomicBool::new(false),
+        })
+    }
+
+    fn is_cached(&self, cx: &Context) -> bool {
+        self.is_cacheable && cx.config.cache_bytes > 0
+    }
+
+    pub fn sends_old_values(&self) -> bool {
+        self.sends_old_values.load(Relaxed)
+    }
+
+    /// Returns the row under `key`. A versioned store returns the version that was valid at `time`.
+    fn read(&self, cx: &mut Context, key: &[u8], time: i64) -> Flow<Option<Row<V>>> {
+        if self.is_cached(cx) {
+            let position = self.load(cx, key)?;
+            let entry = &cx.state(self.cache).entries[position];
+            return Ok(entry.value.clone().map(|value| Row { value, timestamp: entry.record.timestamp }));
+        }
+        let store = cx.store(self.store)?;
+        let stored = if self.history.is_some() { store.get_as_of(key, time)? } else { store.get(key)? };
+        let Some((timestamp, bytes)) = stored else { return Ok(None) };
+        Ok(Some(Row { value: Arc::new(self.value.decode(bytes)?), timestamp }))
+    }
+
+    /// Returns the position of `key` in the cache, and reads the row from the store on a miss.
+    fn load(&self, cx: &mut Context, key: &[u8]) -> Flow<usize> {
+        if let Some(position) = cx.state(self.cache).find(key) {
+            return Ok(position);
+        }
+        let stored = cx.store(self.store)?.get(key)?;
+        let (timestamp, encoded_bytes) = stored.map_or((-1, 0), |(timestamp, bytes)| (timestamp, bytes.len()));
+        let value = self.value.decode_option(stored.map(|(_, bytes)| bytes))?;
+        let cache = cx.state(self.cache);
+        let (position, bytes) = cache.insert(key);
+        let entry = &mut cache.entries[position];
+        (entry.value, entry.record.timestamp) = (value.map(Arc::new), timestamp);
+        cx.cache_bytes += bytes + entry.resize(encoded_bytes);
+        Ok(position)
+    }
+}
+
+impl<K: Data, V: Data> View<K, V> for Rows<K, V> {
+    fn get(&self, cx: &mut Context, key: &K, time: i64) -> Flow<Option<Row<V>>> {
+        cx.with_buffer(|cx, buffer| match self.key.encode(key, buffer)? {
+            Some(key) => self.read(cx, key, time),
+            None => Ok(None),
+        })
+    }
+
+    fn require(&self, need: Need) -> bool {
+        match need {
+            Need::Lookups => {}
+            Need::OldValues => self.sends_old_values.store(true, Relaxed),
+            Need::EveryUpdate => self.emits_every_update.store(true, Relaxed),
+        }
+        true
+    }
+
+    fn history(&self) -> Option<i64> {
+        self.history
+    }
+}
+
+pub(crate) struct RowWriter<K, V> {
+    pub rows: Arc<Rows<K, V>>,
+    /// Receives the changes. It is `None` if only final results are emitted.
+    port: Option<TablePort<K, V>>,
+}
+
+impl<K: Data, V: Data> RowWriter<K, V> {
+    /// Creates the writer for the operator `node`, and registers the flush and the eviction of its cache.
+    pub fn new(
+        topology: &Topology,
+        node: NodeId,
+        options: &Materialized,
+        rows: Arc<Rows<K, V>>,
+        port: Option<TablePort<K, V>>,
+    ) -> Arc<Self> {
+        rows.emits_every_update.store(options.emits_every_update, Relaxed);
+        let cache = rows.cache;
+        let writer = Arc::new(RowWriter { rows, port });
+        let flushed = writer.clone();
+        topology.hook(node, Hook::Flush, move |cx| flushed.flush(cx));
+        topology.hook(node, Hook::Evict, move |cx| {
+            *cx.state(cache) = Cache::default();
+            Ok(())
+        });
+        writer
+    }
+
+    /// Applies `fold` to the row under `key`. The row's timestamp becomes the larger of its own and the record's.
+    /// `decoded_key` saves decoding `key`, if the caller has it.
+    pub fn update(&self, cx: &mut Context, key: &[u8], decoded_key: Option<&K>, fold: Fold<'_, V>) -> Flow {
+        let rows = &*self.rows;
+        if !rows.is_cached(cx) {
+            let row = rows.read(cx, key, i64::MAX)?;
+            let timestamp = cx.timestamp().max(row.as_ref().map_or(-1, |row| row.timestamp));
+            let mut new = row.map(|row| row.value);
+            let old = new.as_ref().filter(|_| rows.sends_old_values()).cloned();
+            fold(&mut new);
+            return cx.at(timestamp, |cx| self.write(cx, key, decoded_key, new.as_deref(), old.as_deref()));
+        }
+        let position = rows.load(cx, key)?;
+        let emits_now = self.port.is_some() && rows.emits_every_update.load(Relaxed);
+        let (cache, record) = cx.state_and_record(rows.cache);
+        let entry = &mut cache.entries[position];
+        if entry.pending_updates == 0 {
+            cache.dirty.push(position);
+        }
+        if (entry.pending_updates == 0 || emits_now) && rows.sends_old_values() {
+            entry.old.clone_from(&entry.value);
+        }
+        let timestamp = record.timestamp.max(if entry.value.is_some() { entry.record.timestamp } else { -1 });
+        fold(&mut entry.value);
+        entry.record.copy_from(record, timestamp);
+        cache.sequence += 1;
+        entry.sequence = cache.sequence;
+        entry.pending_updates += 1;
+        // An aggregate that owns memory can grow in place. Measuring it at doubling intervals costs little.
+        if std::mem::needs_drop::<V>() && entry.pending_updates.is_power_of_two() {
+            let encoded = rows.value.to_vec(entry.value.as_deref())?;
+            cx.cache_bytes += entry.resize(encoded.map_or(0, |bytes| bytes.len()));
+        }
+        cx.has_dirty_cache = true;
+        if !emits_now {
+            return Ok(());
+        }
+        let entry = &mut cx.state(rows.cache).entries[position];
+        let (new, old) = (entry.value.clone(), entry.old.take());
+        cx.at(timestamp, |cx| self.emit(cx, key, decoded_key, Change::latest(new.as_deref(), old.as_deref())))
+    }
+
+    /// Writes the dirty rows to the store, and emits those that were held back.
+    pub fn flush(&self, cx: &mut Context) -> Flow {
+        let rows = &*self.rows;
+        let was_emitted = rows.emits_every_update.load(Relaxed);
+        let mut buffer = Vec::new();
+        for position in cx.state(rows.cache).take_dirty() {
+            let entry = &mut cx.state(rows.cache).entries[position];
+            entry.pending_updates = 0;
+            let (key, new, old) = (entry.key.clone(), entry.value.clone(), entry.old.take());
+            let mut record = entry.record.clone();
+            entry.record.headers = Vec::new();
+            cx.with_record(&mut record, |cx| {
+                let encoded = rows.value.encode_option(new.as_deref(), &mut buffer)?;
+                cx.put(rows.store, &key, encoded)?;
+                let change = Change::latest(encoded.and(new.as_deref()), old.as_deref());
+                if was_emitted { Ok(()) } else { self.emit(cx, &key, None, change) }
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Replaces the row under `key` with `new`, whose bytes are `encoded`. The row must not be dirty.
+    pub fn replace(
+        &self,
+        cx: &mut Context,
+        key: &[u8],
+        decoded_key: &K,
+        new: Option<&V>,
+        encoded: Option<&[u8]>,
+    ) -> Flow {
+        let rows = &*self.rows;
+        let old = if rows.sends_old_values() { rows.read(cx, key, i64::MAX)? } else { None };
+        let timestamp = cx.timestamp();
+        let cache = cx.state(rows.cache);
+        if let Some(position) = cache.find(key) {
+            let entry = &mut cache.entries[position];
+            (entry.value, entry.record.timestamp) = (new.cloned().map(Arc::new), timestamp);
+            cx.cache_bytes += entry.resize(encoded.map_or(0, <[u8]>::len));
+        }
+        self.write_encoded(
+            cx,
+            key,
+            Some(decoded_key),
+            Change::latest(new, old.as_ref().map(|row| &*row.value)),
+            encoded,
+        )
+    }
+
+    /// Encodes a row, replaces it and emits the change. A null key is dropped.
+    pub fn put(&self, cx: &mut Context, key: &K, new: Option<&V>) -> Flow {
+        cx.with_buffers(|cx, key_buffer, value_buffer| {
+            let Some(key_bytes) = self.rows.key.encode(key, key_buffer)? else { return cx.drop_record() };
+            let encoded = self.rows.value.encode_option(new, value_buffer)?;
+            self.replace(cx, key_bytes, key, encoded.and(new), encoded)
+        })
+    }
+
+    /// Writes a row that is not cached, and emits the change.
+    pub fn write(
+        &self,
+        cx: &mut Context,
+        key: &[u8],
+        decoded_key: Option<&K>,
+        new: Option<&V>,
+        old: Option<&V>,
+    ) -> Flow {
+        cx.with_buffer(|cx, buffer| {
+            let encoded = self.rows.value.encode_option(new, buffer)?;
+            self.write_encoded(cx, key, decoded_key, Change::latest(encoded.and(new), old), encoded)
+        })
+    }
+
+    fn write_encoded(
+        &self,
+        cx: &mut Context,
+        key: &[u8],
+        decoded_key: Option<&K>,
+        mut change: Change<'_, V>,
+        encoded: Option<&[u8]>,
+    ) -> Flow {
+        if let Some(history) = self.rows.history {
+            let timestamp = cx.timestamp();
+            let store = cx.store(self.rows.store)?;
+            if timestamp < store.time() - history {
+                return cx.drop_late_record();
+            }
+            change.is_latest = store.last_version(key, i64::MAX)?.is_none_or(|latest| latest <= timestamp);
+        }
+        cx.put(self.rows.store, key, encoded)?;
+        self.emit(cx, key, decoded_key, change)
+    }
+
+    fn emit(&self, cx: &mut Context, key: &[u8], decoded_key: Option<&K>, change: Change<'_, V>) -> Flow {
+        match (self.port.as_ref().filter(|port| port.is_connected()), decoded_key) {
+            (None, _) => Ok(()),
+            (Some(port), Some(key)) => port.send(cx, key, change),
+            (Some(port), None) => port.send(cx, &self.rows.key.decode(key)?, change),
+        }
+    }
+}

@@ -1,0 +1,305 @@
+//! Everything that operators read and change while a task processes a record.
+
+use std::any::Any;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::task::Waker;
+
+use super::records::{Destination, Headers, RecordQueue, RecordRef, Route};
+use super::{Counters, TaskConfig};
+use crate::error::Flow;
+use crate::store::{ByteStore, Layout, StoreId};
+use crate::topology::{Plan, TopicId};
+use crate::{BoxError, ErrorAction, Failure, FailureKind, StoreError, TaskError};
+
+/// The maximum number of topics that one task writes, including those that are chosen at run time.
+const MAX_TOPICS: usize = 100_000;
+
+/// The encoded header `v` = 3, by which Java recognizes the format of a suppression buffer's changelog.
+const SUPPRESS_HEADERS: &[u8] = b"\0\0\0\x01v\0\0\0\x01\x03";
+
+/// Identifies a value of type `T` that each task keeps for one operator.
+pub(crate) struct Slot<T>(usize, PhantomData<fn() -> T>);
+
+impl<T> Slot<T> {
+    pub fn new(index: usize) -> Slot<T> {
+        Slot(index, PhantomData)
+    }
+}
+
+impl<T> Clone for Slot<T> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<T> Copy for Slot<T> {}
+
+/// Identifies a number that survives restarts in the commit metadata, such as an operator's stream time. It starts
+/// at -1.
+#[derive(Clone, Copy)]
+pub(crate) struct Clock(pub usize);
+
+/// The timestamp and the headers of the current record, and the position of the input record that caused it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RecordContext {
+    /// `None` in a punctuation.
+    pub topic: Option<TopicId>,
+    pub offset: i64,
+    pub timestamp: i64,
+    /// Encoded [`Headers`].
+    pub headers: Vec<u8>,
+}
+
+impl RecordContext {
+    pub fn punctuation(timestamp: i64) -> RecordContext {
+        RecordContext { topic: None, offset: -1, timestamp, headers: Vec::new() }
+    }
+
+    /// Copies `other` with another timestamp, and reuses the memory of the headers.
+    #[inline]
+    pub fn copy_from(&mut self, other: &RecordContext, timestamp: i64) {
+        (self.topic, self.offset, self.timestamp) = (other.topic, other.offset, timestamp);
+        self.headers.clone_from(&other.headers);
+    }
+}
+
+/// A failure that waits for the task to write it to a dead letter topic.
+pub(super) struct DeadLetter {
+    pub topic: TopicId,
+    pub failure: Failure,
+    pub origin: RecordContext,
+}
+
+pub(crate) struct Context {
+    pub config: TaskConfig,
+    pub partition: i32,
+    pub record: RecordContext,
+    /// The largest timestamp that the task has processed, or -1.
+    pub stream_time: i64,
+    pub wall_clock: i64,
+    /// Whether every input is known to have no more records at present.
+    pub is_caught_up: bool,
+    /// The estimated memory of the caches.
+    pub cache_bytes: usize,
+    pub has_dirty_cache: bool,
+    /// The number of asynchronous calls whose results have not been emitted.
+    pub pending_calls: usize,
+    /// The number of operators that have reached their limit of concurrent calls.
+    pub saturated_operators: usize,
+    /// Wakes the task's thread when a call can make progress.
+    pub waker: Waker,
+    pub counters: Counters,
+    pub(super) output: RecordQueue<Destination>,
+    pub(super) dead_letters: Vec<DeadLetter>,
+    pub(super) needs_commit: bool,
+    pub(super) stores: Vec<Option<ByteStore>>,
+    pub(super) clocks: Vec<i64>,
+    topics: Vec<Arc<str>>,
+    topic_ids: foldhash::HashMap<Arc<str>, TopicId>,
+    slots: Vec<Option<Box<dyn Any + Send>>>,
+    buffers: Vec<Vec<u8>>,
+}
+
+impl Context {
+    pub(super) fn new(plan: &Plan, partition: i32, config: TaskConfig, stores: Vec<Option<ByteStore>>) -> Context {
+        let topics: Vec<_> = plan.topics.iter().map(|topic| topic.name.clone()).collect();
+        Context {
+            config,
+            partition,
+            record: RecordContext::punctuation(0),
+            stream_time: -1,
+            wall_clock: 0,
+            is_caught_up: false,
+            cache_bytes: 0,
+            has_dirty_cache: false,
+            pending_calls: 0,
+            saturated_operators: 0,
+            waker: Waker::noop().clone(),
+            counters: Counters::default(),
+            output: RecordQueue::default(),
+            dead_letters: Vec::new(),
+            needs_commit: false,
+            stores,
+            clocks: vec![-1; plan.clocks],
+            topic_ids: topics.iter().enumerate().map(|(index, name)| (name.clone(), TopicId(index))).collect(),
+            topics,
+            slots: (0..plan.slots).map(|_| None).collect(),
+            buffers: Vec::new(),
+        }
+    }
+
+    #[inline]
+    pub fn timestamp(&self) -> i64 {
+        self.record.timestamp
+    }
+
+    /// Runs `run` with another timestamp for the current record.
+    #[inline]
+    pub fn at<T>(&mut self, timestamp: i64, run: impl FnOnce(&mut Context) -> T) -> T {
+        let previous = std::mem::replace(&mut self.record.timestamp, timestamp);
+        let result = run(self);
+        self.record.timestamp = previous;
+        result
+    }
+
+    /// Runs `run` with `record` as the current record. After an error, `record` stays current for the error message.
+    pub fn with_record(&mut self, record: &mut RecordContext, run: impl FnOnce(&mut Context) -> Flow) -> Flow {
+        std::mem::swap(&mut self.record, record);
+        run(self)?;
+        std::mem::swap(&mut self.record, record);
+        Ok(())
+    }
+
+    /// Lends `run` a reused buffer with arbitrary content.
+    #[inline]
+    pub fn with_buffer<T>(&mut self, run: impl FnOnce(&mut Context, &mut Vec<u8>) -> T) -> T {
+        let mut buffer = self.buffers.pop().unwrap_or_default();
+        let result = run(self, &mut buffer);
+        self.buffers.push(buffer);
+        result
+    }
+
+    /// Lends `run` two reused buffers.
+    #[inline]
+    pub fn with_buffers<T>(&mut self, run: impl FnOnce(&mut Context, &mut Vec<u8>, &mut Vec<u8>) -> T) -> T {
+        self.with_buffer(|cx, first| cx.with_buffer(|cx, second| run(cx, first, second)))
+    }
+
+    /// Returns the value of a slot.
+    #[inline]
+    pub fn state<T: Default + Send + 'static>(&mut self, slot: Slot<T>) -> &mut T {
+        self.state_and_record(slot).0
+    }
+
+    #[inline]
+    pub fn state_and_record<T: Default + Send + 'static>(&mut self, slot: Slot<T>) -> (&mut T, &RecordContext) {
+        (downcast(self.slots[slot.0].get_or_insert_with(|| Box::new(T::default()))), &self.record)
+    }
+
+    /// Lends `run` the value of a slot together with the context. Operators downstream must not use that slot.
+    #[inline]
+    pub fn with_state<T: Default + Send + 'static, R>(
+        &mut self,
+        slot: Slot<T>,
+        run: impl FnOnce(&mut Context, &mut T) -> R,
+    ) -> R {
+        let mut state = self.slots[slot.0].take().unwrap_or_else(|| Box::new(T::default()));
+        let result = run(self, downcast(&mut state));
+        self.slots[slot.0] = Some(state);
+        result
+    }
+
+    #[inline]
+    pub fn clock(&mut self, clock: Clock) -> &mut i64 {
+        &mut self.clocks[clock.0]
+    }
+
+    /// Advances `clock` to the current record's timestamp, and returns its time.
+    #[inline]
+    pub fn advance(&mut self, clock: Clock) -> i64 {
+        let time = &mut self.clocks[clock.0];
+        *time = self.record.timestamp.max(*time);
+        *time
+    }
+
+    /// Returns the next number of a sequence that starts at 1 and wraps around.
+    pub fn next_sequence(&mut self, sequence: Clock) -> i32 {
+        let number = &mut self.clocks[sequence.0];
+        *number = ((*number).max(0) + 1) & i64::from(i32::MAX);
+        *number as i32
+    }
+
+    #[inline]
+    pub fn store(&mut self, store: StoreId) -> Result<&mut ByteStore, StoreError> {
+        self.stores.get_mut(store.0).and_then(Option::as_mut).ok_or(StoreError::NotConnected)
+    }
+
+    /// Writes an entry with the current timestamp to a store and to its changelog.
+    pub fn put(&mut self, store: StoreId, key: &[u8], value: Option<&[u8]>) -> Flow {
+        let timestamp = self.timestamp();
+        self.needs_commit = true;
+        let store = self.store(store)?;
+        store.put(key, value, timestamp)?;
+        let has_version = store.info.layout == Layout::Suppress && value.is_some();
+        if let Some(topic) = store.info.changelog {
+            let headers = Headers(if has_version { SUPPRESS_HEADERS } else { &[] });
+            let destination = Destination { topic, route: Route::Partition(self.partition) };
+            self.output.push(destination, RecordRef { key: Some(key), value, timestamp, headers });
+        }
+        Ok(())
+    }
+
+    /// Appends an output record with the current timestamp and headers.
+    pub fn send(&mut self, topic: TopicId, route: Route, key: Option<&[u8]>, value: Option<&[u8]>) {
+        self.needs_commit = true;
+        let record = RecordRef { key, value, timestamp: self.record.timestamp, headers: Headers(&self.record.headers) };
+        self.output.push(Destination { topic, route }, record);
+    }
+
+    pub fn topic_name(&self, topic: TopicId) -> &Arc<str> {
+        &self.topics[topic.0]
+    }
+
+    pub fn find_topic(&self, name: &str) -> Option<TopicId> {
+        self.topic_ids.get(name).copied()
+    }
+
+    /// Returns the id of a topic that was chosen at run time.
+    pub fn intern_topic(&mut self, name: &str) -> Flow<TopicId> {
+        if let Some(topic) = self.find_topic(name) {
+            return Ok(topic);
+        }
+        if self.topics.len() >= MAX_TOPICS {
+            let problem = format!("a task cannot write more than {MAX_TOPICS} topics; {name} is one too many");
+            return Err(self.fatal(FailureKind::Process, problem.into()));
+        }
+        let (name, topic) = (Arc::<str>::from(name), TopicId(self.topics.len()));
+        self.topics.push(name.clone());
+        self.topic_ids.insert(name, topic);
+        Ok(topic)
+    }
+
+    /// Counts a record that an operator drops for its null key or value.
+    pub fn drop_record(&mut self) -> Flow {
+        self.counters.dropped += 1;
+        Ok(())
+    }
+
+    /// Counts a record that an operator drops because it is late.
+    pub fn drop_late_record(&mut self) -> Flow {
+        self.counters.late += 1;
+        Ok(())
+    }
+
+    /// Passes an error of the current record to the error handler. `Ok` means that the operator skips the record.
+    #[cold]
+    pub fn fail(&mut self, kind: FailureKind, error: BoxError) -> Flow {
+        let failure = self.failure(kind, error);
+        match self.config.error_handler.decide(&failure) {
+            ErrorAction::Stop => return Err(TaskError::Record(Box::new(failure))),
+            ErrorAction::Skip => tracing::warn!(%failure, "skipping a record"),
+            ErrorAction::DeadLetter(topic) => {
+                let topic = self.intern_topic(&topic)?;
+                self.dead_letters.push(DeadLetter { topic, failure, origin: self.record.clone() });
+            }
+        }
+        self.counters.failed += 1;
+        Ok(())
+    }
+
+    /// Returns an error of the current record that the error handler cannot skip.
+    pub fn fatal(&self, kind: FailureKind, error: BoxError) -> TaskError {
+        TaskError::Record(Box::new(self.failure(kind, error)))
+    }
+
+    fn failure(&self, kind: FailureKind, error: BoxError) -> Failure {
+        let topic = self.record.topic.map(|topic| self.topic_name(topic).to_string());
+        Failure { kind, topic, partition: self.partition, offset: self.record.offset, error }
+    }
+}
+
+#[inline]
+fn downcast<T: 'static>(state: &mut Box<dyn Any + Send>) -> &mut T {
+    state.downcast_mut().expect("a slot has one type")
+}

@@ -1,0 +1,122 @@
+//! The buffered records of one input partition, and the choice of the next record among the inputs.
+
+use std::sync::Arc;
+
+use super::Pause;
+use super::context::Context;
+use super::records::{RecordQueue, RecordRef};
+use crate::FailureKind;
+use crate::codec::CodecError;
+use crate::data::MAX_TIMESTAMP;
+use crate::error::Flow;
+use crate::topology::{Source, TopicId};
+
+pub(super) struct Input {
+    pub topic: TopicId,
+    source: Arc<dyn Source>,
+    /// The buffered records, tagged with their offsets.
+    pub queue: RecordQueue<i64>,
+    /// The timestamp of the first record, once it is decoded.
+    head_time: Option<i64>,
+    /// The offset after the last record that was added.
+    pub position: Option<i64>,
+    /// The number of records that the consumer has not fetched, if it is known.
+    pub lag: Option<i64>,
+    /// The wall-clock time since which the input has been empty without lag.
+    idle_since: Option<i64>,
+    /// The largest timestamp that was processed, or -1.
+    pub time: i64,
+}
+
+impl Input {
+    pub fn new(topic: TopicId, source: Arc<dyn Source>) -> Input {
+        let queue = RecordQueue::default();
+        Input { topic, source, queue, head_time: None, position: None, lag: None, idle_since: None, time: -1 }
+    }
+
+    /// The offset to commit: that of the first record that is not processed.
+    pub fn next_offset(&self) -> Option<i64> {
+        self.queue.front().map(|(offset, _)| offset).or(self.position)
+    }
+
+    pub fn is_caught_up(&self) -> bool {
+        self.queue.len() == 0 && self.lag == Some(0)
+    }
+
+    fn enter(&self, cx: &mut Context, offset: i64, record: &RecordRef<'_>, timestamp: i64) {
+        (cx.record.topic, cx.record.offset, cx.record.timestamp) = (Some(self.topic), offset, timestamp);
+        record.headers.0.clone_into(&mut cx.record.headers);
+    }
+
+    /// Decodes the first record. Records that fail go to the error handler.
+    fn decode_head(&mut self, cx: &mut Context) -> Flow<Option<Pause>> {
+        while self.head_time.is_none()
+            && let Some((offset, record)) = self.queue.front()
+        {
+            self.idle_since = None;
+            (cx.record.topic, cx.record.offset) = (Some(self.topic), offset);
+            let error = match self.source.decode(cx, &record) {
+                Ok(timestamp @ 0..=MAX_TIMESTAMP) => {
+                    self.head_time = Some(timestamp);
+                    break;
+                }
+                Ok(timestamp) => {
+                    format!("the timestamp {timestamp} is out of range; set one with `with_timestamps`").into()
+                }
+                Err(CodecError::NotReady(fetch)) => return Ok(Some(Pause::Codec(fetch()))),
+                Err(CodecError::Invalid(error)) => error,
+            };
+            self.enter(cx, offset, &record, record.timestamp);
+            cx.fail(FailureKind::Decode, error)?;
+            cx.write_dead_letters(Some(&record));
+            cx.needs_commit = true;
+            self.queue.pop();
+        }
+        Ok(None)
+    }
+
+    /// Passes the first record, which is decoded, through the operators.
+    pub fn process_head(&mut self, cx: &mut Context) -> Flow {
+        let (Some(timestamp), Some((offset, record))) = (self.head_time.take(), self.queue.front()) else {
+            return Ok(());
+        };
+        self.enter(cx, offset, &record, timestamp);
+        self.time = self.time.max(timestamp);
+        cx.stream_time = cx.stream_time.max(timestamp);
+        cx.counters.processed += 1;
+        cx.needs_commit = true;
+        self.source.forward(cx, &record)?;
+        cx.write_dead_letters(Some(&record));
+        self.queue.pop();
+        Ok(())
+    }
+
+    /// Returns whether other inputs must wait for this empty one (`max.task.idle.ms`).
+    fn holds_back(&mut self, now: i64, max_idle_ms: i64) -> bool {
+        if self.lag != Some(0) {
+            self.idle_since = None;
+            return true;
+        }
+        now - *self.idle_since.get_or_insert(now) < max_idle_ms
+    }
+}
+
+/// Returns the input whose first record has the smallest timestamp, or the reason why the task must wait.
+pub(super) fn choose(inputs: &mut [Input], cx: &mut Context) -> Flow<Result<usize, Pause>> {
+    let (mut earliest, mut must_wait) = (None::<(i64, usize)>, false);
+    for (index, input) in inputs.iter_mut().enumerate() {
+        if let Some(pause) = input.decode_head(cx)? {
+            return Ok(Err(pause));
+        }
+        match input.head_time {
+            Some(time) if earliest.is_none_or(|(earliest, _)| time < earliest) => earliest = Some((time, index)),
+            Some(_) => {}
+            None => must_wait |= cx.config.max_idle_ms >= 0 && input.holds_back(cx.wall_clock, cx.config.max_idle_ms),
+        }
+    }
+    Ok(match earliest {
+        None => Err(Pause::Empty),
+        Some(_) if must_wait => Err(Pause::OtherInput),
+        Some((_, index)) => Ok(index),
+    })
+}

@@ -1,0 +1,59 @@
+//! The metadata of a committed offset, in Kafka Streams' format: Base64 of a version, the partition's time, and
+//! optionally named numbers. Java saves the last emitted close time of each window store there. This library also
+//! saves each operator's stream time, which Java ignores.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
+use crate::binary::{Reader, put_i64, put_sized};
+
+const VERSION: u8 = 2;
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct CommitMetadata {
+    pub partition_time: i64,
+    pub clocks: Vec<(String, i64)>,
+}
+
+impl CommitMetadata {
+    pub fn encode(&self) -> String {
+        let mut bytes = vec![VERSION];
+        put_i64(&mut bytes, self.partition_time);
+        if !self.clocks.is_empty() {
+            bytes.extend_from_slice(&(self.clocks.len() as i32).to_be_bytes());
+        }
+        for (name, time) in &self.clocks {
+            put_sized(&mut bytes, Some(name.as_bytes()));
+            put_i64(&mut bytes, *time);
+        }
+        STANDARD.encode(bytes)
+    }
+
+    /// Returns `None` for metadata that another tool wrote, such as an offset reset.
+    pub fn decode(text: &str) -> Option<CommitMetadata> {
+        let bytes = STANDARD.decode(text).ok()?;
+        let mut reader = Reader(&bytes);
+        reader.u8().filter(|version| (1..=VERSION).contains(version))?;
+        let (partition_time, mut clocks) = (reader.i64()?, Vec::new());
+        for _ in 0..reader.i32().unwrap_or(0) {
+            clocks.push((String::from_utf8(reader.sized()??.to_vec()).ok()?, reader.i64()?));
+        }
+        Some(CommitMetadata { partition_time, clocks })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn metadata_has_javas_bytes_and_foreign_text_is_ignored() {
+        let plain = CommitMetadata { partition_time: 10, clocks: Vec::new() };
+        assert_eq!(plain.encode(), "AgAAAAAAAAAK");
+        let with_clock = CommitMetadata { partition_time: 10, clocks: vec![("counts".to_owned(), 7)] };
+        assert_eq!(CommitMetadata::decode(&with_clock.encode()), Some(with_clock));
+        for foreign in ["", "reset by an operator", "AgAA"] {
+            assert_eq!(CommitMetadata::decode(foreign), None);
+        }
+    }
+}

@@ -1,0 +1,379 @@
+//! A task runs one sub-topology for one partition. It is a synchronous state machine: it has no thread, no clock and no
+//! Kafka client. The test driver, the simulator and the runtime all drive it through this interface.
+//!
+//! # Before any task
+//!
+//! [`Topology::plan`](crate::Topology) returns the [`Plan`]: the topics with their configurations, the stores, the
+//! sub-topologies and the global tables. Await everything that [`Plan::prepare_codecs`] returns.
+//!
+//! # Life cycle
+//!
+//! 1. [`Task::new`] opens the backends of the task's stores.
+//! 2. For each store in [`Task::stores`] that has a changelog, read the changelog from the backend's saved offset. Pass
+//!    the records to [`Task::restore`], and call [`Task::restored`] after each batch. A standby task stays in this step.
+//! 3. [`Task::resume`] takes the committed offset and metadata of each input, and [`Task::start`] ends the restoration.
+//!    The backends can now be given to [`Stores::set`](crate::Stores) for queries.
+//! 4. Add fetched records with [`Task::add_record`], and report the consumer's position and lag with
+//!    [`Task::set_position`] and [`Task::set_lag`]. Pause a partition while [`Task::buffered`] is large. An input
+//!    whose topic does not have the task's partition has the lag 0.
+//! 5. Call [`Task::process`], produce [`Task::output`] and call [`Task::clear_output`]. If
+//!    [`Task::uses_wall_clock`], do this regularly even without input. [`Pause`] says what the task waits for.
+//! 6. Commit at an interval if [`Task::needs_commit`], and early if [`Task::uncommitted_bytes`] is over its budget:
+//!    - Call [`Task::prepare_commit`] until it returns the offsets. It returns `None` while asynchronous calls are
+//!      pending, and the waker signals their progress.
+//!    - Produce the output, wait for the acknowledgements, and commit the offsets or the transaction.
+//!    - Call [`Task::committed`] with the changelogs' end offsets. Only now do the writes reach the backends. Do not
+//!      call `process` between `prepare_commit` and `committed`.
+//! 7. To close a task, drop it. To abort a transaction, drop the task and create it again: its backends hold only
+//!    committed state, so it restores at most the changelog's tail.
+//!
+//! After an error or a panic in user code, every method that can fail returns [`TaskError::Stopped`].
+//!
+//! # Global tables
+//!
+//! Each of [`Plan::globals`] runs as one task for each partition of its topic, and all these tasks share one backend.
+//! They have no output except dead letters. They read from the backend's saved offset instead of a group's, and
+//! `committed` saves their input offset. Other tasks see a write to a global table after that call.
+
+mod context;
+mod dead_letter;
+mod input;
+mod metadata;
+mod records;
+#[cfg(test)]
+mod tests;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::task::Waker;
+
+pub(crate) use context::{Clock, Context, RecordContext, Slot};
+use input::Input;
+use metadata::CommitMetadata;
+pub use records::Headers;
+pub(crate) use records::{Destination, RecordRef, Route};
+
+use crate::codec::Fetch;
+use crate::data::MAX_TIMESTAMP;
+use crate::error::Flow;
+use crate::store::{Backend, BackendProvider, ByteStore, StoreId, StoreInfo};
+use crate::topology::{Hook, Plan, Subtopology, TopicId};
+use crate::{ErrorHandler, FailureKind, TaskError};
+
+/// [`Task::process`] returns when the output holds this many bytes.
+const MAX_OUTPUT_BYTES: usize = 1 << 20;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct TaskConfig {
+    /// The memory limit of the task's caches. With 0, every update is written and emitted at once.
+    pub cache_bytes: usize,
+    /// `max.task.idle.ms`: how long to wait for an empty input without lag. With -1, the task never waits.
+    pub max_idle_ms: i64,
+    pub error_handler: ErrorHandler,
+}
+
+/// Record counts since the task was created.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Counters {
+    pub processed: u64,
+    /// Dropped by an operator for a null key or value.
+    pub dropped: u64,
+    /// Dropped because their window had closed, or because they were older than a table's history.
+    pub late: u64,
+    /// Skipped or written to a dead letter topic by the error handler.
+    pub failed: u64,
+}
+
+/// Why [`Task::process`] returned.
+pub(crate) enum Pause {
+    /// No record is buffered.
+    Empty,
+    /// The record limit is reached, or the output is large. More records can be processed at once.
+    Limit,
+    /// Records are buffered, but an empty input may still receive earlier ones. Fetch it, or report its lag.
+    OtherInput,
+    /// An operator has reached its limit of concurrent calls. The waker signals progress.
+    Calls,
+    /// A codec needs this future to finish before the task is called again.
+    Codec(Fetch),
+}
+
+/// The offset to commit for one input.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct InputOffset {
+    pub input: usize,
+    pub offset: i64,
+    pub metadata: String,
+}
+
+/// See the [module documentation](self). Inputs are numbered like [`Subtopology::sources`].
+pub(crate) struct Task {
+    subtopology: Arc<Subtopology>,
+    inputs: Vec<Input>,
+    cx: Context,
+    has_failed: bool,
+}
+
+impl Task {
+    pub fn new(
+        plan: &Plan,
+        subtopology: &Arc<Subtopology>,
+        partition: i32,
+        config: TaskConfig,
+        backends: &mut BackendProvider<'_>,
+    ) -> Flow<Task> {
+        let mut stores = Vec::with_capacity(plan.stores.len());
+        for info in &plan.stores {
+            let is_used = info.is_global || subtopology.stores.contains(&info.id);
+            stores.push(if is_used { Some(ByteStore::open(info.clone(), backends(info)?)?) } else { None });
+        }
+        let inputs = subtopology.sources.iter().map(|(topic, source)| Input::new(*topic, source.clone())).collect();
+        let cx = Context::new(plan, partition, config, stores);
+        Ok(Task { subtopology: subtopology.clone(), inputs, cx, has_failed: false })
+    }
+
+    /// The stores that this task writes, with their backends.
+    pub fn stores(&self) -> impl Iterator<Item = (&Arc<StoreInfo>, &Arc<dyn Backend>)> {
+        let stores = self.subtopology.stores.iter().filter_map(|store| self.cx.stores[store.0].as_ref());
+        stores.map(|store| (&store.info, store.backend()))
+    }
+
+    /// Applies a changelog record to a store. A record without a key is ignored.
+    pub fn restore(&mut self, store: StoreId, record: RecordRef<'_>) -> Flow {
+        let Some(key) = record.key else { return Ok(()) };
+        Ok(self.cx.store(store)?.put(key, record.value, record.timestamp.clamp(0, MAX_TIMESTAMP))?)
+    }
+
+    /// Writes the restored records to the backend, together with the next offset to read from the changelog.
+    pub fn restored(&mut self, store: StoreId, next_offset: i64) -> Flow {
+        let partition = self.cx.partition;
+        Ok(self.cx.store(store)?.commit(Some((partition, next_offset)))?)
+    }
+
+    /// Sets the committed offset of an input, and restores the stream times from its metadata.
+    pub fn resume(&mut self, committed: &InputOffset) {
+        let input = &mut self.inputs[committed.input];
+        input.position = Some(committed.offset);
+        let Some(metadata) = CommitMetadata::decode(&committed.metadata) else { return };
+        input.time = metadata.partition_time.clamp(-1, MAX_TIMESTAMP);
+        self.cx.stream_time = self.cx.stream_time.max(input.time);
+        for (name, saved) in metadata.clocks {
+            if let Some((clock, _)) = self.subtopology.clocks.iter().find(|(_, known)| *known == name) {
+                let time = self.cx.clock(*clock);
+                *time = saved.min(MAX_TIMESTAMP).max(*time);
+            }
+        }
+    }
+
+    /// Initializes the operators. `waker` is woken when an asynchronous call can make progress. The task polls the
+    /// calls in `process` and `prepare_commit`, so those must run in the context of the runtime that the calls use.
+    pub fn start(&mut self, now: i64, waker: Waker) -> Flow {
+        self.cx.waker = waker;
+        self.guarded(now, |task| task.run(Hook::Start))
+    }
+
+    /// Copies a fetched record into an input's buffer. Encode its headers with [`Headers::append`].
+    pub fn add_record(&mut self, input: usize, offset: i64, record: RecordRef<'_>) {
+        let input = &mut self.inputs[input];
+        input.queue.push(offset, record);
+        input.position = Some(offset + 1);
+    }
+
+    /// Sets the consumer's position, which is past the last record if transaction markers follow that record.
+    #[allow(dead_code, reason = "only the runtime reads transaction markers")]
+    pub fn set_position(&mut self, input: usize, position: i64) {
+        self.cx.needs_commit |= self.inputs[input].position.replace(position) != Some(position);
+    }
+
+    /// Sets the number of records that the consumer has not yet fetched for an input. `None` is unknown.
+    pub fn set_lag(&mut self, input: usize, lag: Option<i64>) {
+        self.inputs[input].lag = lag;
+    }
+
+    /// The number of records in an input's buffer, and their memory.
+    #[allow(dead_code, reason = "only the runtime pauses partitions")]
+    pub fn buffered(&self, input: usize) -> (usize, usize) {
+        (self.inputs[input].queue.len(), self.inputs[input].queue.bytes())
+    }
+
+    /// Processes up to `max_records` records in timestamp order, and runs the timers that are due at `now`.
+    pub fn process(&mut self, now: i64, max_records: usize) -> Flow<Pause> {
+        self.guarded(now, |task| {
+            task.poll_calls()?;
+            let pause = task.process_records(max_records)?;
+            task.cx.is_caught_up = task.inputs.iter().all(Input::is_caught_up);
+            task.run(Hook::WallClock)?;
+            task.poll_calls()?;
+            task.limit_caches()?;
+            Ok(if matches!(pause, Pause::Calls) && task.cx.saturated_operators == 0 { Pause::Limit } else { pause })
+        })
+    }
+
+    fn process_records(&mut self, max_records: usize) -> Flow<Pause> {
+        for _ in 0..max_records {
+            if self.cx.saturated_operators > 0 {
+                return Ok(Pause::Calls);
+            }
+            match input::choose(&mut self.inputs, &mut self.cx)? {
+                Ok(input) => self.inputs[input].process_head(&mut self.cx)?,
+                Err(pause) => return Ok(pause),
+            }
+            self.run(Hook::StreamTime)?;
+            self.limit_caches()?;
+            if self.cx.output.bytes() >= MAX_OUTPUT_BYTES {
+                break;
+            }
+        }
+        Ok(Pause::Limit)
+    }
+
+    fn poll_calls(&mut self) -> Flow {
+        if self.cx.pending_calls > 0 { self.run(Hook::Poll) } else { Ok(()) }
+    }
+
+    fn limit_caches(&mut self) -> Flow {
+        if self.cx.cache_bytes > self.cx.config.cache_bytes {
+            self.flush()?;
+            self.run(Hook::Evict)?;
+            self.cx.cache_bytes = 0;
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self) -> Flow {
+        while std::mem::take(&mut self.cx.has_dirty_cache) {
+            self.run(Hook::Flush)?;
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn run(&mut self, event: Hook) -> Flow {
+        for hook in &self.subtopology.hooks[event as usize] {
+            hook(&mut self.cx)?;
+            self.cx.write_dead_letters(None);
+        }
+        Ok(())
+    }
+
+    /// Runs operators. An error or a panic stops the task for good, because its state may be half updated.
+    fn guarded<T>(&mut self, now: i64, run: impl FnOnce(&mut Task) -> Flow<T>) -> Flow<T> {
+        if self.has_failed {
+            return Err(TaskError::Stopped);
+        }
+        self.cx.wall_clock = now;
+        let result = match catch_unwind(AssertUnwindSafe(|| run(self))) {
+            Ok(Err(TaskError::Codec(error))) => Err(self.cx.fatal(FailureKind::Process, error.into())),
+            Ok(result) => result,
+            Err(panic) => {
+                let message =
+                    panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+                Err(self.cx.fatal(FailureKind::Panic, message.unwrap_or("no message").into()))
+            }
+        };
+        self.has_failed = result.is_err();
+        result
+    }
+
+    /// The records to produce, in order: results, repartition records, changelog records and dead letters.
+    pub fn output(&self) -> impl Iterator<Item = (Destination, RecordRef<'_>)> {
+        self.cx.output.iter()
+    }
+
+    pub fn clear_output(&mut self) {
+        self.cx.output.clear();
+    }
+
+    /// The name of a topic in the output. Ids past [`Plan::topics`] are valid for this task only.
+    pub fn topic_name(&self, topic: TopicId) -> &Arc<str> {
+        self.cx.topic_name(topic)
+    }
+
+    /// Flushes the caches into the output, and returns the offsets to commit.
+    ///
+    /// Returns `None` while asynchronous calls are pending. Committing an earlier offset instead would not do, because
+    /// the stores already contain the effects of the later records.
+    pub fn prepare_commit(&mut self, now: i64) -> Flow<Option<Vec<InputOffset>>> {
+        self.guarded(now, |task| {
+            loop {
+                task.flush()?;
+                task.poll_calls()?;
+                if task.cx.pending_calls > 0 {
+                    return Ok(None);
+                }
+                if !task.cx.has_dirty_cache {
+                    return Ok(Some(task.offsets()));
+                }
+            }
+        })
+    }
+
+    fn offsets(&self) -> Vec<InputOffset> {
+        let clocks = self.subtopology.clocks.iter().map(|(clock, name)| (name.clone(), self.cx.clocks[clock.0]));
+        let clocks: Vec<_> = clocks.filter(|(_, time)| *time >= 0).collect();
+        let offset = |(index, input): (usize, &Input)| {
+            let metadata = CommitMetadata { partition_time: input.time, clocks: clocks.clone() }.encode();
+            Some(InputOffset { input: index, offset: input.next_offset()?, metadata })
+        };
+        self.inputs.iter().enumerate().filter_map(offset).collect()
+    }
+
+    /// Writes the changes since the last commit to the backends. `changelog_end` returns the offset after the last
+    /// acknowledged record in this task's partition of a changelog, or `None` if the task has written none.
+    pub fn committed(&mut self, changelog_end: &dyn Fn(TopicId) -> Option<i64>) -> Flow {
+        self.guarded(self.cx.wall_clock, |task| {
+            let partition = task.cx.partition;
+            for store in &task.subtopology.stores {
+                let store = task.cx.store(*store)?;
+                let offset = match store.info.is_global {
+                    true => task.inputs.first().and_then(Input::next_offset),
+                    false => store.info.changelog.and_then(changelog_end),
+                };
+                store.commit(offset.map(|offset| (partition, offset)))?;
+            }
+            task.cx.needs_commit = false;
+            Ok(())
+        })
+    }
+
+    /// Whether the task has consumed or produced anything since the last commit.
+    pub fn needs_commit(&self) -> bool {
+        self.cx.needs_commit || self.cx.has_dirty_cache || self.cx.pending_calls > 0
+    }
+
+    /// The memory of the writes that a commit would move to the backends.
+    #[allow(dead_code, reason = "only the runtime has a memory budget")]
+    pub fn uncommitted_bytes(&self) -> usize {
+        self.cx.stores.iter().flatten().map(ByteStore::uncommitted_bytes).sum()
+    }
+
+    /// The estimated memory of the caches.
+    #[allow(dead_code, reason = "only the runtime has a memory budget")]
+    pub fn cache_bytes(&self) -> usize {
+        self.cx.cache_bytes
+    }
+
+    /// Changes the limit of the caches, for example when the number of tasks changes. It cannot enable or disable them.
+    #[allow(dead_code, reason = "only the runtime has a memory budget")]
+    pub fn set_cache_limit(&mut self, bytes: usize) {
+        if self.cx.config.cache_bytes > 0 {
+            self.cx.config.cache_bytes = bytes.max(1);
+        }
+    }
+
+    /// Whether the task may have wall-clock timers or windows that close when the input is idle.
+    #[allow(dead_code, reason = "only the runtime sleeps")]
+    pub fn uses_wall_clock(&self) -> bool {
+        !self.subtopology.hooks[Hook::WallClock as usize].is_empty()
+    }
+
+    /// The largest timestamp that the task has processed, or -1.
+    #[allow(dead_code, reason = "only the runtime has metrics")]
+    pub fn stream_time(&self) -> i64 {
+        self.cx.stream_time
+    }
+
+    pub fn counters(&self) -> Counters {
+        self.cx.counters
+    }
+}

@@ -1,0 +1,342 @@
+//! Runs a topology in a test, without a broker and with a virtual wall clock.
+//!
+//! The driver runs the same tasks as an application. Each call processes its record to the end, through repartition
+//! topics too, before it returns.
+
+mod log;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::task::{Poll, Waker};
+use std::time::Duration;
+
+use log::Log;
+pub use log::{RawRecord, TestRecord, TestTopic};
+
+use crate::codec::{CodecError, Fetch};
+use crate::data::millis;
+use crate::error::Flow;
+use crate::store::{Backend, MemoryBackend, StoreId, StoreInfo};
+use crate::task::{InputOffset, Pause, Route, Task, TaskConfig};
+use crate::topology::{Plan, Subtopology, TopicKind};
+use crate::{Data, ErrorHandler, Stores, TaskError, Topology, TopologyError};
+
+/// The options of a [`TestDriver`].
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct TestOptions {
+    partitions: i32,
+    wall_clock: i64,
+    task: TaskConfig,
+}
+
+impl Default for TestOptions {
+    fn default() -> TestOptions {
+        TestOptions { partitions: 1, wall_clock: 0, task: TaskConfig { max_idle_ms: -1, ..TaskConfig::default() } }
+    }
+}
+
+impl TestOptions {
+    /// Gives every topic this many partitions. The default is 1.
+    pub fn partitions(self, partitions: u16) -> TestOptions {
+        TestOptions { partitions: partitions.max(1).into(), ..self }
+    }
+
+    /// Starts the wall clock at this time, in milliseconds since 1970. The default is 0.
+    pub fn wall_clock(self, wall_clock: i64) -> TestOptions {
+        TestOptions { wall_clock, ..self }
+    }
+
+    /// Gives each task a cache of this size, as in an application. The driver then commits only in
+    /// [`TestDriver::commit`]. By default there is no cache: every update is emitted, and every record is committed.
+    pub fn cache_bytes(mut self, bytes: usize) -> TestOptions {
+        self.task.cache_bytes = bytes;
+        self
+    }
+
+    /// Sets the handler of records that fail. By default, the call that processes such a record returns the error.
+    pub fn error_handler(mut self, handler: ErrorHandler) -> TestOptions {
+        self.task.error_handler = handler;
+        self
+    }
+}
+
+/// How many records the tasks have processed and dropped.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RecordCounts {
+    /// Records that were read from input and repartition topics.
+    pub processed: u64,
+    /// Records that an operator dropped for a null key or value.
+    pub dropped: u64,
+    /// Records that an operator dropped because they were late.
+    pub late: u64,
+    /// Records that the error handler skipped or wrote to a dead letter topic.
+    pub failed: u64,
+}
+
+struct Runner {
+    subtopology: Arc<Subtopology>,
+    partition: i32,
+    task: Task,
+    committed: Vec<InputOffset>,
+    /// The work that a codec waits for.
+    fetch: Option<Fetch>,
+}
+
+/// Runs a topology. See the [module documentation](self).
+pub struct TestDriver {
+    plan: Arc<Plan>,
+    options: TestOptions,
+    runners: Vec<Runner>,
+    log: Log,
+    /// The positions in the log of the records that no task has received yet.
+    undelivered: VecDeque<usize>,
+    stores: Stores,
+    preparations: Vec<Fetch>,
+    waker: Arc<Relay>,
+}
+
+/// Forwards the tasks' wake-ups to the caller of [`TestDriver::settle`].
+#[derive(Default)]
+struct Relay(parking_lot::Mutex<Option<Waker>>);
+
+impl std::task::Wake for Relay {
+    fn wake(self: Arc<Self>) {
+        let waker = self.0.lock().take();
+        waker.into_iter().for_each(Waker::wake);
+    }
+}
+
+impl TestDriver {
+    /// Starts `topology` with the default options.
+    pub fn new(topology: &Topology) -> Result<TestDriver, TaskError> {
+        TestDriver::with_options(topology, TestOptions::default())
+    }
+
+    /// Starts `topology`.
+    pub fn with_options(topology: &Topology, options: TestOptions) -> Result<TestDriver, TaskError> {
+        let plan = topology.plan()?;
+        let (stores, preparations) = (Stores::new(&plan.stores), plan.prepare_codecs());
+        let (runners, log, undelivered, waker) = Default::default();
+        let mut driver = TestDriver { plan, options, runners, log, undelivered, stores, preparations, waker };
+        driver.start_tasks()?;
+        driver.run(false)?;
+        Ok(driver)
+    }
+
+    /// Processes a record with a timestamp in milliseconds.
+    pub fn send<K: Data, V: Data>(
+        &mut self,
+        topic: &TestTopic<K, V>,
+        key: impl Into<K>,
+        value: impl Into<V>,
+        timestamp: i64,
+    ) -> Result<(), TaskError> {
+        let (record, route) = topic.encode(&key.into(), &value.into(), timestamp)?;
+        self.append_input(record, route)
+    }
+
+    /// Processes a record that is given as bytes. Its key chooses its partition.
+    pub fn send_raw(&mut self, record: RawRecord) -> Result<(), TaskError> {
+        let route = Route::of_key(record.key.as_deref());
+        self.append_input(record, route)
+    }
+
+    fn append_input(&mut self, record: RawRecord, route: Route) -> Flow {
+        let plan = &self.plan;
+        let mut sources = plan.subtopologies.iter().chain(&plan.globals).flat_map(|subtopology| &subtopology.sources);
+        if !sources.any(|(topic, _)| *plan.topics[topic.0].name == record.topic) {
+            return Err(TopologyError(vec![format!("it does not read topic {}", record.topic)]).into());
+        }
+        self.undelivered.push_back(self.log.append(record, route.partition(self.options.partitions), false));
+        self.run(false).map(drop)
+    }
+
+    /// Removes and returns the records that the topology has written to `topic` since the last read.
+    pub fn read<K: Data, V: Data>(&mut self, topic: &TestTopic<K, V>) -> Result<Vec<TestRecord<K, V>>, TaskError> {
+        self.log.take_unread(&|name| name == topic.name()).iter().map(|record| Ok(topic.decode(record)?)).collect()
+    }
+
+    /// Removes and returns the unread records of all output topics, in the order in which they were written.
+    pub fn read_raw(&mut self) -> Vec<RawRecord> {
+        let topics = &self.plan.topics;
+        self.log
+            .take_unread(&|name| !topics.iter().any(|topic| *topic.name == *name && topic.kind != TopicKind::External))
+    }
+
+    /// Returns all records of a topic, read or not. This includes changelogs and repartition topics.
+    pub fn records(&self, topic: &str) -> Vec<RawRecord> {
+        self.log.records().filter(|record| record.topic == topic).cloned().collect()
+    }
+
+    /// Advances the wall clock, and runs the timers that become due.
+    pub fn advance_wall_clock(&mut self, duration: Duration) -> Result<(), TaskError> {
+        self.options.wall_clock = self.options.wall_clock.saturating_add(millis(duration));
+        self.run(false).map(drop)
+    }
+
+    /// Flushes the caches and commits. A task with pending asynchronous calls does not commit.
+    pub fn commit(&mut self) -> Result<(), TaskError> {
+        self.run(true).map(drop)
+    }
+
+    /// Waits until all asynchronous calls and all work that codecs wait for have finished, and commits.
+    pub async fn settle(&mut self) -> Result<(), TaskError> {
+        std::future::poll_fn(|cx| {
+            *self.waker.0.lock() = Some(cx.waker().clone());
+            match self.run(true) {
+                Ok(false) => Poll::Pending,
+                result => Poll::Ready(result.map(drop)),
+            }
+        })
+        .await
+    }
+
+    /// Commits, and then starts again like a new instance: from empty stores, the changelogs and the committed offsets.
+    pub fn restart(&mut self) -> Result<(), TaskError> {
+        self.commit()?;
+        self.start_tasks()?;
+        self.run(false).map(drop)
+    }
+
+    /// Returns the committed state of the stores.
+    pub fn stores(&self) -> &Stores {
+        &self.stores
+    }
+
+    /// Returns the record counts since the last start.
+    pub fn counts(&self) -> RecordCounts {
+        let counters = self.runners.iter().map(|runner| runner.task.counters());
+        counters.fold(RecordCounts::default(), |sum, task| RecordCounts {
+            processed: sum.processed + task.processed,
+            dropped: sum.dropped + task.dropped,
+            late: sum.late + task.late,
+            failed: sum.failed + task.failed,
+        })
+    }
+
+    fn start_tasks(&mut self) -> Flow {
+        let (plan, mut previous) = (self.plan.clone(), std::mem::take(&mut self.runners).into_iter());
+        let mut backends = BTreeMap::<(StoreId, i32), Arc<dyn Backend>>::new();
+        for (index, subtopology) in plan.globals.iter().chain(&plan.subtopologies).enumerate() {
+            for partition in 0..self.options.partitions {
+                let mut open = |store: &StoreInfo| {
+                    let key = (store.id, if store.is_global { 0 } else { partition });
+                    Ok(backends.entry(key).or_insert_with(|| Arc::new(MemoryBackend::default())).clone())
+                };
+                let task = Task::new(&plan, subtopology, partition, self.options.task.clone(), &mut open)?;
+                let is_global = index < plan.globals.len();
+                let committed =
+                    previous.next().filter(|_| !is_global).map(|runner| runner.committed).unwrap_or_default();
+                let mut runner = Runner { subtopology: subtopology.clone(), partition, task, committed, fetch: None };
+                self.restore(&mut runner)?;
+                self.runners.push(runner);
+            }
+        }
+        backends.into_iter().for_each(|((store, partition), backend)| self.stores.set(store, partition, Some(backend)));
+        Ok(())
+    }
+
+    /// Restores a new task, starts it and gives it the input that it has not committed.
+    fn restore(&self, Runner { subtopology, partition, task, committed, .. }: &mut Runner) -> Flow {
+        let changelogs: Vec<_> = task.stores().filter_map(|(store, _)| Some((store.id, store.changelog?))).collect();
+        for (store, changelog) in changelogs {
+            let name = &self.plan.topics[changelog.0].name;
+            self.log.partition(name, *partition).try_for_each(|(_, record)| task.restore(store, record))?;
+            task.restored(store, self.log.end(name, *partition))?;
+        }
+        committed.iter().for_each(|offset| task.resume(offset));
+        task.start(self.options.wall_clock, self.waker.clone().into())?;
+        for (input, (topic, _)) in subtopology.sources.iter().enumerate() {
+            let from = committed.iter().find(|offset| offset.input == input).map_or(0, |offset| offset.offset);
+            let records = self.log.partition(&self.plan.topics[topic.0].name, *partition);
+            records
+                .filter(|(offset, _)| *offset >= from)
+                .for_each(|(offset, record)| task.add_record(input, offset, record));
+            task.set_lag(input, Some(0));
+        }
+        Ok(())
+    }
+
+    /// Delivers the records one at a time until none is left. Returns whether no asynchronous work is pending.
+    fn run(&mut self, must_commit: bool) -> Flow<bool> {
+        let waker = Waker::from(self.waker.clone());
+        while let Some(fetch) = self.preparations.last_mut() {
+            if !poll_fetch(fetch, &waker)? {
+                return Ok(false);
+            }
+            self.preparations.pop();
+        }
+        loop {
+            let is_last = self.deliver_next().is_none();
+            let commits = self.options.task.cache_bytes == 0 || (must_commit && is_last);
+            let mut is_settled = true;
+            for index in 0..self.runners.len() {
+                is_settled &= self.step(index, commits || index < self.global_runners(), &waker)?;
+            }
+            if is_last && self.undelivered.is_empty() {
+                return Ok(is_settled);
+            }
+        }
+    }
+
+    fn global_runners(&self) -> usize {
+        self.plan.globals.len() * self.options.partitions as usize
+    }
+
+    fn deliver_next(&mut self) -> Option<()> {
+        let (record, bytes) = self.log.get(self.undelivered.pop_front()?);
+        for runner in self.runners.iter_mut().filter(|runner| runner.partition == record.partition) {
+            let mut sources = runner.subtopology.sources.iter();
+            if let Some(input) = sources.position(|(topic, _)| *self.plan.topics[topic.0].name == record.topic) {
+                runner.task.add_record(input, record.offset, bytes);
+            }
+        }
+        Some(())
+    }
+
+    /// Runs one task until it has to wait. Returns whether it has no asynchronous work pending.
+    fn step(&mut self, index: usize, commits: bool, waker: &Waker) -> Flow<bool> {
+        let (now, runner) = (self.options.wall_clock, &mut self.runners[index]);
+        let is_drained = loop {
+            if !runner.fetch.as_mut().map_or(Ok(true), |fetch| poll_fetch(fetch, waker))? {
+                break false;
+            }
+            runner.fetch = None;
+            match runner.task.process(now, usize::MAX)? {
+                Pause::Empty | Pause::OtherInput => break true,
+                Pause::Calls => break false,
+                Pause::Codec(fetch) => runner.fetch = Some(fetch),
+                Pause::Limit => {}
+            }
+        };
+        let must_commit = commits && is_drained && runner.task.needs_commit();
+        let offsets = if must_commit { runner.task.prepare_commit(now)? } else { None };
+        for (destination, record) in runner.task.output() {
+            let record = RawRecord::copy(runner.task.topic_name(destination.topic), record);
+            let position = self.log.append(record, destination.route.partition(self.options.partitions), true);
+            if self.plan.topics.get(destination.topic.0).is_none_or(|topic| topic.kind != TopicKind::Changelog) {
+                self.undelivered.push_back(position);
+            }
+        }
+        runner.task.clear_output();
+        let Some(offsets) = offsets else { return Ok(is_drained && !must_commit) };
+        runner.committed = offsets;
+        let partition = runner.partition;
+        runner.task.committed(&|changelog| Some(self.log.end(&self.plan.topics[changelog.0].name, partition)))?;
+        Ok(true)
+    }
+}
+
+/// Returns whether a codec's work has finished.
+fn poll_fetch(fetch: &mut Fetch, waker: &Waker) -> Flow<bool> {
+    match fetch.as_mut().poll(&mut std::task::Context::from_waker(waker)) {
+        Poll::Pending => Ok(false),
+        Poll::Ready(result) => {
+            // A finished future must not be polled again, even after an error.
+            *fetch = Box::pin(std::future::ready(Ok(())));
+            result.map(|()| true).map_err(|error| CodecError::Invalid(error).into())
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! The nodes, topics and stores of a topology, without their key and value types.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::codec::{CodecError, Fetch};
+use crate::error::Flow;
+use crate::store::{StoreId, StoreInfo};
+use crate::task::{Context, RecordRef};
+
+/// The index of a node in its topology.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct NodeId(pub usize);
+
+/// The index of a topic in its topology. A task numbers the topics that are chosen at run time after these.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct TopicId(pub usize);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TopicKind {
+    /// An input or output topic, which the user creates.
+    External,
+    /// Without a fixed partition count, the topic gets that of its writers or of its co-partition group.
+    Repartition { partitions: Option<i32> },
+    /// It has one partition for each task of its sub-topology.
+    Changelog,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Topic {
+    pub name: Arc<str>,
+    pub kind: TopicKind,
+    /// The configuration with which an internal topic is created.
+    #[allow(dead_code, reason = "the runtime creates the topics")]
+    pub configs: BTreeMap<String, String>,
+}
+
+/// Reads the records of one topic. The two steps let a task order its inputs by timestamps that are in the values.
+pub(crate) trait Source: Send + Sync {
+    /// Decodes a record into the task's state, without other effects. Returns the record's timestamp.
+    fn decode(&self, cx: &mut Context, record: &RecordRef<'_>) -> Result<i64, CodecError>;
+
+    /// Passes the record that was last decoded to the operators.
+    fn forward(&self, cx: &mut Context, record: &RecordRef<'_>) -> Flow;
+}
+
+/// The events on which a task calls operators, apart from records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Hook {
+    /// The stores are restored, and the task is about to process.
+    Start,
+    /// A record was processed.
+    StreamTime,
+    /// The wall clock may have advanced.
+    WallClock,
+    /// Asynchronous calls may have finished.
+    Poll,
+    /// Caches must write and emit their dirty rows.
+    Flush,
+    /// Caches, which are clean, must release their memory.
+    Evict,
+}
+
+impl Hook {
+    pub const COUNT: usize = Hook::Evict as usize + 1;
+}
+
+pub(crate) type HookFn = Arc<dyn Fn(&mut Context) -> Flow + Send + Sync>;
+pub(super) type PrepareFn = Arc<dyn Fn() -> Option<Fetch> + Send + Sync>;
+
+#[derive(Default)]
+pub(super) struct Node {
+    pub kind: &'static str,
+    pub parents: Vec<NodeId>,
+    pub is_join: bool,
+    pub stores: Vec<StoreId>,
+    pub reads: Vec<(TopicId, Arc<dyn Source>)>,
+    pub writes: Option<TopicId>,
+    pub keeps_null_keys: Arc<AtomicBool>,
+    pub hooks: Vec<(Hook, HookFn)>,
+}
+
+impl NodeId {
+    /// The kind of the node that maintains a global table.
+    pub const GLOBAL_TABLE: &str = "global-table";
+}
+
+impl Node {
+    pub fn is_global(&self) -> bool {
+        self.kind == NodeId::GLOBAL_TABLE
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Graph {
+    pub application_id: String,
+    pub nodes: Vec<Node>,
+    pub topics: Vec<Topic>,
+    pub stores: Vec<Arc<StoreInfo>>,
+    pub slots: usize,
+    pub clocks: Vec<(NodeId, String)>,
+    pub codecs: Vec<PrepareFn>,
+    pub problems: Vec<String>,
+    pub is_frozen: bool,
+}
+
+impl Graph {
+    pub fn add_topic(&mut self, name: String, kind: TopicKind, mut configs: BTreeMap<String, String>) -> TopicId {
+        if let Some(index) = self.topics.iter().position(|topic| *topic.name == name) {
+            if (kind, self.topics[index].kind) != (TopicKind::External, TopicKind::External) {
+                self.problems
+                    .push(format!("topic {name} is defined twice; give each store and repartition its own name"));
+            }
+            return TopicId(index);
+        }
+        if kind != TopicKind::External {
+            configs.entry("message.timestamp.type".to_owned()).or_insert_with(|| "CreateTime".to_owned());
+        }
+        self.topics.push(Topic { name: name.into(), kind, configs });
+        TopicId(self.topics.len() - 1)
+    }
+
+    /// Returns `node` and the nodes before it in its sub-topology.
+    pub fn ancestors(&self, node: NodeId) -> BTreeSet<NodeId> {
+        let (mut found, mut pending) = (BTreeSet::new(), vec![node]);
+        while let Some(node) = pending.pop() {
+            if found.insert(node) {
+                pending.extend(&self.nodes[node.0].parents);
+            }
+        }
+        found
+    }
+
+    /// Returns the topics from which records reach `node` in its sub-topology.
+    pub fn source_topics(&self, node: NodeId) -> BTreeSet<TopicId> {
+        self.ancestors(node).iter().flat_map(|node| &self.nodes[node.0].reads).map(|(topic, _)| *topic).collect()
+    }
+
+    pub fn keep_null_keys(&self, node: NodeId) {
+        for topic in
+            self.source_topics(node).into_iter().filter(|topic| self.topics[topic.0].kind != TopicKind::External)
+        {
+            for (index, sink) in self.nodes.iter().enumerate().filter(|(_, sink)| sink.writes == Some(topic)) {
+                if !sink.keeps_null_keys.swap(true, Ordering::Relaxed) {
+                    self.keep_null_keys(NodeId(index));
+                }
+            }
+        }
+    }
+
+    /// Groups the nodes that are connected by an edge or a store. Groups are in the order of their first nodes.
+    pub fn components(&self) -> Vec<Vec<NodeId>> {
+        let mut groups: Vec<usize> = (0..self.nodes.len()).collect();
+        let mut store_users = BTreeMap::new();
+        for (index, node) in self.nodes.iter().enumerate() {
+            let users = node.stores.iter().map(|store| *store_users.entry(*store).or_insert(index));
+            for other in node.parents.iter().map(|parent| parent.0).chain(users) {
+                let (kept, merged) = (groups[index].min(groups[other]), groups[index].max(groups[other]));
+                groups.iter_mut().filter(|group| **group == merged).for_each(|group| *group = kept);
+            }
+        }
+        let mut components = BTreeMap::<usize, Vec<NodeId>>::new();
+        for (index, group) in groups.into_iter().enumerate() {
+            components.entry(group).or_default().push(NodeId(index));
+        }
+        let has_source = |nodes: &Vec<NodeId>| nodes.iter().any(|node| !self.nodes[node.0].reads.is_empty());
+        components.into_values().filter(has_source).collect()
+    }
+}

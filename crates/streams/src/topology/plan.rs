@@ -1,0 +1,127 @@
+//! Validates a topology and splits it into sub-topologies, from which tasks are created.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::graph::{Graph, Hook, HookFn, NodeId, PrepareFn, Source, Topic, TopicId};
+use crate::TopologyError;
+use crate::codec::Fetch;
+use crate::store::{StoreId, StoreInfo};
+use crate::task::Clock;
+
+/// The longest name that Kafka accepts for a topic.
+const MAX_TOPIC_NAME_LENGTH: usize = 249;
+
+/// A topology that is ready to run.
+pub(crate) struct Plan {
+    /// All topics, by [`TopicId`].
+    pub topics: Vec<Topic>,
+    /// All stores, by [`StoreId`].
+    pub stores: Vec<Arc<StoreInfo>>,
+    /// The sub-topologies. The index is the sub-topology's id.
+    pub subtopologies: Vec<Arc<Subtopology>>,
+    /// One for each global table, with one source and one store. Every instance runs all of their partitions.
+    pub globals: Vec<Arc<Subtopology>>,
+    pub slots: usize,
+    pub clocks: usize,
+    codecs: Vec<PrepareFn>,
+}
+
+/// Operators that are connected without a repartition topic. A task runs them for one partition of each source.
+pub(crate) struct Subtopology {
+    /// The input topics, external and repartition. A task numbers its inputs in this order.
+    pub sources: Vec<(TopicId, Arc<dyn Source>)>,
+    /// The output topics, external and repartition, without changelogs and topics that are chosen at run time.
+    #[allow(dead_code, reason = "the runtime describes the topology to the group")]
+    pub sinks: BTreeSet<TopicId>,
+    /// Disjoint sets of sources that must have the same number of partitions.
+    #[allow(dead_code, reason = "the runtime describes the topology to the group")]
+    pub copartition_groups: Vec<BTreeSet<TopicId>>,
+    /// The stores that each task has its own copy of.
+    pub stores: BTreeSet<StoreId>,
+    pub clocks: Vec<(Clock, String)>,
+    /// The functions for each [`Hook`], upstream operators first.
+    pub hooks: [Vec<HookFn>; Hook::COUNT],
+}
+
+impl Plan {
+    pub(super) fn new(graph: &Graph) -> Plan {
+        let (mut subtopologies, mut globals) = (Vec::new(), Vec::new());
+        for nodes in graph.components() {
+            let list = if graph.nodes[nodes[0].0].is_global() { &mut globals } else { &mut subtopologies };
+            list.push(Arc::new(Subtopology::new(graph, &nodes)));
+        }
+        let (topics, stores, codecs) = (graph.topics.clone(), graph.stores.clone(), graph.codecs.clone());
+        Plan { topics, stores, subtopologies, globals, slots: graph.slots, clocks: graph.clocks.len(), codecs }
+    }
+
+    /// Returns the work that the codecs need done before any task processes a record.
+    pub fn prepare_codecs(&self) -> Vec<Fetch> {
+        self.codecs.iter().filter_map(|prepare| prepare()).collect()
+    }
+}
+
+impl Subtopology {
+    fn new(graph: &Graph, ids: &[NodeId]) -> Subtopology {
+        let nodes = || ids.iter().map(|id| &graph.nodes[id.0]);
+        let mut hooks: [Vec<HookFn>; Hook::COUNT] = Default::default();
+        for (event, run) in nodes().flat_map(|node| &node.hooks) {
+            hooks[*event as usize].push(run.clone());
+        }
+        let clocks = graph.clocks.iter().enumerate().filter(|(_, (node, _))| ids.contains(node));
+        Subtopology {
+            sources: nodes().flat_map(|node| node.reads.iter().cloned()).collect(),
+            sinks: nodes().filter_map(|node| node.writes).collect(),
+            copartition_groups: copartition_groups(graph, ids),
+            stores: nodes().flat_map(|node| node.stores.iter().copied()).collect(),
+            clocks: clocks.map(|(index, (_, name))| (Clock(index), name.clone())).collect(),
+            hooks,
+        }
+    }
+}
+
+pub(super) fn copartition_groups(graph: &Graph, nodes: &[NodeId]) -> Vec<BTreeSet<TopicId>> {
+    let mut groups: Vec<BTreeSet<TopicId>> = Vec::new();
+    for join in nodes.iter().filter(|node| graph.nodes[node.0].is_join) {
+        let topics = graph.source_topics(*join);
+        let overlapping: Vec<_> = groups.extract_if(.., |group| !group.is_disjoint(&topics)).flatten().collect();
+        groups.push(topics.into_iter().chain(overlapping).collect());
+    }
+    groups.retain(|group| group.len() > 1);
+    groups
+}
+
+pub(super) fn validate(graph: &Graph) -> Result<(), TopologyError> {
+    let mut problems = graph.problems.clone();
+    let topics = graph.topics.iter().map(|topic| ("topic", &*topic.name));
+    let stores = graph.stores.iter().map(|store| ("store", store.name.as_str()));
+    for (kind, name) in [("application id", graph.application_id.as_str())].into_iter().chain(stores).chain(topics) {
+        if !is_valid_name(name) {
+            problems.push(format!("{kind} {name:?} is invalid; use 1 to 249 letters, digits, '.', '_' and '-'"));
+        }
+    }
+    let mut read = BTreeSet::new();
+    for (topic, _) in graph.nodes.iter().flat_map(|node| &node.reads).filter(|(topic, _)| !read.insert(*topic)) {
+        problems.push(format!("topic {} is read twice; read it once and reuse the stream", graph.topics[topic.0].name));
+    }
+    if read.is_empty() {
+        problems.push("it reads no topic; add a stream or a table".to_owned());
+    }
+    let mut names = BTreeSet::new();
+    for store in &graph.stores {
+        if !names.insert(&store.name) {
+            problems.push(format!("two stores are named {}; give each its own name", store.name));
+        }
+        if !graph.nodes.iter().any(|node| node.stores.contains(&store.id)) {
+            problems
+                .push(format!("store {} is not connected to a processor; list it in a call of `process`", store.name));
+        }
+    }
+    if problems.is_empty() { Ok(()) } else { Err(TopologyError(problems)) }
+}
+
+fn is_valid_name(name: &str) -> bool {
+    (1..=MAX_TOPIC_NAME_LENGTH).contains(&name.len())
+        && !matches!(name, "." | "..")
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+}
