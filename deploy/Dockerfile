@@ -7,7 +7,8 @@ RUN apk add --no-cache musl-dev make cmake perl clang
 WORKDIR /source
 COPY . .
 # The image has the toolchain already; the file would fetch it again.
-RUN rm -f rust-toolchain.toml && cargo build --profile dist --locked --package vltava --config profile.dist.strip=true --config profile.dist.debug=false \
+RUN rm -f rust-toolchain.toml && cargo build --profile dist --locked --package vltava --features all-connectors \
+    --config profile.dist.strip=true --config profile.dist.debug=false \
  && install -D -m 0755 target/dist/vltava /out/vltava
 
 FROM alpine:3.22 AS base
