@@ -37,6 +37,10 @@ pub(super) enum Kind {
         digits: u8,
     },
     Interval,
+    /// A bit string, with its length if that is fixed.
+    Bits(Option<usize>),
+    Point,
+    Hstore,
     Array(Box<Kind>),
     /// A column of SQLite without a declared type.
     #[cfg_attr(not(feature = "sqlite"), allow(dead_code, reason = "only SQLite has such columns"))]

@@ -141,10 +141,10 @@ impl Dialect {
             // MySQL's default collations would make one row of keys that differ in case.
             (Kind::Text | Kind::Any, _) if is_key => ["TEXT", "VARCHAR(256) COLLATE utf8mb4_bin", "TEXT"],
             (Kind::Text | Kind::Any, _) => ["TEXT", "LONGTEXT", "TEXT"],
-            (Kind::Json | Kind::Array(_), _) => ["JSONB", "JSON", "TEXT"],
+            (Kind::Json | Kind::Array(_) | Kind::Point | Kind::Hstore, _) => ["JSONB", "JSON", "TEXT"],
             (Kind::Uuid, _) => ["UUID", "CHAR(36)", "TEXT"],
             (Kind::Bytes, _) if is_key => ["BYTEA", "VARBINARY(1024)", "BLOB"],
-            (Kind::Bytes, _) => ["BYTEA", "LONGBLOB", "BLOB"],
+            (Kind::Bytes | Kind::Bits(_), _) => ["BYTEA", "LONGBLOB", "BLOB"],
             (Kind::Date, _) => ["DATE"; 3],
             (Kind::Time(_), _) => ["TIME", "TIME(6)", "TIME"],
             (Kind::Timestamp { has_zone: true, .. }, _) => ["TIMESTAMPTZ", "DATETIME(6)", "TIMESTAMP"],

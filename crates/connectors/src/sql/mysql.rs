@@ -115,7 +115,8 @@ impl MySql {
 
     async fn stream(&mut self, sql: &str, rows: mpsc::Sender<Row>) -> mysql_async::Result<()> {
         let mut result = self.connection.query_iter(sql).await?;
-        let is_binary: Vec<bool> = result.columns_ref().iter().map(|column| kind(column) == Kind::Bytes).collect();
+        let is_binary: Vec<bool> =
+            result.columns_ref().iter().map(|column| matches!(kind(column), Kind::Bytes | Kind::Bits(_))).collect();
         while let Some(row) = result.next().await? {
             let cell = |(value, is_binary): (mysql_async::Value, &bool)| match value {
                 mysql_async::Value::Bytes(bytes) if *is_binary => Value::Bytes(bytes.into()),
@@ -198,7 +199,7 @@ fn kind(column: &mysql_async::Column) -> Kind {
         MYSQL_TYPE_DATETIME => Kind::Timestamp { has_zone: false, digits },
         MYSQL_TYPE_TIMESTAMP => Kind::Timestamp { has_zone: true, digits },
         MYSQL_TYPE_JSON => Kind::Json,
-        MYSQL_TYPE_BIT => Kind::Bytes,
+        MYSQL_TYPE_BIT => Kind::Bits(Some(column.column_length() as usize)),
         _ if column.character_set() == BINARY_CHARSET => Kind::Bytes,
         _ => Kind::Text,
     }

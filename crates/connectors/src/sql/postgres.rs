@@ -143,6 +143,10 @@ fn kind(column_type: &Type, modifier: i32) -> Kind {
         (&Type::TIMESTAMP, _) => Kind::Timestamp { has_zone: false, digits },
         (&Type::TIMESTAMPTZ, _) => Kind::Timestamp { has_zone: true, digits },
         (&Type::INTERVAL, _) => Kind::Interval,
+        (&Type::BIT, _) => Kind::Bits(modifier.try_into().ok()),
+        (&Type::VARBIT, _) => Kind::Bits(None),
+        (&Type::POINT, _) => Kind::Point,
+        _ if column_type.name() == "hstore" => Kind::Hstore,
         _ => Kind::Text,
     }
 }

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use connect_api::{Error, Result, Schema, SinkRecord, Value};
+use md5::{Digest, Md5};
 
 use super::config::{Action, Deletes, KeyMode, Naming, Settings};
 use crate::sql::database::TableName;
@@ -172,19 +173,24 @@ fn for_topic<'a>(entries: &'a [String], topic: &'a str) -> impl Iterator<Item = 
 /// Recognizes the placeholder of a TOAST value that an update did not change.
 pub(super) struct Unavailable {
     text: String,
-    /// The placeholder of a binary column in JSON without a schema.
-    base64: String,
+    /// Its other forms as a string: base64, the JSON of an hstore, and the name-based UUID in an array of UUIDs.
+    variants: [String; 3],
 }
 
 impl Unavailable {
     pub(super) fn new(text: &str) -> Unavailable {
-        Unavailable { text: text.to_owned(), base64: BASE64_STANDARD.encode(text) }
+        let mut hash: [u8; 16] = Md5::digest(text).into();
+        (hash[6], hash[8]) = (hash[6] & 0x0f | 0x30, hash[8] & 0x3f | 0x80);
+        let hex = format!("{:032x}", u128::from_be_bytes(hash));
+        let uuid = [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &hex[part]).join("-");
+        let hstore = serde_json::json!({text: text}).to_string();
+        Unavailable { text: text.to_owned(), variants: [BASE64_STANDARD.encode(text), hstore, uuid] }
     }
 
     fn matches(&self, value: &Value) -> bool {
         match value {
             _ if self.text.is_empty() => false,
-            Value::String(text) => **text == self.text || **text == self.base64,
+            Value::String(text) => **text == self.text || self.variants.iter().any(|variant| **text == *variant),
             Value::Bytes(bytes) => *bytes == self.text.as_bytes(),
             Value::Array(items) if items.len() == 1 => self.matches(&items[0]),
             Value::Array(items) => items.iter().map(Value::as_i64).eq(self.text.bytes().map(|byte| Some(byte.into()))),

@@ -132,6 +132,14 @@ impl Converter<'_> {
             {
                 decimal.to_string().into()
             }
+            (Kind::Bits(length), _) if let Some(bytes) = self.debezium_bits(schema, value) => match is_postgres {
+                true => bit_string(&bytes, *length).into(),
+                false => Value::Bytes(bytes.iter().rev().copied().collect()),
+            },
+            (Kind::Point, _) if let (Some(x), Some(y)) = (value.get("x"), value.get("y")) => {
+                format!("({x},{y})").into()
+            }
+            (Kind::Hstore, _) if let Some(text) = hstore(value) => text.into(),
             (Kind::Interval, _) if let Some(micros) = value.as_i64() => format!("{micros} microseconds").into(),
             (Kind::Integer(_), Value::Float32(_) | Value::Float64(_) | Value::Decimal(_)) => {
                 let whole = value.to_string().parse::<Decimal>().and_then(|number| number.with_scale(0));
@@ -147,6 +155,17 @@ impl Converter<'_> {
             (_, Value::Array(_) | Value::Map(_) | Value::Struct(_)) => to_json(schema, value)?,
             _ => value.as_i64().map_or_else(|| value.clone(), Value::Int64),
         })
+    }
+
+    /// The bytes of Debezium's `Bits`, which start with the lowest.
+    fn debezium_bits(&self, schema: Option<&Schema>, value: &Value) -> Option<Bytes> {
+        match (schema, value) {
+            (Some(schema), Value::Bytes(bytes)) if schema.name.as_deref() == Some("io.debezium.data.Bits") => {
+                Some(bytes.clone())
+            }
+            (None, Value::String(text)) if self.is_event => base64(text),
+            _ => None,
+        }
     }
 
     fn float(&self, number: f64) -> Result<Value> {
@@ -247,11 +266,33 @@ impl Converter<'_> {
                 Value::Bytes(bytes) => {
                     format!(r#""\\x{}""#, bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>())
                 }
-                other => format!("\"{}\"", other.to_string().replace('\\', r"\\").replace('"', "\\\"")),
+                other => quoted(&other),
             })
         };
         Ok(format!("{{{}}}", items.iter().map(element).collect::<Result<Vec<_>>>()?.join(",")))
     }
+}
+
+/// An element of an array or an hstore.
+fn quoted(value: &Value) -> String {
+    format!("\"{}\"", value.to_string().replace('\\', r"\\").replace('"', "\\\""))
+}
+
+/// A map, or a JSON object as text, in the syntax of an hstore.
+fn hstore(value: &Value) -> Option<String> {
+    let parsed = value.as_str().and_then(|text| json::parse(&Bytes::copy_from_slice(text.as_bytes())).ok());
+    let Value::Map(entries) = parsed.as_ref().unwrap_or(value) else { return None };
+    let pair = |(key, value): &(Value, Value)| {
+        format!("{}=>{}", quoted(key), if value.is_null() { "NULL".to_owned() } else { quoted(value) })
+    };
+    Some(entries.iter().map(pair).collect::<Vec<_>>().join(","))
+}
+
+/// Binary digits, with as many leading zeros as `length` needs.
+fn bit_string(little_endian: &[u8], length: Option<usize>) -> String {
+    let digits: String = little_endian.iter().rev().map(|byte| format!("{byte:08b}")).collect();
+    let digits = digits.trim_start_matches('0');
+    "0".repeat(length.unwrap_or(1).saturating_sub(digits.len())) + digits
 }
 
 /// `HH:MM:SS.ffffff`, which in MySQL may be negative or longer than a day.

@@ -57,6 +57,7 @@ fn mapped(column: &Column, first: &Value, settings: &Settings) -> Kind {
         (Kind::Any, Value::Int64(_)) => Kind::Integer(64),
         (Kind::Any, Value::Float64(_)) => Kind::Double,
         (Kind::Any, Value::Bytes(_)) => Kind::Bytes,
+        (Kind::Bits(_), _) if settings.dialect == Dialect::MySql => Kind::Bytes,
         (Kind::Decimal(Some((precision @ ..=18, 0))), _) if mapping >= NumericMapping::PrecisionOnly => {
             Kind::Integer(match precision {
                 ..=2 => 8,
@@ -91,7 +92,7 @@ fn schema(kind: &Kind) -> Schema {
         Kind::Float => Type::Float32,
         Kind::Double => Type::Float64,
         Kind::Bytes => Type::Bytes,
-        Kind::Text | Kind::Json | Kind::Uuid | Kind::Interval | Kind::Array(_) | Kind::Any => Type::String,
+        _ => Type::String,
     })
 }
 

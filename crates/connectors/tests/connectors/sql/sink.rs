@@ -150,6 +150,17 @@ async fn plain_json_is_converted_by_the_columns_type() {
 }
 
 #[tokio::test]
+async fn change_events_fill_bit_point_and_hstore_columns() {
+    let Some(mut database) = Database::postgres().await else { return };
+    let table = "CREATE TABLE t (id INT PRIMARY KEY, b BIT(12), p POINT, h hstore, u UUID[])";
+    database.execute(&format!("CREATE EXTENSION hstore; {table}")).await;
+    let first = event("c", r#"{"id":1,"b":"CgE=","p":{"x":1.5,"y":2.0},"h":"{\"a\":\"b\",\"c\":null}","u":[]}"#);
+    let unchanged = event("u", r#"{"id":1,"u":["b68a35a7-17ad-35b3-af2a-ae46edb4545a"]}"#);
+    start(&database, &UPSERT).await.1.put(&keyed(&[("1", &first), ("1", &unchanged)])).await.unwrap();
+    assert_eq!(database.rows("SELECT * FROM t").await, [r#"1|000100001010|(1.5,2)|"a"=>"b", "c"=>NULL|{}"#]);
+}
+
+#[tokio::test]
 async fn names_stay_data() {
     for mut database in Database::each().await {
         let (host, mut task) = start(&database, &[("schema.evolution", "basic"), ("pk.mode", "kafka")]).await;
