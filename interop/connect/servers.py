@@ -226,7 +226,7 @@ class Worker(Server):
                 break
             time.sleep(0.1)
         headers = {key.lower(): value for key, value in response.headers.items()}
-        is_json = text and "json" in headers.get("content-type", "")
+        is_json = text.startswith(("{", "["))
         return Response(response.status, json.loads(text) if is_json else text or None, headers)
 
     def call(self, method: str, path: str, body: object = None) -> Any:

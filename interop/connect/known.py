@@ -1,0 +1,62 @@
+"""The intended differences from Apache's worker and Debezium. docs/connect.md and docs/connectors/ describe them.
+
+A pattern matches the start of a line `CASE @PATH: APACHE != VLTAVA`.
+"""
+
+ABSENT = r'"\(absent\)"'
+PLUGINS = r"rest \w+ /connector-plugins/[^@]*@/body(/configs)?"
+# Apache's worker skips the record as invalid, and Vltava's writes it.
+ACCEPTED = r" @: null != \{"
+
+REST = [
+    # Apache's worker responds with 500 to some invalid requests.
+    (r"rest (POST /connectors: (malformed|unknown state)|PUT \S+/Absent/config/validate: |PATCH \S+/offsets: [a-z ]+)"
+     r" @/(status|body/error_code): 500 != 400"),
+    rf"rest GET \S+/tasks: \w+ @/body/0/config/task\.class: \S+ != {ABSENT}",
+    # Both apply the level. Apache's response leaves out a logger that already has it.
+    r"rest PUT /admin/loggers/some\.logger\?scope=other:  @/body/0:",
+    # Hints for the layout of forms, and choices that depend on the installed plug-ins or that only Vltava offers.
+    rf"{PLUGINS}/[^/]+(/definition)?/(display_name|width|importance|order|order_in_group):",
+    r"rest GET \S+JsonConverter/config:  @/body/[^/]+/group:",
+    rf"{PLUGINS}/[^/]+/value/recommended_values",
+    # Keys that have no meaning for Vltava, and Vltava's additional keys.
+    rf"{PLUGINS}/([^/]*\.plugin\.version|converter\.type): .* != {ABSENT}",
+    rf"{PLUGINS}/(max\.line\.bytes|errors\.deadletterqueue\.[^/]+): {ABSENT}",
+    # Validation finds more errors, and reports each for one key.
+    rf"rest PUT \S+/validate: topic creation @/body/0: {ABSENT}",
+    r"rest PUT \S+/validate: (no topics|topics and a pattern) @/body/1:",
+    r"rest PUT \S+/validate: reads its dead letters @/body/0:",
+]
+
+DATA = [
+    # A map without a schema keeps its order. Apache's has the order of Java's HashMap, as does our ValueToKey's key.
+    r"(write|transform (?!ValueToKey))[^@]*: (map|map with nulls|other map) @[^:]*: order ",
+    r"write (string key|utf-16 header): (map|map with nulls) @",
+    r"transform ValueToKey[^@]*: (map|map with nulls) @/value/payload: order ",
+    # Java prints the address of bytes.
+    r"write (string key|utf-16 header): (empty )?bytes @",
+    # Apache prints a time before 1970 as a time of day.
+    r"(write simple header|transform (Cast|HeaderFrom)[^@]*): struct with nulls @[^:]*: .*23:59:59\.999Z.* != .*1969-",
+    # Java 18 and older print more digits than the float needs.
+    r"transform Cast\$Value spec=float32: int64 @/value/payload: 1\.70916853E12 != 1\.7091685E12",
+    r"transform MaskField[^@]* @/key/payload/amount: 0 != 0\.00",
+    # Vltava passes nulls on, and handles some values for which Apache fails.
+    rf"(write (bytearray|boolean)|transform (MaskField|HeaderFrom|TimestampConverter))[^@]*: null[a-z ]*{ACCEPTED}",
+    rf"transform Cast\$Value spec=\w+: (timestamp|date){ACCEPTED}",
+    rf"transform SetSchemaMetadata[^@]*{ACCEPTED}",
+    rf"transform TimestampConverter[^@]*=(Date|Time|Timestamp) [^@]*: (integer|date string|map){ACCEPTED}",
+    # Apache reads invalid or mistyped JSON as some other value.
+    (r'read [a-z ]*json \w+: (text (true story|\{"a":1\} x|\{"a":\{"b":\[1\.5]}}|12345678901234567890)'
+     r"|envelope of a (wrong type|large int8)) @"),
+    # Apache's guesses for these headers lose data or have an incomplete schema. Envelopes are maps of mixed types.
+    (r'read simple header: (envelope.*|binary [hiqfd]|text (0\.1234567890123|1,2|2024-02-30|\[]|\[1,"a"]|\[null,1]|\{}'
+     r'|\{"a":1,"b":"x"}|\{"a":1} x)) @'),
+]
+
+POSTGRES = [
+    # Debezium streams these values as null.
+    r"postgres [^@]*types: record \d+ @\S+/name_\d+: null != ",
+    r'postgres (connect|micros) public\.toasted: record \d+ @\S+/y: null != "(__debezium_unavailable_value|\?)"',
+]
+
+KNOWN = [*REST, *DATA, *POSTGRES]
