@@ -19,7 +19,8 @@ enum Form {
     Fixed(i32),
     Variable,
     Double,
-    Text,
+    /// With the column's scale, or 0 if it has none.
+    Text(i32),
 }
 
 pub(super) fn map(name: &str, modifier: i32, modes: &Modes) -> Option<(Codec, Schema)> {
@@ -28,10 +29,12 @@ pub(super) fn map(name: &str, modifier: i32, modes: &Modes) -> Option<(Codec, Sc
         "money" => Some(modes.server_money_digits),
         _ => return None,
     };
+    // The scale is a signed number of 11 bits.
+    let (precision, scale) = ((modifier - 4) >> 16, ((modifier - 4) & 0x7ff ^ 1024) - 1024);
     let fixed = |scale| Schema::of_logical(Logical::Decimal(scale));
     let (form, schema) = match modes.decimal.as_str() {
         "double" => (Form::Double, Schema::of(Type::Float64)),
-        "string" => (Form::Text, Schema::of(Type::String)),
+        "string" => (Form::Text(if modifier < 4 { 0 } else { scale }), Schema::of(Type::String)),
         _ if name == "money" => (Form::Fixed(modes.money_digits), fixed(modes.money_digits)),
         _ if modifier < 4 => {
             let fields =
@@ -39,11 +42,7 @@ pub(super) fn map(name: &str, modifier: i32, modes: &Modes) -> Option<(Codec, Sc
             let schema = semantic(Type::Struct(fields), "data.VariableScaleDecimal");
             (Form::Variable, schema.with(|parts| parts.doc = Some("Variable scaled decimal".into())))
         }
-        _ => {
-            // The scale is a signed number of 11 bits.
-            let (precision, scale) = ((modifier - 4) >> 16, ((modifier - 4) & 0x7ff ^ 1024) - 1024);
-            (Form::Fixed(scale), fixed(scale).with_parameter("connect.decimal.precision", precision.to_string()))
-        }
+        _ => (Form::Fixed(scale), fixed(scale).with_parameter("connect.decimal.precision", precision.to_string())),
     };
     Some((Codec::Numeric(Numeric { form, money_digits }), schema))
 }
@@ -68,10 +67,14 @@ impl Numeric {
                 Struct::new(schema.clone(), vec![number.scale().into(), number.unscaled().clone().into()]).into()
             }
             Form::Double => Value::Float64(text.parse().ok()?),
-            Form::Text => match &**text {
+            Form::Text(scale) => match &**text {
                 "NaN" => "NAN".into(),
                 "Infinity" => "POSITIVE_INFINITY".into(),
                 "-Infinity" => "NEGATIVE_INFINITY".into(),
+                // The server pads values to the scale, but not the expression of a default.
+                _ if (text.split_once('.').map_or(0, |parts| parts.1.len()) as i32) < scale => {
+                    decimal(text)?.with_scale(scale).ok()?.to_string().into()
+                }
                 _ => text.clone().into(),
             },
         })
@@ -118,5 +121,11 @@ mod tests {
             assert_eq!(decimal(text), text.parse().ok(), "{text}");
         }
         assert_eq!(decimal("NaN"), None);
+    }
+
+    #[test]
+    fn text_has_the_scale_of_its_column() {
+        let numeric = Numeric { form: Form::Text(2), money_digits: None };
+        assert_eq!(numeric.decode(&"1.5".into(), &Schema::of(Type::String)), Some("1.50".into()));
     }
 }

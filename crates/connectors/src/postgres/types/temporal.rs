@@ -12,8 +12,8 @@ const SECOND_US: i64 = 1_000_000;
 const DAY_US: i64 = 86_400 * SECOND_US;
 /// The milliseconds by which the JDBC driver represents `infinity` and `-infinity`.
 const INFINITY_MS: [i64; 2] = [9_223_372_036_825_200_000, -9_223_372_036_832_400_000];
-/// The days that Debezium derives from them.
-const INFINITY_DAYS: [i32; 2] = [-2_147_472_692, -2_147_472_691];
+/// Debezium's days for `infinity` and `-infinity`.
+const INFINITY_DAYS: [i32; 2] = [2_146_033_979, -2_147_472_691];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::postgres) enum Unit {
@@ -140,7 +140,9 @@ impl Temporal {
     fn infinity(self, text: &str) -> Option<Value> {
         let side = usize::from(text.starts_with('-'));
         Some(match self {
-            Temporal::Date(Unit::Iso) | Temporal::Timestamp(Unit::Iso) | Temporal::ZonedTimestamp(_) => text.into(),
+            Temporal::ZonedTimestamp(_) => text.into(),
+            Temporal::Date(Unit::Iso) => ["+5877611-06-21Z", "-5877611-06-22Z"][side].into(),
+            Temporal::Timestamp(Unit::Iso) => ["+292278994-08-16T23:00:00Z", "-292275055-05-16T23:00:00Z"][side].into(),
             Temporal::Date(Unit::Connect) => Value::Date(INFINITY_DAYS[side]),
             Temporal::Date(_) => Value::Int32(INFINITY_DAYS[side]),
             Temporal::Timestamp(Unit::Connect) => Value::Timestamp(INFINITY_MS[side]),
@@ -288,7 +290,9 @@ mod tests {
 
     #[test]
     fn edges_of_the_calendar_and_the_clock() {
-        let cases: [(Temporal, &str, Value); 11] = [
+        let cases: [(Temporal, &str, Value); 13] = [
+            (Temporal::Date(Unit::Micros), "infinity", 2_146_033_979.into()),
+            (Temporal::Date(Unit::Iso), "-infinity", "-5877611-06-22Z".into()),
             (Temporal::Date(Unit::Micros), "0001-12-31 BC", (-719_163).into()),
             (Temporal::Date(Unit::Iso), "0002-01-01 BC", "-0001-01-01Z".into()),
             (Temporal::Timestamp(Unit::Millis), "1969-12-31 23:59:59.999", (-1_i64).into()),
