@@ -63,6 +63,18 @@ impl Decimal {
         format!("{}e{}", self.big(), -self.scale).parse().unwrap_or(f64::NAN)
     }
 
+    /// Java's `BigDecimal.toString()`, which has an exponent if the scale is negative or the number is tiny.
+    pub(crate) fn to_java_string(&self) -> String {
+        let unscaled = self.big().to_string();
+        let (sign, digits) = unscaled.split_at(usize::from(unscaled.starts_with('-')));
+        let exponent = digits.len() as i64 - 1 - i64::from(self.scale);
+        match digits.split_at(1) {
+            _ if self.scale >= 0 && exponent >= -6 => self.to_string(),
+            (first, "") => format!("{sign}{first}E{exponent:+}"),
+            (first, rest) => format!("{sign}{first}.{rest}E{exponent:+}"),
+        }
+    }
+
     fn big(&self) -> BigInt {
         BigInt::from_signed_bytes_be(&self.unscaled)
     }

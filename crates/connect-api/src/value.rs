@@ -163,7 +163,7 @@ impl Display for Value {
                 let named = present.map(|(field, value)| (Some(&field.name as &dyn Display), value));
                 list(out, ["Struct{", ",", "}"], named)
             }
-            Value::Decimal(decimal) => decimal.fmt(out),
+            Value::Decimal(decimal) => out.write_str(&decimal.to_java_string()),
             Value::Date(days) => java_date(out, i64::from(*days) * DAY_MS),
             Value::Time(ms) => java_date(out, i64::from(*ms)),
             Value::Timestamp(ms) => java_date(out, *ms),
@@ -218,6 +218,9 @@ mod tests {
         let doubles = [1.0, -0.0, 1e10, 1.5e-4, 0.001, f64::NEG_INFINITY].map(java_float);
         assert_eq!(doubles, ["1.0", "-0.0", "1.0E10", "1.5E-4", "0.001", "-Infinity"]);
         assert_eq!(java_float(0.1f32), "0.1");
+        let decimals =
+            ["0.0000000001", "1.28E+5", "0.000001"].map(|it| Value::Decimal(it.parse().unwrap()).to_string());
+        assert_eq!(decimals, ["1E-10", "1.28E+5", "0.000001"]);
         let text = Schema::of(Type::String).with_optional(true);
         let schema = Schema::structure(["a", "b", "c"].map(|name| Field::new(name, text.clone())));
         let row = Value::Struct(Struct::new(schema, vec!["x".into(), Value::Null, "y".into()]));

@@ -76,13 +76,38 @@ impl Catalog {
         errors
     }
 
+    fn classes(&self, kind: PluginType) -> Vec<&str> {
+        let plugins = self.plugins.list().into_iter().filter(|plugin| plugin.0 == kind);
+        plugins.map(|(_, description)| description.class.as_str()).collect()
+    }
+
+    /// Gives a converter's key the worker's class as its default, and the classes that a form can offer.
+    fn with_converters(&self, key: Key) -> Key {
+        let kind = match key.name.as_str() {
+            "key.converter" | "value.converter" => PluginType::Converter,
+            "header.converter" => PluginType::HeaderConverter,
+            _ => return key,
+        };
+        let default = self.settings.converter(&key.name);
+        key.default(default).one_of(&self.classes(kind))
+    }
+
+    /// The definitions of a plug-in's keys. A connector's own keys are followed by those that all connectors have.
+    pub(crate) fn definitions(&self, name: &str) -> Option<Vec<Value>> {
+        let own = &self.plugins.any_description(name)?.keys;
+        let mut keys: Vec<_> = own.iter().map(|key| (None, key.clone())).collect();
+        let common = self.plugins.connector(name).map(|it| common_keys(it.connector_type())).unwrap_or_default();
+        let common = common.into_iter().filter(|key| own.iter().all(|it| it.name != key.name));
+        keys.extend(common.map(|key| (Some(common_group(&key.name).to_owned()), key)));
+        Some(definitions(&keys).0)
+    }
+
     fn all_keys(&self, connector: &dyn Connector, config: &Properties) -> Vec<(Option<String>, Key)> {
-        let common = common_keys(connector.connector_type()).into_iter();
+        let common = common_keys(connector.connector_type()).into_iter().map(|key| self.with_converters(key));
         let mut keys: Vec<_> = common.map(|key| (Some(common_group(&key.name).to_owned()), key)).collect();
         for (group, kind, prefix) in stages(config) {
             let key = |name: &str, kind, doc| Key::new(&format!("{prefix}.{name}"), kind, doc);
-            let classes = self.plugins.list().into_iter().filter(|plugin| plugin.0 == kind);
-            let classes: Vec<&str> = classes.map(|(_, description)| description.class.as_str()).collect();
+            let classes = self.classes(kind);
             let mut own = vec![key("type", KeyType::Class, "The class of the plug-in.").required().one_of(&classes)];
             if kind == PluginType::Transformation {
                 own.push(key("predicate", KeyType::String, "The predicate that selects the records to transform."));
@@ -112,8 +137,25 @@ fn common_group(name: &str) -> &'static str {
     }
 }
 
-/// A key's definition as the REST API has it. `order` counts from 1 within the group.
-pub(crate) fn definition(key: &Key, group: Option<&str>, order: Option<usize>) -> Value {
+/// The definitions of these keys, and their groups in the order of their first keys.
+fn definitions(keys: &[(Option<String>, Key)]) -> (Vec<Value>, Vec<&str>) {
+    let (mut definitions, mut groups) = (Vec::new(), Vec::<(&str, i64)>::new());
+    for (group, key) in keys {
+        let order = group.as_deref().map_or(-1, |group| {
+            let index = groups.iter().position(|known| known.0 == group).unwrap_or_else(|| {
+                groups.push((group, 0));
+                groups.len() - 1
+            });
+            groups[index].1 += 1;
+            groups[index].1
+        });
+        definitions.push(definition(key, group.as_deref(), order));
+    }
+    (definitions, groups.into_iter().map(|group| group.0).collect())
+}
+
+/// A key's definition as the REST API has it. `order` counts from 1 within the group, and is -1 without one.
+fn definition(key: &Key, group: Option<&str>, order: i64) -> Value {
     json!({
         "name": key.name,
         "type": format!("{:?}", key.kind).to_uppercase(),
@@ -125,7 +167,8 @@ pub(crate) fn definition(key: &Key, group: Option<&str>, order: Option<usize>) -
         "width": "NONE",
         "display_name": key.name,
         "dependents": [],
-        "order": order.map_or(-1, |order| order as i64),
+        "order": order,
+        "order_in_group": order,
     })
 }
 
@@ -150,24 +193,12 @@ impl Report {
             let choices = key.map_or(&[][..], |key| &key.choices);
             json!({"name": name, "value": value, "recommended_values": choices, "errors": errors, "visible": true})
         };
-        let (mut groups, mut configs) = (Vec::<(&str, usize)>::new(), Vec::new());
-        for (group, key) in &self.keys {
-            let order = group.as_deref().map(|group| {
-                let index = groups.iter().position(|known| known.0 == group).unwrap_or_else(|| {
-                    groups.push((group, 0));
-                    groups.len() - 1
-                });
-                groups[index].1 += 1;
-                groups[index].1
-            });
-            configs.push(
-                json!({"definition": definition(key, group.as_deref(), order), "value": value(&key.name, Some(key))}),
-            );
-        }
+        let (definitions, groups) = definitions(&self.keys);
+        let entry = |(definition, (_, key)): (Value, &(_, Key))| json!({"definition": definition, "value": value(&key.name, Some(key))});
+        let mut configs: Vec<Value> = definitions.into_iter().zip(&self.keys).map(entry).collect();
         let mut undefined: BTreeSet<&str> = self.errors.iter().map(|it| it.key.as_str()).collect();
         self.keys.iter().for_each(|(_, key)| _ = undefined.remove(key.name.as_str()));
         configs.extend(undefined.into_iter().map(|name| json!({"definition": null, "value": value(name, None)})));
-        let groups: Vec<&str> = groups.into_iter().map(|group| group.0).collect();
         json!({"name": self.class, "error_count": self.errors.len(), "groups": groups, "configs": configs})
     }
 }

@@ -5,7 +5,7 @@ use std::fmt::{Display, LowerExp};
 use base64::Engine;
 
 use super::Options;
-use crate::{Decimal, Error, Logical, Result, Schema, Struct, Type, Value, java_float};
+use crate::{Error, Logical, Result, Schema, Struct, Type, Value, java_float};
 
 /// Appends `value` as JSON, without an envelope. It fails if the value does not match the schema, and may then have
 /// appended a part.
@@ -35,7 +35,7 @@ pub fn write_payload(out: &mut Vec<u8>, schema: Option<&Schema>, value: &Value, 
             Some(Some(Logical::Decimal(scale))) if !options.numeric_decimals => {
                 write_base64(out, decimal.with_scale(scale)?.unscaled());
             }
-            _ => write_decimal(out, decimal),
+            _ => out.extend_from_slice(decimal.to_java_string().as_bytes()),
         },
         (Value::Array(items), None) => return write_array(out, None, items, options),
         (Value::Array(items), Some(Type::Array(item))) => return write_array(out, Some(item), items, options),
@@ -131,19 +131,6 @@ fn write_base64(out: &mut Vec<u8>, bytes: &[u8]) {
     let written = base64::engine::general_purpose::STANDARD.encode_slice(bytes, &mut out[start..]);
     debug_assert_eq!(written, Ok(out.len() - start));
     out.push(b'"');
-}
-
-/// Writes Java's `BigDecimal.toString()`, which has an exponent if the scale is negative or the number is tiny.
-fn write_decimal(out: &mut Vec<u8>, decimal: &Decimal) {
-    let unscaled = num_bigint::BigInt::from_signed_bytes_be(decimal.unscaled()).to_string();
-    let (sign, digits) = unscaled.split_at(usize::from(unscaled.starts_with('-')));
-    let exponent = digits.len() as i64 - 1 - i64::from(decimal.scale());
-    let text = match digits.split_at(1) {
-        _ if decimal.scale() >= 0 && exponent >= -6 => decimal.to_string(),
-        (first, "") => format!("{sign}{first}E{exponent:+}"),
-        (first, rest) => format!("{sign}{first}.{rest}E{exponent:+}"),
-    };
-    out.extend_from_slice(text.as_bytes());
 }
 
 /// Writes a comma before each item but the first.

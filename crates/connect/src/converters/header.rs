@@ -61,8 +61,11 @@ impl Display for AsText<'_> {
             Value::Array(items) => list('[', items.iter().map(|item| AsItem(item).to_string()).collect(), ']'),
             Value::Map(entries) => list('{', entries.iter().map(|(key, value)| entry(key, value)).collect(), '}'),
             Value::Struct(row) => {
-                let fields = row.schema.fields().iter().zip(&row.values);
-                list('{', fields.map(|(field, value)| entry(&field.name.clone().into(), value)).collect(), '}')
+                let fields = row.schema.fields().iter().zip(&row.values).map(|(field, value)| {
+                    let default = field.schema.default.as_ref().filter(|_| value.is_null());
+                    entry(&field.name.clone().into(), default.unwrap_or(value))
+                });
+                list('{', fields.collect(), '}')
             }
             Value::Date(days) => write_time(out, i64::from(*days) * DAY_MS),
             Value::Time(ms) => write_time(out, (*ms).into()),
@@ -286,6 +289,14 @@ mod tests {
         }
         assert_eq!(converter.decode("null"), Ok(Data::NULL));
         assert_eq!(converter.decode(b"\xff").unwrap().value, Bytes::from_static(b"\xff").into());
+    }
+
+    #[test]
+    fn null_field_is_written_as_its_default() {
+        let number = Schema::of(Type::Int32).with_optional(true).with(|parts| parts.default = Some(7.into()));
+        let row =
+            connect_api::Struct::new(Schema::structure([connect_api::Field::new("a", number)]), vec![Value::Null]);
+        assert_eq!(AsText(&row.into()).to_string(), r#"{"a":7}"#);
     }
 
     #[test]

@@ -11,7 +11,6 @@ use crate::catalog::CLASS_KEY;
 use crate::error::ApiError;
 use crate::herder::{NewConnector, VERSION};
 use crate::plugins::PluginType;
-use crate::validate::definition;
 use crate::{Plugins, requests, trial};
 
 const DEFAULT_TRIAL_RECORDS: usize = 5;
@@ -28,8 +27,7 @@ pub(super) async fn list(call: &Call) -> Reply {
 
 pub(super) async fn keys(call: &Call, name: &str) -> Reply {
     let unknown = || ApiError::not_found(format!("Unknown plugin {name}. GET /connector-plugins lists the plug-ins"));
-    let description = call.service.catalog.plugins.any_description(name).ok_or_else(unknown)?;
-    ok(&description.keys.iter().map(|key| definition(key, None, None)).collect())
+    ok(&call.service.catalog.definitions(name).ok_or_else(unknown)?.into())
 }
 
 /// The stored configuration of the connector that `config` names, for its secrets.

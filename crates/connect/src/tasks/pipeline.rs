@@ -70,6 +70,14 @@ impl Display for Failure {
     }
 }
 
+impl TaskSettings {
+    /// The worker's class for `key.converter`, `value.converter` or `header.converter`.
+    pub(crate) fn converter(&self, key: &str) -> &str {
+        let default = if key == converter_key(Role::Header) { HEADER_CONVERTER } else { JSON_CONVERTER };
+        self.worker.get(key).map_or(default, String::as_str)
+    }
+}
+
 fn converter_key(role: Role) -> &'static str {
     match role {
         Role::Key => "key.converter",
@@ -101,8 +109,8 @@ impl Codec {
             tracing::warn!(connector, "`{ignored}` has no effect unless the connector also sets `{key}`");
         }
         let mut properties = if is_own { connector } else { &settings.worker }.clone();
-        let default = if role == Role::Header { HEADER_CONVERTER } else { JSON_CONVERTER };
-        let class = properties.entry(key.to_owned()).or_insert_with(|| default.to_owned()).trim().into();
+        let class =
+            properties.entry(key.to_owned()).or_insert_with(|| settings.converter(key).to_owned()).trim().into();
         Ok(Codec { converter: plugins.converter(key, role, &properties)?, role, class, buffer: Vec::new() })
     }
 

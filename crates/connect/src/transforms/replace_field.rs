@@ -8,9 +8,11 @@ use crate::schema_cache::SchemaCache;
 
 pub(super) fn keys() -> Vec<Key> {
     vec![
-        Key::new("exclude", KeyType::List, "The fields to remove, even if `include` has them.").alias("blacklist"),
-        Key::new("include", KeyType::List, "The only fields to keep.").alias("whitelist"),
-        Key::new("renames", KeyType::List, "A list of `old:new`."),
+        Key::new("exclude", KeyType::List, "The fields to remove, even if `include` has them.")
+            .default("")
+            .alias("blacklist"),
+        Key::new("include", KeyType::List, "The only fields to keep.").default("").alias("whitelist"),
+        Key::new("renames", KeyType::List, "A list of `old:new`.").default(""),
         fields::replace_null_key(),
     ]
 }

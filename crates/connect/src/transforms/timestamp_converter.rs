@@ -15,11 +15,13 @@ const NANOS_PER_MS: i128 = 1_000_000;
 
 pub(super) fn keys() -> Vec<Key> {
     vec![
-        Key::new("field", KeyType::String, "The field with the time. Without one, the whole value is converted."),
+        Key::new("field", KeyType::String, "The field with the time. Without one, the whole value is converted.")
+            .default(""),
         Key::new("target.type", KeyType::String, "The new type: string, unix, Date, Time or Timestamp.")
             .one_of(&["string", "unix", "Date", "Time", "Timestamp"])
             .required(),
-        Key::new("format", KeyType::String, "The pattern of strings, as in Java's SimpleDateFormat, in UTC."),
+        Key::new("format", KeyType::String, "The pattern of strings, as in Java's SimpleDateFormat, in UTC.")
+            .default(""),
         Key::new("unix.precision", KeyType::String, "The unit of Unix times.")
             .one_of(&["nanoseconds", "microseconds", "milliseconds", "seconds"])
             .default("milliseconds"),

@@ -100,7 +100,11 @@ async fn wrong_requests_name_the_key_and_store_nothing() {
     assert_eq!(wrong[0]["definition"]["name"], "transforms.a.regex");
     assert_eq!(wrong[0]["definition"]["group"], "Transforms: a");
     assert_eq!(api.send(200, "GET /connector-plugins").await.as_array().unwrap().len(), 1);
-    assert_eq!(api.send(200, "GET /connector-plugins/Counter/config").await[2]["type"], "PASSWORD");
+    let keys = api.send(200, "GET /connector-plugins/Counter/config").await;
+    assert_eq!(keys[2]["type"], "PASSWORD");
+    assert!(keys.as_array().unwrap().iter().any(|key| key["name"] == "tasks.max" && key["order_in_group"] == 3));
+    let converter = report["configs"].as_array().unwrap().iter().find(|it| it["value"]["name"] == "header.converter");
+    assert_eq!(converter.unwrap()["value"]["value"], "org.apache.kafka.connect.storage.SimpleHeaderConverter");
 
     let trial =
         api.expect(200, "POST /connectors/try?records=2", json!({"name": "c", "config": counter(json!({}))})).await;

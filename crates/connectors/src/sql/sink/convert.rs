@@ -148,7 +148,8 @@ impl Converter<'_> {
             (Kind::Text, Value::Bytes(bytes)) => {
                 std::str::from_utf8(bytes).map_err(|_| Error::data("the bytes for a text column are not UTF-8"))?.into()
             }
-            (Kind::Text, Value::Boolean(_)) | (_, Value::Decimal(_)) => value.to_string().into(),
+            (Kind::Text, Value::Boolean(_)) => value.to_string().into(),
+            (_, Value::Decimal(decimal)) => decimal.to_string().into(),
             (_, Value::Boolean(flag)) => Value::Int64((*flag).into()),
             (_, Value::Float32(number)) => self.float(number.to_string().parse().unwrap_or(f64::NAN))?,
             (_, Value::Float64(number)) => self.float(*number)?,
