@@ -23,7 +23,8 @@ from differences import report
 from servers import APACHE, HERE, LOGS, ApacheWorker, CheckError, Node, Postgres, Worker
 from sides import Observations, Side
 
-MANIFESTS = {"vltava.connector.manifests": HERE / "probe"}
+# A failed task stays failed, so that its status does not depend on timing.
+SETTINGS = {"vltava.connector.manifests": HERE / "probe", "vltava.task.restart.max.attempts": 0}
 
 
 def compile_probe(folder: Path) -> dict[str, object]:
@@ -44,7 +45,7 @@ def two_sides(folder: Path) -> Iterator[tuple[Side, Side]]:
     # The samples have old timestamps.
     with Node(folder, {"log.retention.ms": -1, "vltava.durability": "kafka"}) as node, Postgres() as postgres:
         apache = ApacheWorker(folder, node, "side1", compile_probe(folder))
-        with apache, Worker(folder, node, "side2", MANIFESTS) as vltava:
+        with apache, Worker(folder, node, "side2", SETTINGS) as vltava:
             yield Side("side1", apache, node, postgres), Side("side2", vltava, node, postgres)
 
 
@@ -67,7 +68,7 @@ def main() -> int:
         parts = {"rest": rest.observe, "data": data.observe, "capture": capture.observe, "files": takeover.prepare}
         results = [compare(part, sides, observe) for part, observe in parts.items()]
         apache = sides[0].worker
-        with contextlib.closing(Worker(Path(name), sides[0].node, "side1", MANIFESTS, "successor")) as successor:
+        with contextlib.closing(Worker(Path(name), sides[0].node, "side1", SETTINGS, "successor")) as successor:
             results.append(hand_over("takeover", sides, successor, 2))
             if os.environ.get("LONG") == "true":
                 results.append(hand_over("return", sides, apache, 3))

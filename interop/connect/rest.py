@@ -148,7 +148,7 @@ class Session:
         self.call("PUT", f"{path}/topics/reset")
         wait_for("the reset of the topics", lambda: not self.worker.call("GET", f"{path}/topics")[name]["topics"])
         self.call("DELETE", f"{path}/offsets", note="running")
-        for route in ["/restart", "/restart?onlyFailed=true", "/tasks/1/restart", "/tasks/0/restart"]:
+        for route in ["/restart?onlyFailed=true", "/restart", "/tasks/1/restart", "/tasks/0/restart"]:
             self.call("POST", path + route)
             self.worker.wait_for_states(name, *running)
         self.call("PUT", f"{path}/pause")
