@@ -255,11 +255,14 @@ pub(crate) fn controller_endpoints(settings: &Settings) -> Endpoints {
         if listeners.advertised_controllers.is_empty() { &listeners.all } else { &listeners.advertised_controllers };
     let own = told.iter().filter(|listener| listeners.is_controller(&listener.name));
     Endpoints::new(own.map(|listener| {
-        let is_wildcard =
-            listener.host.is_empty() || listener.host.parse::<std::net::IpAddr>().is_ok_and(|it| it.is_unspecified());
-        let host = if is_wildcard { reachable_host(settings) } else { listener.host.clone() };
-        quorum::Endpoint::new(listener.name.as_str(), host, listener.port)
+        quorum::Endpoint::new(listener.name.as_str(), controller_host(settings, &listener.host), listener.port)
     }))
+}
+
+/// The name under which other controllers reach this node's listener on `host`.
+pub fn controller_host(settings: &Settings, host: &str) -> String {
+    let is_wildcard = host.is_empty() || host.parse::<std::net::IpAddr>().is_ok_and(|it| it.is_unspecified());
+    if is_wildcard { reachable_host(settings) } else { host.to_owned() }
 }
 
 /// The name under which other controllers reach a listener that binds all interfaces: this node's entry in the static

@@ -43,6 +43,6 @@ mod router;
 mod simulation;
 mod tasks;
 
-pub use format::{DirectoryUse, Format, FormatError, Formatted, names_other_controllers};
+pub use format::{DirectoryUse, Format, FormatError, Formatted, controller_host, names_other_controllers};
 pub use format_scram::scram_user;
 pub use lifecycle::{DirectoryPreview, Preview, Server, ServerOptions, StartError, preview, preview_beside};

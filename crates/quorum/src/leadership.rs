@@ -11,6 +11,7 @@ use crate::endpoints::Endpoints;
 use crate::io::{Alarm, Output};
 use crate::message::{Address, LeaderHint};
 use crate::quorum::Quorum;
+use crate::replica::ReplicaKey;
 use crate::role::{Role, RoleName};
 
 /// What remains to be done with an answer once its news of the leadership was considered.
@@ -135,6 +136,14 @@ impl Quorum {
     /// offsets and epochs do not mean equal records there, so fetching from it would join two unrelated logs.
     fn has_committed_alone(&self) -> bool {
         self.sole_voter_epoch == Some(self.log.last_epoch()) && self.membership.voters().is_only(&self.options.local)
+    }
+
+    /// Is a request of an older epoch meant for another disk of this node, while this replica is the only voter?
+    ///
+    /// Then this node was formatted as a quorum of its own. Its epoch and leader must stay out of the response, because
+    /// they would depose the leader of the sender's quorum.
+    pub(crate) fn is_from_foreign_quorum(&self, voter: &Option<ReplicaKey>, epoch: LeaderEpoch) -> bool {
+        epoch < self.election.epoch && !self.is_meant(voter) && self.has_committed_alone()
     }
 
     /// Follows a leader; where it is followed already, only the better knowledge of its listeners is taken over.

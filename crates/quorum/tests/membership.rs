@@ -379,3 +379,33 @@ fn sole_voter_that_lost_the_added_voter_in_a_crash_follows_it_until_it_commits_a
     script.begin(2, script.quorum.epoch() + 1);
     assert_eq!((script.quorum.role(), script.quorum.leader_id()), (RoleName::Follower, Some(2)));
 }
+
+#[test]
+fn sole_voter_with_a_higher_epoch_does_not_depose_the_leader_of_another_quorum() {
+    let mut script = leader();
+    let (voter, refusal) = (
+        Some(quorum::ReplicaKey::new(1, types::Uuid::from_random([9; 16]))),
+        format!("refuse {}", ErrorCode::InvalidRequest),
+    );
+    let vote = quorum::message::VoteRequest {
+        cluster_id: None,
+        voter,
+        candidate: key(2),
+        epoch: 0,
+        last_epoch: 0,
+        end_offset: 9,
+        pre_vote: true,
+    };
+    assert_eq!(script.ask(Request::Vote(vote)), std::slice::from_ref(&refusal));
+    let begin = quorum::message::BeginQuorumEpochRequest {
+        cluster_id: None,
+        voter,
+        leader_id: 2,
+        epoch: 0,
+        endpoints: endpoints(2),
+    };
+    let alarm = quorum::Alarm::ForeignLeader { leader_id: 2, epoch: 0 };
+    assert_eq!(script.ask(Request::BeginQuorumEpoch(begin)), [format!("alarm: {alarm}"), refusal]);
+    // A former leader of its own quorum is only fenced.
+    assert!(!script.begin(2, 0)[0].starts_with("alarm"));
+}

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use metadata::features::KRAFT_VERSION;
-use types::{ErrorCode, NodeId};
+use types::NodeId;
 use vltava_client::Admin;
 
 use super::findings::{Finding, Outcome, Severity, some_of};
@@ -16,6 +16,7 @@ use crate::exit::Failure;
 
 /// The smallest quorum that tolerates a failure.
 const FAULT_TOLERANT_VOTERS: usize = 3;
+const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
 
 /// Move all replicas off a node and remove it from the voters, so that it can be shut down for good.
 #[derive(Debug, Args)]
@@ -46,6 +47,7 @@ impl Drain {
         if removes_voter {
             let level = admin.describe_features(None).await?.finalized.get(KRAFT_VERSION).copied();
             run.findings.extend(needed_voter(&voters, id, level.is_some_and(|level| level > 0)));
+            run.findings.extend(rejoining_voter(&snapshot, id));
         }
         let status = run.execute(admin).await?;
         if status == Status::Done {
@@ -114,6 +116,15 @@ fn needed_voter(voters: &Voters, id: NodeId, is_dynamic: bool) -> Option<Finding
     }
 }
 
+/// An error if the node would make itself a voter again. Only a running broker shows its configuration.
+fn rejoining_voter(snapshot: &Snapshot, id: NodeId) -> Option<Finding> {
+    let configs = &snapshot.brokers.get(&id)?.configs;
+    configs.iter().find(|it| it.name == AUTO_JOIN && it.value.as_deref() == Some("true"))?;
+    let finding = Finding::error("auto-join", format!("node {id} would join the voters again")).nodes([id]);
+    let remedy = format!("pass --keep-voter, then stop the node and run `vltava quorum remove {id}`");
+    Some(finding.cause(format!("it runs with {AUTO_JOIN}=true")).remedy(remedy))
+}
+
 /// The controller places new partitions on the node while it runs, also during the drain.
 async fn ensure_empty(admin: &Admin, id: NodeId, run: &Run<'_>) -> Result<(), Failure> {
     let (moved, snapshot) = (run.targets(), Snapshot::read(admin, Parts::default()).await?);
@@ -135,13 +146,8 @@ async fn remove_voter(admin: &Admin, id: NodeId) -> Result<(), Failure> {
         return Err(Failure::new(format!("{context}: {}; {}, then repeat the command", finding.cause, finding.remedy)));
     }
     for voter in voters.members.iter().filter(|voter| voter.id == id) {
-        match admin.remove_raft_voter(id, voter.directory_id).await {
-            // A leader that removes itself resigns, so the request may be repeated after it has taken effect.
-            Err(error) if error.code() != Some(ErrorCode::VoterNotFound) => {
-                return Err(Failure::from(error).about(&context));
-            }
-            _ => {}
-        }
+        let removed = crate::quorum::voters::remove_voter(admin, id, voter.directory_id).await;
+        removed.map_err(|error| Failure::from(error).about(&context))?;
     }
     Ok(())
 }
@@ -149,6 +155,14 @@ async fn remove_voter(admin: &Admin, id: NodeId) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_running_voter_with_auto_join_is_not_removed() {
+        let mut snapshot = Snapshot::example(2, &[]);
+        snapshot.set_config(1, AUTO_JOIN, "true");
+        snapshot.set_config(2, AUTO_JOIN, "false");
+        assert_eq!([1, 2].map(|id| rejoining_voter(&snapshot, id).map(|it| it.check)), [Some("auto-join"), None]);
+    }
 
     #[test]
     fn a_voter_is_removed_only_if_the_others_form_a_majority() {

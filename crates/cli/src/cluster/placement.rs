@@ -34,11 +34,16 @@ pub(super) fn planner_input(snapshot: &Snapshot, placement: &Placement) -> (Vec<
             !broker.directories.is_empty() && broker.directories.values().flatten().all(|it| it.is_cordoned);
         let state = match snapshot.is_alive(id) {
             false => State::Down,
-            true if is_cordoned || placement.exclude.contains(&id) => State::Excluded,
+            true if is_cordoned => State::Cordoned,
+            true if placement.exclude.contains(&id) => State::Excluded,
             true => State::Available,
         };
-        let free_bytes = free_bytes(broker).saturating_sub(incoming.get(&id).copied().unwrap_or(0));
-        plan::Broker { id, rack: broker.rack.clone().filter(|_| !placement.ignore_racks), state, free_bytes }
+        let disks = free_space(broker);
+        let total = disks.iter().copied().fold(0, u64::saturating_add);
+        let free_bytes = total.saturating_sub(incoming.get(&id).copied().unwrap_or(0));
+        let disk_bytes = disks.into_iter().max().unwrap_or(0);
+        let rack = broker.rack.clone().filter(|_| !placement.ignore_racks);
+        plan::Broker { id, rack, state, free_bytes, disk_bytes }
     });
     let partitions = snapshot.partitions.iter().map(|it| plan::Partition {
         key: it.key.clone(),
@@ -65,14 +70,14 @@ fn adding(partition: &Partition) -> impl Iterator<Item = &NodeId> {
     partition.reassignment.iter().flat_map(|it| &it.adding)
 }
 
-/// The free space above the reserve. It is unlimited if the broker does not report it.
-fn free_bytes(broker: &Broker) -> u64 {
+/// Each disk's free space above the reserve. It is unlimited if the broker does not report it.
+fn free_space(broker: &Broker) -> Vec<u64> {
     let open = broker.directories.values().flatten().filter(|it| !it.is_cordoned);
     let disks: Option<Vec<(u64, u64)>> = open.map(|it| it.total_bytes.zip(it.usable_bytes)).collect();
-    let Some(mut disks) = disks.filter(|_| !broker.directories.is_empty()) else { return u64::MAX };
+    let Some(mut disks) = disks.filter(|_| !broker.directories.is_empty()) else { return vec![u64::MAX] };
     disks.sort_unstable();
     disks.dedup_by(|next, kept| next.0 == kept.0 && next.1 - kept.1 < SAME_DISK_BYTES);
-    disks.iter().map(|(total, free)| free.saturating_sub(total / 100 * RESERVE_PERCENT)).fold(0, u64::saturating_add)
+    disks.iter().map(|(total, free)| free.saturating_sub(total / 100 * RESERVE_PERCENT)).collect()
 }
 
 /// A run waits for the reassignments in progress, so it cannot start while one of them can never finish.
@@ -98,6 +103,14 @@ fn describe(obstacle: Obstacle, brokers: &[plan::Broker]) -> Finding {
             .cause("a rebalance needs every broker that holds a replica")
             .remedy(format!("start it; if it is lost for good, run `vltava cluster drain {id}`"))
             .nodes([id]),
+        Obstacle::KeepsLostReplica(id) => Finding::error("broker-down", format!("broker {id} is down too"))
+            .cause("a move completes only when all the partition's replicas are in the ISR")
+            .remedy("start it, or replace both replicas of these partitions in one `vltava partitions reassign`")
+            .nodes([id]),
+        Obstacle::KeepsCordonedReplica(id) => Finding::error("cordoned", format!("broker {id} is cordoned"))
+            .cause("the controller rejects every assignment that keeps a replica on it")
+            .remedy(format!("drain it first, or clear its cordoned.log.dirs and pass --exclude {id}"))
+            .nodes([id]),
         Obstacle::MissingRack(id) => Finding::error("missing-rack", format!("broker {id} has no rack"))
             .cause("other brokers have one, so the plan cannot tell which replicas fail together")
             .remedy("set its broker.rack, or pass --ignore-racks")
@@ -112,10 +125,13 @@ fn describe(obstacle: Obstacle, brokers: &[plan::Broker]) -> Finding {
             .cause("only brokers in racks that have a replica already could take these partitions")
             .remedy("add a broker in this node's rack or in a new one, or pass --ignore-racks"),
         Obstacle::NoSpace(id) => {
-            let free = brokers.iter().find(|it| it.id == id).map_or(0, |it| it.free_bytes);
+            let (free, disk) =
+                brokers.iter().find(|it| it.id == id).map_or((0, 0), |it| (it.free_bytes, it.disk_bytes));
+            let one_disk =
+                if disk < free { format!(", or more than {} on one disk", size::format(disk)) } else { String::new() };
             Finding::error("no-space", format!("broker {id} has too little disk space"))
                 .cause(format!(
-                    "its share needs more than the {} above its reserve of {RESERVE_PERCENT}%",
+                    "its share needs more than the {} above its reserve of {RESERVE_PERCENT}%{one_disk}",
                     size::format(free)
                 ))
                 .remedy(format!("enlarge its disk, lower the retention, add a broker, or pass --exclude {id}"))
@@ -155,6 +171,25 @@ mod tests {
         let found = drain_findings(&cluster([24, 24]));
         assert_eq!((found[0].check, found[0].partitions.len()), ("no-space", 1));
         assert!(found[0].cause.contains("19 GiB"), "{found:?}");
+    }
+
+    #[test]
+    fn a_partition_must_fit_on_one_disk() {
+        let found = drain_findings(&cluster([20, 22]));
+        assert!(found[0].cause.contains("17 GiB on one disk"), "{found:?}");
+    }
+
+    #[test]
+    fn a_drain_is_rejected_if_another_replica_is_lost_or_cordoned() {
+        let mut snapshot = Snapshot::example(4, &[(&[1, 2, 3], &[3], 3)]);
+        snapshot.add_disk(2, "/a", 50);
+        assert!(drain_findings(&snapshot).is_empty());
+        snapshot.brokers.get_mut(&2).unwrap().directories.values_mut().flatten().for_each(|it| it.is_cordoned = true);
+        assert_eq!(drain_findings(&snapshot)[0].check, "cordoned");
+        snapshot.brokers.get_mut(&2).unwrap().liveness = Liveness::Fenced;
+        assert_eq!(drain_findings(&snapshot)[0].check, "broker-down");
+        snapshot.brokers.remove(&2);
+        assert_eq!(drain_findings(&snapshot)[0].check, "broker-down");
     }
 
     #[test]

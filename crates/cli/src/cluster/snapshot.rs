@@ -275,4 +275,18 @@ impl Snapshot {
         let directory = LogDir { replicas: BTreeMap::new(), total_bytes, usable_bytes, is_cordoned: false };
         self.brokers.entry(id).or_default().directories.insert(path.to_owned(), Ok(directory));
     }
+
+    /// Adds a key to a broker's configuration file.
+    pub(super) fn set_config(&mut self, id: NodeId, name: &str, value: &str) {
+        self.brokers.entry(id).or_default().configs.push(ConfigEntry {
+            name: name.to_owned(),
+            value: Some(value.to_owned()),
+            source: vltava_client::ConfigSource::StaticBroker,
+            is_sensitive: false,
+            is_read_only: true,
+            kind: vltava_client::ConfigValueKind::Boolean,
+            documentation: None,
+            synonyms: Vec::new(),
+        });
+    }
 }

@@ -108,10 +108,20 @@ impl Remove {
             Some(directory) => directory,
             None => directory_of(admin, self.id).await?,
         };
-        match admin.remove_raft_voter(self.id, directory).await {
+        match remove_voter(admin, self.id, directory).await {
             Ok(()) => Ok(report("removed", self.id, directory)),
             Err(error) => Err(explain_rejection(admin, error).await),
         }
+    }
+}
+
+/// Removes a voter. A leader that removes itself resigns, so the client may repeat the request after it has taken effect.
+pub(crate) async fn remove_voter(admin: &Admin, id: NodeId, directory: Uuid) -> Result<(), AdminError> {
+    let voters = admin.describe_quorum().await.map(|quorum| quorum.voters).unwrap_or_default();
+    let was_voter = voters.iter().any(|voter| (voter.id, voter.directory_id) == (id, directory));
+    match admin.remove_raft_voter(id, directory).await {
+        Err(error) if was_voter && error.code() == Some(ErrorCode::VoterNotFound) => Ok(()),
+        outcome => outcome,
     }
 }
 
@@ -152,7 +162,7 @@ pub(crate) fn controller(file: &Path) -> Result<(NodeId, Uuid, Vec<VoterEndpoint
     let own = told.iter().filter(|listener| listeners.is_controller(&listener.name));
     let endpoints = own.map(|listener| VoterEndpoint {
         name: listener.name.clone(),
-        host: if listener.host.is_empty() { "localhost".to_owned() } else { listener.host.clone() },
+        host: broker::controller_host(&settings, &listener.host),
         port: listener.port,
     });
     Ok((settings.node_id(), directory, endpoints.collect()))

@@ -47,7 +47,8 @@ impl Quorum {
         // A candidate has seen no leader in the epoch it stands for; a prospective replica may have.
         let epoch_below =
             if request.pre_vote { request.last_epoch > request.epoch } else { request.last_epoch >= request.epoch };
-        if request.end_offset < 0 || request.last_epoch < 0 || epoch_below {
+        let is_foreign = self.is_from_foreign_quorum(&request.voter, request.epoch);
+        if request.end_offset < 0 || request.last_epoch < 0 || epoch_below || is_foreign {
             return Err(ErrorCode::InvalidRequest);
         }
         let answer = |quorum: &Quorum, error, granted| {

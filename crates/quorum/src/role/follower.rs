@@ -402,6 +402,10 @@ impl Quorum {
         let answer = |quorum: &Quorum, error| {
             Ok(Response::BeginQuorumEpoch(BeginQuorumEpochResponse { error, leader: quorum.leader_hint(listener) }))
         };
+        if self.is_from_foreign_quorum(&request.voter, request.epoch) {
+            out.push(Output::Alarm(Alarm::ForeignLeader { leader_id: request.leader_id, epoch: request.epoch }));
+            return Err(ErrorCode::InvalidRequest);
+        }
         if request.epoch < self.election.epoch {
             return answer(self, ErrorCode::FencedLeaderEpoch);
         }

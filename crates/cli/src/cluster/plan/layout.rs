@@ -14,8 +14,16 @@ pub(super) struct Load {
     pub(super) rack: Option<usize>,
     pub(super) is_available: bool,
     pub(super) free_bytes: u64,
+    pub(super) disk_bytes: u64,
     pub(super) bytes: u64,
     pub(super) partitions: BTreeSet<usize>,
+}
+
+impl Load {
+    /// A new replica must be smaller than this.
+    pub(super) fn room(&self) -> u64 {
+        self.free_bytes.min(self.disk_bytes)
+    }
 }
 
 pub(super) struct Layout<'a> {
@@ -43,6 +51,7 @@ impl<'a> Layout<'a> {
                 rack: rack.and_then(|rack| brokers.iter().position(|it| it.rack.as_ref() == Some(rack))),
                 is_available: broker.is_some_and(|it| it.state == State::Available) && goal != Goal::Drain(*id),
                 free_bytes: broker.map_or(0, |it| it.free_bytes),
+                disk_bytes: broker.map_or(0, |it| it.disk_bytes),
                 bytes: 0,
                 partitions: BTreeSet::new(),
             }
@@ -93,7 +102,7 @@ impl<'a> Layout<'a> {
 
     /// A broker without free space takes no replica, not even an empty one.
     pub(super) fn fits(&self, partition: usize, broker: usize) -> bool {
-        self.size(partition) < self.brokers[broker].free_bytes || self.held(broker, partition)
+        self.size(partition) < self.brokers[broker].room() || self.held(broker, partition)
     }
 
     /// Moves a replica. The space of a replica that exists on disk is not reused: the moves can end in any order.

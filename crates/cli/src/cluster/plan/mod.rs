@@ -16,7 +16,7 @@ mod replicas;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use layout::Layout;
 use types::{NodeId, TopicPartition};
@@ -30,6 +30,8 @@ pub(crate) enum State {
     Available,
     /// The broker receives no replica. It loses replicas only when it is drained.
     Excluded,
+    /// As `Excluded`, and the controller rejects every assignment that includes the broker.
+    Cordoned,
     Down,
 }
 
@@ -40,6 +42,8 @@ pub(crate) struct Broker {
     pub(crate) state: State,
     /// The disk space that new replicas may use.
     pub(crate) free_bytes: u64,
+    /// The part of that space that is on one disk, which limits the size of a new replica.
+    pub(crate) disk_bytes: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -84,6 +88,10 @@ impl Move {
 pub(crate) enum Obstacle {
     /// This broker holds replicas and is down.
     BrokerDown(NodeId),
+    /// The partition would keep a replica on this broker, which is down, so its move would never complete.
+    KeepsLostReplica(NodeId),
+    /// The partition would keep a replica on this cordoned broker.
+    KeepsCordonedReplica(NodeId),
     /// This broker has no rack, and others have one.
     MissingRack(NodeId),
     /// The partition has no leader to copy from.
@@ -107,7 +115,21 @@ pub(crate) fn plan(brokers: &[Broker], partitions: &[Partition], goal: Goal) -> 
     }
     let mut layout = Layout::new(brokers, partitions, goal);
     arrange(&mut layout, goal)?;
-    Ok(layout.moves())
+    let moves = layout.moves();
+    reject(unusable_targets(brokers, &moves))?;
+    Ok(moves)
+}
+
+/// The controller accepts a move only to registered brokers that are not cordoned, and completes it only when all of them
+/// are in the ISR.
+fn unusable_targets(brokers: &[Broker], moves: &[Move]) -> Obstacles {
+    let states: BTreeMap<NodeId, State> = brokers.iter().map(|it| (it.id, it.state)).collect();
+    let obstacle = |id: &NodeId| match states.get(id) {
+        None | Some(State::Down) => Some(Obstacle::KeepsLostReplica(*id)),
+        Some(State::Cordoned) => Some(Obstacle::KeepsCordonedReplica(*id)),
+        Some(State::Available | State::Excluded) => None,
+    };
+    moves.iter().filter_map(|it| Some((it.to.iter().find_map(obstacle)?, Some(it.key.clone())))).collect()
 }
 
 fn arrange(layout: &mut Layout<'_>, goal: Goal) -> Result<(), Obstacles> {

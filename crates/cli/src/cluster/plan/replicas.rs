@@ -126,6 +126,6 @@ pub(super) fn lacking_space(layout: &Layout<'_>) -> Obstacles {
         })?;
         Some((Obstacle::NoSpace(layout.brokers[to].id), Some(layout.partitions[*partition].key.clone())))
     };
-    let tight = layout.available.iter().copied().filter(|&to| layout.brokers[to].free_bytes <= largest);
+    let tight = layout.available.iter().copied().filter(|&to| layout.brokers[to].room() <= largest);
     tight.filter_map(obstacle).collect()
 }

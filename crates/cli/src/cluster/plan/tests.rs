@@ -18,7 +18,9 @@ const UNLIMITED: u64 = u64::MAX / 2;
 /// Brokers 1 to `count`, in `racks` racks in turn, or without racks.
 fn brokers(count: NodeId, racks: NodeId) -> Vec<Broker> {
     let rack = |id: NodeId| (racks > 0).then(|| format!("rack-{}", id % racks));
-    (1..=count).map(|id| Broker { id, rack: rack(id), state: State::Available, free_bytes: UNLIMITED }).collect()
+    (1..=count)
+        .map(|id| Broker { id, rack: rack(id), state: State::Available, free_bytes: UNLIMITED, disk_bytes: UNLIMITED })
+        .collect()
 }
 
 fn partitions(rows: impl IntoIterator<Item = (Vec<NodeId>, u64)>) -> Vec<Partition> {
