@@ -154,6 +154,7 @@ pub fn validate_produce(records: &Bytes, rules: &ProduceRules, now_ms: i64) -> R
 }
 
 /// Exactly one batch. Bytes after it that are too few for another one are ignored, as in Kafka.
+#[inline]
 fn only_batch(records: &Bytes) -> Result<BatchView<'_>, BatchError> {
     let mut batches = Batches::new(records);
     let batch = batches.next().ok_or(BatchError::NoBatch)??;

@@ -29,6 +29,7 @@ pub struct Queued {
 
 impl Queued {
     /// Where the batch is, once [`Log::write_queued`] has returned.
+    #[inline]
     pub fn written(self) -> Result<AppendInfo, StorageError> {
         match self.outcome.as_ref().map(|outcome| outcome.get()) {
             None | Some(Some(Ok(()))) => Ok(self.info),
@@ -94,6 +95,7 @@ impl Log {
 
     /// Did a write keep its thread waiting a short while ago? Then the next may, too, and does not belong on a thread that others
     /// wait for.
+    #[inline]
     pub fn is_slow(&self) -> bool {
         self.is_before(&self.slow_until)
     }
@@ -202,6 +204,7 @@ impl Log {
         Ok(header)
     }
 
+    #[inline]
     fn info(&self, header: &Header) -> AppendInfo {
         AppendInfo {
             base_offset: header.base_offset(),

@@ -276,6 +276,7 @@ impl Log {
     }
 
     /// An error where records of this origin are refused at once: the directory is offline, or has too little room.
+    #[inline]
     fn check_room_for(&self, origin: Origin) -> Result<(), StorageError> {
         match origin.refused_at() {
             Some(room) => self.home.check_room(room),
@@ -284,6 +285,7 @@ impl Log {
     }
 
     /// Is it earlier than this, in nanoseconds on the clock's monotonic scale? While that was never set, the clock is not asked.
+    #[inline]
     fn is_before(&self, until: &AtomicU64) -> bool {
         let until = until.load(Ordering::Relaxed);
         until > 0 && self.clock.monotonic().as_nanos() < u128::from(until)
@@ -305,11 +307,13 @@ impl Log {
     }
 
     /// First offset that counts.
+    #[inline]
     pub fn log_start_offset(&self) -> Offset {
         self.state.peek(|state| state.log_start)
     }
 
     /// Offset of the next record.
+    #[inline]
     pub fn log_end_offset(&self) -> Offset {
         self.state.peek(|state| state.end.offset)
     }

@@ -86,6 +86,7 @@ impl Log {
     }
 
     /// Do `flush.messages` or `flush.ms` ask for a sync?
+    #[inline]
     pub fn needs_sync(&self, now_ms: TimestampMs) -> bool {
         let options = self.options.load();
         if options.flush_messages.min(options.flush_ms) == i64::MAX {

@@ -234,6 +234,7 @@ impl Log {
     }
 
     /// Must a new segment begin before a batch like this, which would lie at this position?
+    #[inline]
     pub(super) fn must_roll(&self, open: &OpenLog, options: &LogOptions, batch: &batch::Header, position: u64) -> bool {
         let is_put_off = options.memory.has_too_many_segments()
             && position < SMALLEST_WHEN_MANY

@@ -148,11 +148,14 @@ impl Queue {
                         queue.place(context, topic, on, answers.len(), data, from, guard)
                     }
                 };
-                if answer.is_some() {
-                    counts.failed_produce.add(1);
-                    queue.failed = true;
+                match answer {
+                    Some(rejection) => {
+                        counts.failed_produce.add(1);
+                        queue.failed = true;
+                        answers.push(rejection);
+                    }
+                    None => answers.push(PartitionResponse::default()),
                 }
-                answers.push(answer.unwrap_or_default());
             }
             queue.topics.push(door);
             queue.responses.push(Response {
@@ -221,13 +224,10 @@ impl Queue {
                     counts[topic].0 += appended.records as u64;
                     counts[topic].1 += bytes as u64;
                     counts[topic].2 += if appended.repacked { appended.records as u64 } else { 0 };
-                    *answer = PartitionResponse {
-                        index: number,
-                        base_offset: appended.base_offset,
-                        log_append_time_ms: appended.log_append_time_ms,
-                        log_start_offset: appended.log_start_offset,
-                        ..PartitionResponse::default()
-                    };
+                    answer.index = number;
+                    answer.base_offset = appended.base_offset;
+                    answer.log_append_time_ms = appended.log_append_time_ms;
+                    answer.log_start_offset = appended.log_start_offset;
                     let needs_isr = from.acks == -1;
                     let needs_disk = on.awaits_disk(needs_isr, from.now_ms);
                     if from.acks != 0 && (needs_isr || needs_disk) {
