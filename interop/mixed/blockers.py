@@ -67,7 +67,7 @@ def check(member: Member) -> None:
     found = vltava(*words, "--bootstrap-server", member.address, code=3)
     plug_ins = {f"{key} names {name} (nodes: 1)" for key, name in PLUG_INS.items()}
     others = {"listener INTERNAL uses Kerberos (GSSAPI) (nodes: 1)", "share groups exist: queue",
-              "streams groups exist: counter", "topics use tiered storage: archive",
+              "topics use tiered storage: archive",
               "remote.log.storage.system.enable is true (nodes: 1)"}
     expect("the differing problems", {finding["problem"] for finding in found["findings"]} ^ (plug_ins | others), set())
     expect("every finding has a remedy", all(finding["remedy"] for finding in found["findings"]), True)

@@ -118,8 +118,8 @@ class Migration:
             self.admin("cluster", "health", *WAIT)
 
     def check(self, shape: Shape) -> None:
-        """A new Apache Kafka cluster has share and streams groups enabled."""
-        warnings = ["share-groups", "streams-groups", *([] if shape.is_combined else ["unchecked-controllers"])]
+        """A new Apache Kafka cluster has share groups enabled."""
+        warnings = ["share-groups", *([] if shape.is_combined else ["unchecked-controllers"])]
         findings = self.admin("cluster", "check-migration", *WAIT)["findings"]
         expect("the warnings", [finding["check"] for finding in findings], warnings)
         if not shape.is_combined:
@@ -185,7 +185,7 @@ class Migration:
         member = self.add(Member(self.folder, 1, "broker,controller"))
         with self.step("Apache Kafka starts with plug-ins, Kerberos, a tiered topic, a share and a streams group"):
             blockers.start(member, self.tools, self.folder)
-        with self.step("check-migration names each of them"):
+        with self.step("check-migration names all but the streams group"):
             blockers.check(member)
 
 

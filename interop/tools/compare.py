@@ -507,7 +507,7 @@ log.dirs={it.folder.name}/one-{side}-{RUN},{it.folder.name}/two-{side}-{RUN}
     # Directories stand in the order of a hash map, and have names of their own.
     shown = {"servers": False, "sort": True, "hide": [r"directory\.id=\S{22}"]}
     # Vltava begins without the features that it does not serve.
-    name = ["format", "-t", "my-cluster", *config, "--feature", "share.version=0", "--feature", "streams.version=0"]
+    name = ["format", "-t", "my-cluster", *config, "--feature", "share.version=0"]
     it.same("kafka-storage", "info", *config, **shown)
     it.same("kafka-storage", *name, **shown)
     it.same("kafka-storage", *name, "--standalone", **shown)

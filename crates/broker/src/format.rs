@@ -11,7 +11,8 @@ use config::Settings;
 use metadata::MetadataVersion;
 use metadata::controller::Bootstrap;
 use metadata::features::{
-    ELIGIBLE_LEADER_REPLICAS_VERSION, FEATURES, GROUP_VERSION, KRAFT_VERSION, METADATA_VERSION, TRANSACTION_VERSION,
+    ELIGIBLE_LEADER_REPLICAS_VERSION, FEATURES, GROUP_VERSION, KRAFT_VERSION, METADATA_VERSION, STREAMS_VERSION,
+    TRANSACTION_VERSION,
 };
 use metadata::image::feature_record;
 use quorum::{ControlRecord, Endpoints, ReplicaKey, SnapshotId, VersionRange, Voter, VoterSet};
@@ -179,7 +180,7 @@ impl Format {
             }
         }
         let mut bootstrap = Bootstrap::of_version(version);
-        let served = [ELIGIBLE_LEADER_REPLICAS_VERSION, GROUP_VERSION, TRANSACTION_VERSION];
+        let served = [ELIGIBLE_LEADER_REPLICAS_VERSION, GROUP_VERSION, STREAMS_VERSION, TRANSACTION_VERSION];
         bootstrap.features.retain(|(name, _)| served.contains(&name.as_str()));
         for (name, level) in asked {
             bootstrap.features.retain(|(other, _)| *other != name);

@@ -74,7 +74,7 @@
 //!
 //! # What is not there
 //!
-//! Share groups (KIP-932) and streams groups (KIP-1071), Kerberos, interceptors and serializers: keys and values are bytes.
+//! Share groups (KIP-932), Kerberos, interceptors and serializers: keys and values are bytes.
 //!
 //! # Where to look
 //!

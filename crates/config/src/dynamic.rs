@@ -66,7 +66,7 @@ fn names_code(key: &Key, value: &str) -> bool {
 }
 
 /// What a group may set for itself, and the broker keys that bound it.
-const GROUP_BOUNDS: [(&str, &str, &str); 3] = [
+const GROUP_BOUNDS: [(&str, &str, &str); 7] = [
     ("consumer.session.timeout.ms", "group.consumer.min.session.timeout.ms", "group.consumer.max.session.timeout.ms"),
     (
         "consumer.heartbeat.interval.ms",
@@ -78,6 +78,19 @@ const GROUP_BOUNDS: [(&str, &str, &str); 3] = [
         "group.consumer.min.assignment.interval.ms",
         "group.consumer.max.assignment.interval.ms",
     ),
+    ("streams.session.timeout.ms", "group.streams.min.session.timeout.ms", "group.streams.max.session.timeout.ms"),
+    (
+        "streams.heartbeat.interval.ms",
+        "group.streams.min.heartbeat.interval.ms",
+        "group.streams.max.heartbeat.interval.ms",
+    ),
+    (
+        "streams.assignment.interval.ms",
+        "group.streams.min.assignment.interval.ms",
+        "group.streams.max.assignment.interval.ms",
+    ),
+    // It has no minimum key.
+    ("streams.num.standby.replicas", "", "group.streams.max.standby.replicas"),
 ];
 
 /// Whether a group may have all these settings together, within the bounds of the broker.
@@ -87,7 +100,12 @@ pub fn validate_group(
 ) -> Result<(), ConfigError> {
     for (name, least, most) in GROUP_BOUNDS {
         let Some(value) = overrides.get(name).and_then(|value| value.trim().parse::<i64>().ok()) else { continue };
-        let bound = |key: &str| broker_value(key).and_then(|value| value.trim().parse::<i64>().ok());
+        let bound = |key: &str| {
+            Some(key)
+                .filter(|key| !key.is_empty())
+                .and_then(&broker_value)
+                .and_then(|value| value.trim().parse::<i64>().ok())
+        };
         if bound(least).is_some_and(|least| value < least) {
             return Err(ConfigError::conflict(name, value.to_string(), format!("it must be at least {least}")));
         }
@@ -99,6 +117,12 @@ pub fn validate_group(
     if options.consumer_heartbeat_interval_ms >= options.consumer_session_timeout_ms {
         let (name, value) = ("consumer.heartbeat.interval.ms", options.consumer_heartbeat_interval_ms);
         return Err(ConfigError::conflict(name, value.to_string(), "it must be less than consumer.session.timeout.ms"));
+    }
+    let sets_streams_timing =
+        overrides.contains_key("streams.heartbeat.interval.ms") || overrides.contains_key("streams.session.timeout.ms");
+    if sets_streams_timing && options.streams_heartbeat_interval_ms >= options.streams_session_timeout_ms {
+        let (name, value) = ("streams.heartbeat.interval.ms", options.streams_heartbeat_interval_ms);
+        return Err(ConfigError::conflict(name, value.to_string(), "it must be less than streams.session.timeout.ms"));
     }
     Ok(())
 }

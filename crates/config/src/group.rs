@@ -38,19 +38,19 @@ pub(crate) const KEYS: &[Key] = rows! { Group;
     "share.session.timeout.ms" Int = Is("45000"), AtLeast(1), Medium, PerResource, SHARE,
         from [same("group.share.session.timeout.ms")];
         "The coordinator removes a member that sends no heartbeat for this long, in milliseconds."
-    "streams.assignment.interval.ms" Int = Is("1000"), AtLeast(0), Medium, PerResource, STREAMS,
+    "streams.assignment.interval.ms" Int = Is("1000"), AtLeast(0), Medium, PerResource, Yes,
         from [same("group.streams.assignment.interval.ms")];
         "The minimum time between two assignments of the streams group, in milliseconds."
-    "streams.heartbeat.interval.ms" Int = Is("5000"), AtLeast(1), Medium, PerResource, STREAMS,
+    "streams.heartbeat.interval.ms" Int = Is("5000"), AtLeast(1), Medium, PerResource, Yes,
         from [same("group.streams.heartbeat.interval.ms")];
         "How often the streams group's members send heartbeats, in milliseconds."
-    "streams.initial.rebalance.delay.ms" Int = Is("3000"), AtLeast(0), Medium, PerResource, STREAMS,
+    "streams.initial.rebalance.delay.ms" Int = Is("3000"), AtLeast(0), Medium, PerResource, Yes,
         from [same("group.streams.initial.rebalance.delay.ms")];
         "How long the empty streams group waits for more members before its first assignment, in milliseconds."
-    "streams.num.standby.replicas" Int = Is("0"), AtLeast(0), Medium, PerResource, STREAMS,
+    "streams.num.standby.replicas" Int = Is("0"), AtLeast(0), Medium, PerResource, Yes,
         from [same("group.streams.num.standby.replicas")];
         "The number of standby replicas for each task of a streams group."
-    "streams.session.timeout.ms" Int = Is("45000"), AtLeast(1), Medium, PerResource, STREAMS,
+    "streams.session.timeout.ms" Int = Is("45000"), AtLeast(1), Medium, PerResource, Yes,
         from [same("group.streams.session.timeout.ms")];
         "The coordinator removes a member that sends no heartbeat for this long, in milliseconds."
 };

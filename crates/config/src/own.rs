@@ -65,7 +65,7 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "vltava.max.groups.per.node" Int = Is("1000000"), AtLeast(1), Medium, ReadOnly, Yes;
         "The maximum number of groups that this node coordinates."
     "vltava.max.group.members" Int = Is("100000"), AtLeast(1), Medium, ReadOnly, Yes;
-        "The maximum number of members in a group, even if `group.max.size` or `group.consumer.max.size` allows more."
+        "The maximum number of members in a group, even if `group.max.size`, `group.consumer.max.size` or `group.streams.max.size` allows more."
     "vltava.group.memory.bytes" Long = Is("268435456"), AtLeast(1048576), Medium, ReadOnly, Yes;
         "The memory limit for the members of all groups on this node, including their subscription metadata and \
          assignments, in bytes."

@@ -10,7 +10,6 @@ pub(crate) const GROWING: Acted = NotYet("segments are not preallocated");
 pub(crate) const KERBEROS: Acted = NotYet("Kerberos (GSSAPI) is not supported");
 pub(crate) const PLAIN_OFFSETS: Acted = NotYet("offsets are written without compression");
 pub(crate) const SHARE: Acted = NotYet("share groups are not supported");
-pub(crate) const STREAMS: Acted = NotYet("streams groups are not supported");
 pub(crate) const TELEMETRY: Acted = NotYet("client telemetry is not supported");
 pub(crate) const TIERED: Acted = NotYet("tiered storage is not supported");
 

@@ -4,17 +4,20 @@ use std::ops::AddAssign;
 
 use crate::classic::{ClassicGroup, GroupState};
 use crate::consumer::ConsumerGroupState;
-use crate::{GroupCoordinator, Soft};
+use crate::{GroupCoordinator, Soft, StreamsGroupState};
 
 /// The groups of one coordinator, or of several together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Census {
     classic: [usize; GroupState::ALL.len()],
     consumer: [usize; ConsumerGroupState::ALL.len()],
+    streams: [usize; StreamsGroupState::ALL.len()],
     /// Members of groups of the classic protocol.
     pub classic_members: usize,
     /// Members of groups of the consumer protocol.
     pub consumer_members: usize,
+    /// Members of streams groups.
+    pub streams_members: usize,
     /// Committed offsets.
     pub offsets: usize,
 }
@@ -28,6 +31,16 @@ impl Census {
     /// Groups of the consumer protocol in this state.
     pub fn consumer_in(&self, state: ConsumerGroupState) -> usize {
         self.consumer[state as usize]
+    }
+
+    /// Streams groups in this state.
+    pub fn streams_in(&self, state: StreamsGroupState) -> usize {
+        self.streams[state as usize]
+    }
+
+    /// Streams groups.
+    pub fn streams(&self) -> usize {
+        self.streams.iter().sum()
     }
 
     /// Groups of the classic protocol.
@@ -45,6 +58,8 @@ impl AddAssign for Census {
     fn add_assign(&mut self, others: Census) {
         self.classic.iter_mut().zip(others.classic).for_each(|(count, more)| *count += more);
         self.consumer.iter_mut().zip(others.consumer).for_each(|(count, more)| *count += more);
+        self.streams.iter_mut().zip(others.streams).for_each(|(count, more)| *count += more);
+        self.streams_members += others.streams_members;
         self.classic_members += others.classic_members;
         self.consumer_members += others.consumer_members;
         self.offsets += others.offsets;
@@ -64,6 +79,10 @@ impl GroupCoordinator {
         for group in self.consumers.values() {
             census.consumer[group.state() as usize] += 1;
             census.consumer_members += group.len();
+        }
+        for group in self.streams.values() {
+            census.streams[group.state() as usize] += 1;
+            census.streams_members += group.len();
         }
         census
     }

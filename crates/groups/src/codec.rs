@@ -10,7 +10,7 @@ use records::{
 };
 use types::Str;
 
-use crate::{ConsumerRecord, GroupRecord, Producer};
+use crate::{ConsumerRecord, GroupRecord, Producer, StreamsRecord};
 
 /// Why a record cannot be read or written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -42,9 +42,10 @@ impl GroupRecord {
                 let key = records::GroupMetadataKey { group: key.group.detached() };
                 Ok(GroupRecord::GroupMetadata { key, value: value.map(detached_group) })
             }
-            kind => Ok(match ConsumerRecord::from_parts(kind, value.clone())? {
+            kind => Ok(match ConsumerRecord::from_parts(kind.clone(), value.clone())? {
                 Some(record) => GroupRecord::Consumer(record),
-                None => GroupRecord::Unknown { key, value },
+                None => StreamsRecord::from_parts(kind, value.clone())?
+                    .map_or(GroupRecord::Unknown { key, value }, GroupRecord::Streams),
             }),
         }
     }
@@ -65,11 +66,8 @@ impl GroupRecord {
                 let key = key_bytes(&GroupRecordKey::GroupMetadata(key.clone()))?;
                 Ok(Some((key, value.as_ref().map(group_bytes).transpose()?)))
             }
-            GroupRecord::Consumer(record) => {
-                let (key, value, version) = record.to_parts();
-                let value = value.map(|value| value.to_bytes(version)).transpose();
-                Ok(Some((key_bytes(&key)?, value.map_err(|error| CodecError::Unwritable(error.to_string()))?)))
-            }
+            GroupRecord::Consumer(record) => parts_bytes(record.to_parts()).map(Some),
+            GroupRecord::Streams(record) => parts_bytes(record.to_parts()).map(Some),
             GroupRecord::EndTransaction { .. } => Ok(None),
             GroupRecord::Unknown { key, value } => Ok(Some((key.clone(), value.clone()))),
         }
@@ -106,6 +104,13 @@ fn detached_group(mut value: GroupMetadataValue) -> GroupMetadataValue {
         member.assignment = Bytes::copy_from_slice(&member.assignment);
     }
     value
+}
+
+fn parts_bytes(
+    (key, value, version): (GroupRecordKey, Option<GroupRecordValue>, i16),
+) -> Result<(Bytes, Option<Bytes>), CodecError> {
+    let value = value.map(|value| value.to_bytes(version)).transpose();
+    Ok((key_bytes(&key)?, value.map_err(|error| CodecError::Unwritable(error.to_string()))?))
 }
 
 fn key_bytes(key: &GroupRecordKey) -> Result<Bytes, CodecError> {

@@ -10,7 +10,7 @@ use crate::{
     CommitOffsets, CommittedTopic, ConsumerGroupDescription, ConsumerHeartbeat, ConsumerHeartbeatAnswer, DeleteGroups,
     DeleteOffsets, DeleteOffsetsAnswer, DeletedGroup, DeletedTopic, DescribeConsumerGroups, DescribeGroups,
     DescribedGroup, FetchOffsets, FetchedGroup, Heartbeat, JoinAnswer, JoinGroup, LeaveAnswer, LeaveGroup, ListGroups,
-    ListedGroup, Producer, SyncAnswer, SyncGroup,
+    ListedGroup, Producer, StreamsGroupDescription, StreamsHeartbeat, StreamsHeartbeatAnswer, SyncAnswer, SyncGroup,
 };
 
 /// What can be asked of the groups of one partition of the offsets topic.
@@ -37,6 +37,10 @@ pub enum Command {
     ConsumerHeartbeat(ConsumerHeartbeat),
     /// ConsumerGroupDescribe (69).
     DescribeConsumers(DescribeConsumerGroups),
+    /// StreamsGroupHeartbeat (88).
+    StreamsHeartbeat(Box<StreamsHeartbeat>),
+    /// StreamsGroupDescribe (89), for one group.
+    DescribeStreams(Str),
     /// DescribeGroups (15).
     Describe(DescribeGroups),
     /// ListGroups (16).
@@ -77,6 +81,10 @@ pub enum Answer {
     ConsumerHeartbeat(ConsumerHeartbeatAnswer),
     /// To `Command::DescribeConsumers`, in the order of the question.
     DescribeConsumers(Vec<ConsumerGroupDescription>),
+    /// To `Command::StreamsHeartbeat`.
+    StreamsHeartbeat(Box<StreamsHeartbeatAnswer>),
+    /// To `Command::DescribeStreams`: the group, or an error code and message.
+    DescribeStreams(Result<StreamsGroupDescription, (ErrorCode, Option<Str>)>),
     /// To `Command::Leave`.
     Leave(LeaveAnswer),
     /// To `Command::Describe`, in the order of the question.
@@ -117,6 +125,10 @@ impl Answer {
                     |group: ConsumerGroupDescription| ConsumerGroupDescription::failed(group.group_id, told, None);
                 Answer::DescribeConsumers(groups.into_iter().map(failed).collect())
             }
+            Answer::StreamsHeartbeat(_) => {
+                Answer::StreamsHeartbeat(Box::new(StreamsHeartbeatAnswer { error: told, ..Default::default() }))
+            }
+            Answer::DescribeStreams(_) => Answer::DescribeStreams(Err((told, None))),
             Answer::Leave(_) => Answer::Leave(LeaveAnswer { error: told, members: Vec::new() }),
             Answer::Describe(groups) => {
                 Answer::Describe(groups.into_iter().map(|group| DescribedGroup::failed(group.group_id, told)).collect())

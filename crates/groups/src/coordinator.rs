@@ -11,6 +11,7 @@ use crate::classic::{ClassicGroup, GroupTurn};
 use crate::consumer::{ConsumerEntry, ConsumerGroup, ConsumerRecord};
 use crate::offsets::{OffsetAndMetadata, Offsets, PendingOffsets};
 use crate::room::Room;
+use crate::streams::{StreamsGroup, StreamsRecord};
 use crate::timers::Timer;
 use crate::{Answer, Command, Decision, GroupOptions, GroupRecord, Soft, StoredGroup, Timeout};
 
@@ -23,9 +24,11 @@ pub struct GroupCoordinator {
     pub(crate) groups: BTreeMap<Str, StoredGroup>,
     /// Groups of the consumer protocol. No id stands in both.
     pub(crate) consumers: BTreeMap<Str, ConsumerGroup>,
+    /// Streams groups. Their ids are in neither of the other maps.
+    pub(crate) streams: BTreeMap<Str, StreamsGroup>,
     pub(crate) offsets: Offsets,
     pub(crate) pending: PendingOffsets,
-    /// About what the groups' names take, and the groups of the consumer protocol.
+    /// About what the groups' names take, and the consumer and streams groups.
     name_bytes: usize,
     consumer_bytes: usize,
     /// Records applied so far: tells which of two offsets came later in the log.
@@ -44,6 +47,7 @@ impl GroupCoordinator {
             }
         }
         self.consumers.iter().for_each(|(id, group)| turn.resume_consumers(id, group));
+        self.streams.iter().for_each(|(id, group)| turn.resume_streams(id, group));
         soft
     }
 
@@ -57,9 +61,14 @@ impl GroupCoordinator {
         self.consumers.get(group_id)
     }
 
+    /// A streams group.
+    pub fn streams_group(&self, group_id: &str) -> Option<&StreamsGroup> {
+        self.streams.get(group_id)
+    }
+
     /// How many groups there are.
     pub fn group_count(&self) -> usize {
-        self.groups.len() + self.consumers.len()
+        self.groups.len() + self.consumers.len() + self.streams.len()
     }
 
     /// About how many bytes the offsets take, with the names of all groups.
@@ -105,7 +114,12 @@ impl Ledger for GroupCoordinator {
             Command::Leave(command) => turn.leave(ticket, command),
             Command::ConsumerHeartbeat(command) => turn.consumer_heartbeat(ticket, command),
             Command::DescribeConsumers(command) => turn.describe_consumers(ticket, command),
-            Command::TopicsChanged(names) => turn.topics_changed(ticket, &names),
+            Command::StreamsHeartbeat(command) => turn.streams_heartbeat(ticket, &command),
+            Command::DescribeStreams(group_id) => turn.describe_streams(ticket, &group_id),
+            Command::TopicsChanged(names) => {
+                turn.streams_topics_changed(&names);
+                turn.topics_changed(ticket, &names);
+            }
             Command::Describe(command) => turn.describe(ticket, command),
             Command::List(command) => turn.list(ticket, &command),
             Command::DeleteGroups(command) => turn.delete_groups(ticket, command),
@@ -129,12 +143,14 @@ impl Ledger for GroupCoordinator {
             GroupRecord::GroupMetadata { key, value: Some(value) } => {
                 let replaced = self.consumers.remove(key.group.as_str());
                 self.consumer_bytes -= replaced.map_or(0, |group| group.bytes());
+                self.remove_streams(&key.group);
                 self.groups.insert(key.group.clone(), StoredGroup::from_value(value));
             }
             GroupRecord::GroupMetadata { key, value: None } => {
                 self.groups.remove(key.group.as_str());
             }
             GroupRecord::Consumer(record) => self.apply_consumer(record),
+            GroupRecord::Streams(record) => self.apply_streams(record),
             GroupRecord::OffsetCommit { key, value: Some(value) } => {
                 self.hold_group(&key.group);
                 let offset = OffsetAndMetadata::from_value(value, self.applied);
@@ -200,7 +216,10 @@ impl GroupCoordinator {
 
     /// An offset of a group that does not exist makes one: that of a consumer which only commits.
     fn hold_group(&mut self, group_id: &Str) {
-        if !self.groups.contains_key(group_id.as_str()) && !self.consumers.contains_key(group_id.as_str()) {
+        if !(self.groups.contains_key(group_id)
+            || self.consumers.contains_key(group_id)
+            || self.streams.contains_key(group_id))
+        {
             self.groups.insert(group_id.detached(), StoredGroup::default());
         }
     }
@@ -222,11 +241,41 @@ impl GroupCoordinator {
             }
             // A group that only committed offsets so far becomes this one.
             self.groups.remove(group_id);
+            self.remove_streams(group_id);
         }
         let group = self.consumers.entry(record.group.clone()).or_default();
         self.consumer_bytes -= group.bytes();
         group.apply(&record.entry);
         self.consumer_bytes += group.bytes();
+    }
+
+    /// The same for a streams group.
+    fn apply_streams(&mut self, record: &StreamsRecord) {
+        let group_id = record.group.as_str();
+        if record.removes_group() {
+            if self.remove_streams(group_id) && self.has_offsets(group_id) {
+                self.groups.insert(record.group.clone(), StoredGroup::default());
+            }
+            return;
+        }
+        if !self.streams.contains_key(group_id) {
+            if record.is_tombstone() {
+                return;
+            }
+            self.groups.remove(group_id);
+            self.consumer_bytes -= self.consumers.remove(group_id).map_or(0, |group| group.bytes());
+        }
+        let group = self.streams.entry(record.group.clone()).or_default();
+        self.consumer_bytes -= group.bytes();
+        group.apply(record);
+        self.consumer_bytes += group.bytes();
+    }
+
+    /// Removes a streams group. Returns whether it existed.
+    fn remove_streams(&mut self, group_id: &str) -> bool {
+        let removed = self.streams.remove(group_id);
+        self.consumer_bytes -= removed.as_ref().map_or(0, StreamsGroup::bytes);
+        removed.is_some()
     }
 
     /// Are there offsets that keep a group of this id in being?
@@ -243,6 +292,8 @@ pub(crate) struct Turn<'a> {
     pub(crate) out: Decision,
     /// Groups of the consumer protocol as this decision leaves them so far; `None` for those that are gone.
     pub(crate) drafts: BTreeMap<Str, Option<ConsumerGroup>>,
+    /// The same for streams groups.
+    pub(crate) streams_drafts: BTreeMap<Str, Option<StreamsGroup>>,
 }
 
 impl<'a> Turn<'a> {
@@ -256,7 +307,7 @@ impl<'a> Turn<'a> {
         // The log has what the last decision removed.
         soft.cleared_topics.clear();
         durable.share_usage(soft);
-        Turn { durable, soft, now, out: Decision::default(), drafts: BTreeMap::new() }
+        Turn { durable, soft, now, out: Decision::default(), drafts: BTreeMap::new(), streams_drafts: BTreeMap::new() }
     }
 
     fn fire(&mut self, timer: Timer) {
@@ -277,6 +328,10 @@ impl<'a> Turn<'a> {
                 self.release_consumer(&group, &member);
                 self.with_living(&group, |mut group| group.answer_held_heartbeat(&member, ErrorCode::None));
             }
+            Timer::StreamsSession { group, member } => self.fence_streams_member(&group, &member, Timeout::Session),
+            Timer::StreamsRevocation { group, member } => {
+                self.fence_streams_member(&group, &member, Timeout::Revocation)
+            }
             Timer::Cleanup => self.remove_expired(),
             Timer::Deletions => self.continue_deletions(),
             Timer::DeletedTopics => self.remove_deleted_topics(),
@@ -292,6 +347,7 @@ impl<'a> Turn<'a> {
         self.soft.groups.contains_key(group_id)
             || self.durable.groups.contains_key(group_id)
             || self.consumer_group(group_id).is_some()
+            || self.streams_group(group_id).is_some()
     }
 
     /// May there be one group more?

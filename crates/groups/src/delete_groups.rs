@@ -100,12 +100,14 @@ impl Turn<'_> {
             return Some(ErrorCode::NonEmptyGroup);
         }
         let is_consumer = self.consumer_group(group_id).is_some();
-        if self.has_consumers(group_id) {
+        let is_streams = self.streams_group(group_id).is_some();
+        if self.has_consumers(group_id) || self.has_streams_members(group_id) {
             return Some(ErrorCode::NonEmptyGroup);
         }
         let durable = self.durable;
         let last = match is_consumer {
             true => self.consumer_tombstones(group_id),
+            false if is_streams => self.streams_tombstones(group_id),
             false => vec![GroupRecord::group_tombstone(group_id)],
         };
         let records = durable.offset_tombstones(group_id).chain(last);
@@ -119,6 +121,8 @@ impl Turn<'_> {
         self.bury(group_id);
         if is_consumer {
             self.forget_consumer_group(group_id);
+        } else if is_streams {
+            self.forget_streams_group(group_id);
         }
         Some(ErrorCode::None)
     }

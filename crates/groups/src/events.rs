@@ -43,6 +43,13 @@ pub enum EventKind {
         /// Why it was raised.
         reason: RebalanceReason,
     },
+    /// A streams group raised its epoch.
+    StreamsRebalance {
+        /// The new epoch.
+        epoch: i32,
+        /// Why it was raised.
+        reason: RebalanceReason,
+    },
     /// A member was removed because it missed a deadline.
     MemberTimedOut(Timeout),
 }
@@ -68,6 +75,8 @@ pub enum RebalanceReason {
     TooManyMembers,
     /// The leader's assignment cannot be stored.
     AssignmentTooLarge,
+    /// The number of standby replicas of a streams group changed.
+    StandbysChanged,
 }
 
 /// The deadline that a member missed.
@@ -95,6 +104,7 @@ impl fmt::Display for RebalanceReason {
             RebalanceReason::TopicsChanged => "the subscribed topics changed",
             RebalanceReason::TooManyMembers => "the group has more members than group.max.size",
             RebalanceReason::AssignmentTooLarge => "the leader's assignment is too large to store",
+            RebalanceReason::StandbysChanged => "the number of standby replicas changed",
         })
     }
 }

@@ -4,6 +4,7 @@
 //!  Command ──> Turn (coordinator.rs) ──> classic/{join,sync,heartbeat,leave}.rs   members come and go
 //!                                        offsets/{commit,fetch,delete,expire}.rs  how far they have read
 //!                                        consumer/                                groups that the coordinator assigns
+//!                                        streams/                                 streams groups (KIP-1071)
 //!                                        {describe,list,delete_groups}.rs         what people ask
 //!  Record  ──> GroupCoordinator::apply ──> stored.rs, offsets/                    what survives
 //! ```
@@ -37,6 +38,7 @@ mod record;
 mod room;
 mod soft;
 mod stored;
+mod streams;
 mod tally;
 mod timers;
 mod usage;
@@ -68,6 +70,10 @@ pub use options::GroupOptions;
 pub use record::{GroupRecord, Producer};
 pub use soft::Soft;
 pub use stored::{StoredGroup, StoredMember};
+pub use streams::{
+    EndpointPartitions, StreamsGroup, StreamsGroupDescription, StreamsGroupState, StreamsHeartbeat,
+    StreamsHeartbeatAnswer, StreamsMemberDescription, StreamsOptions, StreamsRecord, StreamsStatus, Task, TaskSets,
+};
 pub use tally::Tally;
 pub use usage::Usage;
 

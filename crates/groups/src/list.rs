@@ -16,6 +16,8 @@ pub enum GroupType {
     Classic,
     /// The coordinator assigns (KIP-848).
     Consumer,
+    /// The coordinator assigns the tasks of a topology (KIP-1071).
+    Streams,
 }
 
 impl GroupType {
@@ -24,6 +26,7 @@ impl GroupType {
         match self {
             GroupType::Classic => "classic",
             GroupType::Consumer => "consumer",
+            GroupType::Streams => "streams",
         }
     }
 }
@@ -62,6 +65,9 @@ impl Turn<'_> {
         if is_wanted(GroupType::Consumer) {
             groups.extend(self.list_consumers());
         }
+        if is_wanted(GroupType::Streams) {
+            groups.extend(self.list_streams());
+        }
         let states: BTreeSet<String> = command.states.iter().map(|state| state.trim().to_ascii_lowercase()).collect();
         groups.retain(|group: &ListedGroup| states.is_empty() || states.contains(&group.state.to_ascii_lowercase()));
         self.answer(ticket, Answer::List(Ok(groups)));
@@ -80,6 +86,15 @@ impl Turn<'_> {
                 group_type: GroupType::Classic,
                 state: state.name(),
             }
+        })
+    }
+
+    fn list_streams(&self) -> impl Iterator<Item = ListedGroup> {
+        self.durable.streams.iter().map(|(group_id, group)| ListedGroup {
+            group_id: group_id.clone(),
+            protocol_type: Str::from_static(GroupType::Streams.name()),
+            group_type: GroupType::Streams,
+            state: group.state().name(),
         })
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use types::Str;
 
-use crate::ConsumerOptions;
+use crate::{ConsumerOptions, StreamsOptions};
 
 /// The settings of a coordinator.
 #[derive(Clone, Debug, PartialEq)]
@@ -24,6 +24,10 @@ pub struct GroupOptions {
     pub consumer: ConsumerOptions,
     /// The same for groups that have settings of their own.
     pub consumer_of_group: Arc<BTreeMap<Str, ConsumerOptions>>,
+    /// Streams groups.
+    pub streams: StreamsOptions,
+    /// The same for groups that have settings of their own.
+    pub streams_of_group: Arc<BTreeMap<Str, StreamsOptions>>,
     /// The longest time a heartbeat of the consumer protocol with nothing to say is held, whatever its interval; 0 answers all
     /// at once. See `consumer::heartbeat`.
     pub consumer_heartbeat_hold_ms: i32,
@@ -66,6 +70,8 @@ impl Default for GroupOptions {
             heartbeat_hold_ms: 5_000,
             consumer: ConsumerOptions::default(),
             consumer_of_group: Arc::default(),
+            streams: StreamsOptions::default(),
+            streams_of_group: Arc::default(),
             consumer_heartbeat_hold_ms: 10_000,
             offset_metadata_max_bytes: 4_096,
             offsets_retention_ms: 10_080 * 60_000,
@@ -86,5 +92,10 @@ impl GroupOptions {
     /// The settings of a group of the consumer protocol.
     pub(crate) fn of_group(&self, group_id: &str) -> &ConsumerOptions {
         self.consumer_of_group.get(group_id).unwrap_or(&self.consumer)
+    }
+
+    /// The settings of a streams group.
+    pub(crate) fn of_streams_group(&self, group_id: &str) -> &StreamsOptions {
+        self.streams_of_group.get(group_id).unwrap_or(&self.streams)
     }
 }

@@ -1,6 +1,6 @@
 //! `GroupRecord`: one entry of a partition of `__consumer_offsets`, as far as consumer groups and offsets care.
 //!
-//! Records of other kinds (share and streams groups) are kept as they are and change nothing.
+//! Records of other kinds (share groups) are kept as they are and change nothing.
 
 use bytes::Bytes;
 use records::{GroupMetadataKey, GroupMetadataValue, OffsetCommitKey, OffsetCommitValue};
@@ -8,6 +8,7 @@ use types::Str;
 
 use crate::consumer::ConsumerRecord;
 use crate::offsets::OffsetAndMetadata;
+use crate::streams::StreamsRecord;
 
 /// Who writes in a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +38,8 @@ pub enum GroupRecord {
     },
     /// Something about a group of the consumer protocol.
     Consumer(ConsumerRecord),
+    /// A record of a streams group.
+    Streams(StreamsRecord),
     /// An offset that takes effect when its transaction commits: a record of a transactional batch of this producer.
     TransactionalOffsetCommit {
         /// Whose transaction it is.
@@ -113,6 +116,7 @@ impl GroupRecord {
             }
             GroupRecord::GroupMetadata { key, .. } => Some(&key.group),
             GroupRecord::Consumer(record) => Some(&record.group),
+            GroupRecord::Streams(record) => Some(&record.group),
             GroupRecord::EndTransaction { .. } | GroupRecord::Unknown { .. } => None,
         }
     }
@@ -131,6 +135,7 @@ impl GroupRecord {
                     key.group.len() + value.as_ref().map_or(0, group_value_bytes)
                 }
                 GroupRecord::Consumer(record) => record.group.len() + record.entry.estimated_bytes(),
+                GroupRecord::Streams(record) => record.estimated_bytes(),
                 GroupRecord::EndTransaction { .. } => 0,
                 GroupRecord::Unknown { key, value } => key.len() + value.as_ref().map_or(0, Bytes::len),
             }

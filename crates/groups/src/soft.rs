@@ -11,6 +11,7 @@ use crate::consumer::{ConsumerHeartbeatAnswer, LivingMembers, NoTopics, Topics};
 use crate::delete_groups::Deletion;
 use crate::events::{Events, GroupEvent};
 use crate::offsets::DeletedTopic;
+use crate::streams::LivingStreams;
 use crate::tally::Tally;
 use crate::timers::{Timer, Timers};
 use crate::{Answer, GroupOptions, Usage};
@@ -23,7 +24,7 @@ pub struct Soft {
     pub(crate) usage: Usage,
     /// Of that, the groups that are here.
     pub(crate) own_groups: Share,
-    /// Of that, the bytes of the consumer groups that are here. Classic groups have their own shares.
+    /// Of that, the bytes of the consumer and streams groups that are here. Classic groups have their own shares.
     pub(crate) consumer_bytes: Share,
     /// Of that, the bytes of the offsets that are here, with the names of all groups.
     pub(crate) offset_bytes: Share,
@@ -33,6 +34,8 @@ pub struct Soft {
     pub(crate) consumers: BTreeMap<Str, LivingMembers>,
     /// Groups of that protocol whose topics may have changed; each has a timer.
     pub(crate) stale_groups: BTreeSet<Str>,
+    /// Streams groups with members.
+    pub(crate) streams: BTreeMap<Str, LivingStreams>,
     /// What the cluster has.
     pub(crate) topics: Topics,
     pub(crate) timers: Timers,
@@ -64,6 +67,7 @@ impl Soft {
             groups: BTreeMap::new(),
             consumers: BTreeMap::new(),
             stale_groups: BTreeSet::new(),
+            streams: BTreeMap::new(),
             topics: Topics::new(Arc::new(NoTopics)),
             timers,
             idle: BTreeSet::new(),
@@ -133,6 +137,7 @@ impl Soft {
         self.groups.clear();
         self.consumers.clear();
         self.stale_groups.clear();
+        self.streams.clear();
         self.timers = Timers::default();
         answers.into_iter().map(|(ticket, answer)| (ticket, answer.refused(code))).collect()
     }

@@ -18,6 +18,8 @@ pub struct Tally {
     pub consumer_rebalances: u64,
     /// Times that such a group went on with what it had, because there was no memory for what it should have.
     pub targets_put_off: u64,
+    /// Epochs that streams groups have started.
+    pub streams_rebalances: u64,
 }
 
 impl Tally {
@@ -33,6 +35,7 @@ impl Tally {
                 GroupRecord::Consumer(ConsumerRecord { entry: ConsumerEntry::Group(Some(_)), .. }) => {
                     &mut self.consumer_rebalances
                 }
+                GroupRecord::Streams(record) if record.starts_epoch() => &mut self.streams_rebalances,
                 _ => continue,
             };
             *count += 1;

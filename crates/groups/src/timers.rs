@@ -24,6 +24,10 @@ pub(crate) enum Timer {
     Consumers(Str),
     /// The held heartbeat of this member is answered.
     HeldHeartbeat { group: Str, member: Str },
+    /// The session of this member of a streams group has expired.
+    StreamsSession { group: Str, member: Str },
+    /// This member of a streams group has not revoked its tasks within its rebalance timeout.
+    StreamsRevocation { group: Str, member: Str },
     /// Expired offsets and abandoned groups are removed.
     Cleanup,
     /// The rest of the groups that are being deleted is removed.

@@ -59,3 +59,43 @@ async fn metadata_by_id_takes_an_empty_name_for_none() {
     assert_eq!(answer.topics[0].error_code, ErrorCode::None.code());
     assert_eq!(answer.topics[0].name.as_deref(), Some("t"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn streams_member_gets_internal_topics_and_tasks_and_is_described() {
+    use wire::streams_group_heartbeat_request::{StateChangelogTopic, Subtopology, Topology};
+    let (_broker, mut client) = broker_with_topic().await;
+    let subtopology = Subtopology {
+        subtopology_id: "0".into(),
+        source_topics: vec!["t".into()],
+        state_changelog_topics: vec![StateChangelogTopic { name: "g-changelog".into(), ..Default::default() }],
+        ..Default::default()
+    };
+    let join = wire::StreamsGroupHeartbeatRequest {
+        group_id: "g".into(),
+        member_id: "m".into(),
+        rebalance_timeout_ms: 60_000,
+        topology: Some(Topology { subtopologies: vec![subtopology], ..Default::default() }),
+        active_tasks: Some(Vec::new()),
+        standby_tasks: Some(Vec::new()),
+        warmup_tasks: Some(Vec::new()),
+        ..Default::default()
+    };
+    let mut response = client.ask(0, &join).await;
+    assert_eq!(response.status.as_ref().expect("statuses")[0].status_code, 3, "MISSING_INTERNAL_TOPICS");
+    for _ in 0..300 {
+        if response.active_tasks.as_ref().is_some_and(|tasks| !tasks.is_empty()) {
+            break;
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(response.heartbeat_interval_ms as u64)).await;
+        response = client.ask(0, &join).await;
+        assert_eq!(response.error_code, 0, "{:?}", response.error_message);
+    }
+    assert_eq!(response.active_tasks.expect("tasks")[0].partitions, [0, 1, 2]);
+
+    let request = wire::StreamsGroupDescribeRequest { group_ids: vec!["g".into()], ..Default::default() };
+    let group = client.ask(0, &request).await.groups.remove(0);
+    assert_eq!(group.group_state.as_str(), "Stable");
+    let subtopologies = group.topology.and_then(|topology| topology.subtopologies).expect("a topology");
+    assert_eq!(subtopologies[0].state_changelog_topics[0].partitions, 3);
+    assert_eq!(client.ask(1, &joins(&["t"])).await.error_code, ErrorCode::GroupIdNotFound.code());
+}

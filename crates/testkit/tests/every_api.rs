@@ -72,7 +72,7 @@ macro_rules! exercise_all {
 async fn every_version_of_every_api_is_answered() {
     let broker = TestBroker::in_memory_with(&[("auto.create.topics.enable", "false")]).await;
     let served = versions(&mut Client::connect(broker.address()).await).await;
-    assert_eq!(served.len(), 61, "{served:?}");
+    assert_eq!(served.len(), 63, "{served:?}");
     exercise_all!(
         broker.address(),
         &served,
@@ -88,6 +88,8 @@ async fn every_version_of_every_api_is_answered() {
         DescribeGroupsRequest,
         ConsumerGroupHeartbeatRequest,
         ConsumerGroupDescribeRequest,
+        StreamsGroupHeartbeatRequest,
+        StreamsGroupDescribeRequest,
         ListGroupsRequest,
         CreateTopicsRequest,
         DeleteTopicsRequest,

@@ -25,7 +25,7 @@ pub(super) fn answer_bytes(node: &Node, api: ApiKey, request: &dyn Any, named: u
             2 * groups().offset_bytes().min(named * each)
         }
         OffsetFetch | ListGroups => 2 * groups().offset_bytes(),
-        DescribeGroups | ConsumerGroupDescribe => 2 * groups().member_bytes(),
+        DescribeGroups | ConsumerGroupDescribe | StreamsGroupDescribe => 2 * groups().member_bytes(),
         DescribeTransactions | ListTransactions => 2 * node.broker().markers.remembered().get(),
         DescribeProducers => node.memory.logs.producer_bytes(),
         DescribeAcls

@@ -139,6 +139,8 @@ rows! {
     AddRaftVoter => forwarded(quorum::voters::add),
     RemoveRaftVoter => forwarded(quorum::voters::remove),
     UpdateRaftVoter => local(quorum::voters::update),
+    StreamsGroupHeartbeat => local(groups::streams_group_heartbeat::handle),
+    StreamsGroupDescribe => local(groups::streams_group_describe::handle),
 }
 
 /// The row of an API, if it is served.

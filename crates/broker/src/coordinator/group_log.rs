@@ -29,6 +29,10 @@ impl GroupLog {
                 let reason = reason.to_string();
                 info_up_to!(self.0, MAX_LINES, now, target: "groups", group, epoch, member, reason, "rebalancing a consumer group");
             }
+            EventKind::StreamsRebalance { epoch, reason } => {
+                let reason = reason.to_string();
+                info_up_to!(self.0, MAX_LINES, now, target: "groups", group, epoch, member, reason, "rebalancing a streams group");
+            }
             EventKind::MemberTimedOut(timeout) => {
                 let reason = timeout.to_string();
                 info_up_to!(self.0, MAX_LINES, now, target: "groups", group, member, reason, "removed a member that timed out");

@@ -95,6 +95,7 @@ pub(crate) struct GroupCounts {
     deleted: Counter,
     classic_rebalances: Counter,
     consumer_rebalances: Counter,
+    streams_rebalances: Counter,
     /// A group has gone without its assignment since that was last said.
     lacks_memory: AtomicBool,
     pub(crate) log: GroupLog,
@@ -107,6 +108,7 @@ impl GroupCounts {
         self.deleted.add(tally.offsets_deleted);
         self.classic_rebalances.add(tally.classic_rebalances);
         self.consumer_rebalances.add(tally.consumer_rebalances);
+        self.streams_rebalances.add(tally.streams_rebalances);
         if tally.targets_put_off > 0 {
             self.lacks_memory.store(true, Ordering::Relaxed);
         }
@@ -123,13 +125,14 @@ impl GroupCounts {
     }
 
     /// Every count, under Kafka's name for what is counted.
-    pub(crate) fn named(&self) -> [(&'static str, u64); 5] {
+    pub(crate) fn named(&self) -> [(&'static str, u64); 6] {
         [
             ("offset_commit", self.committed.value()),
             ("offset_expiration", self.expired.value()),
             ("offset_deletion", self.deleted.value()),
             ("group_completed_rebalance", self.classic_rebalances.value()),
             ("consumer_group_rebalance", self.consumer_rebalances.value()),
+            ("streams_group_rebalance", self.streams_rebalances.value()),
         ]
     }
 }

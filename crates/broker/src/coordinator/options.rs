@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use config::Settings;
-use groups::{Assignor, ConsumerOptions, GroupOptions, MigrationPolicy};
+use groups::{Assignor, ConsumerOptions, GroupOptions, MigrationPolicy, StreamsOptions};
 use metadata::{ClusterImage, ConfigResource};
 use transactions::TransactionOptions;
+use types::Str;
 
 use crate::live_config::{LiveConfig, set_for};
 
@@ -15,20 +16,22 @@ const LEAST_INITIAL_DELAY_MS: i32 = 3;
 
 /// The settings of group coordinators, with what was set for single groups.
 pub(crate) fn group_options(settings: &Settings, live: &LiveConfig, image: &ClusterImage) -> GroupOptions {
+    let of_node = live.group_options(settings, None);
+    let of_group =
+        |name: &Str| live.group_options(settings, Some(&set_for(image, &ConfigResource::group(name.clone()))));
+    let configured: Vec<_> = image.configured_groups().map(|name| (name, of_group(name))).collect();
     GroupOptions {
         min_session_timeout_ms: settings.get_int("group.min.session.timeout.ms"),
         max_session_timeout_ms: settings.get_int("group.max.session.timeout.ms"),
         initial_rebalance_delay_ms: settings.get_int("group.initial.rebalance.delay.ms").max(LEAST_INITIAL_DELAY_MS),
         max_group_size: settings.get_int("group.max.size").min(settings.get_int("vltava.max.group.members")) as usize,
-        consumer: consumer_options(settings, &live.group_options(settings, None)),
+        consumer: consumer_options(settings, &of_node),
         consumer_of_group: Arc::new(
-            image
-                .configured_groups()
-                .map(|name| {
-                    let set = set_for(image, &ConfigResource::group(name.clone()));
-                    (name.clone(), consumer_options(settings, &live.group_options(settings, Some(&set))))
-                })
-                .collect(),
+            configured.iter().map(|(name, own)| (Str::clone(name), consumer_options(settings, own))).collect(),
+        ),
+        streams: streams_options(settings, &of_node),
+        streams_of_group: Arc::new(
+            configured.iter().map(|(name, own)| (Str::clone(name), streams_options(settings, own))).collect(),
         ),
         offset_metadata_max_bytes: settings.get_int("offset.metadata.max.bytes") as usize,
         offsets_retention_ms: i64::from(settings.get_int("offsets.retention.minutes")) * 60_000,
@@ -59,6 +62,24 @@ fn consumer_options(settings: &Settings, own: &config::GroupOptions) -> Consumer
         migration: MigrationPolicy::named(settings.get_str("group.consumer.migration.policy"))
             .unwrap_or(MigrationPolicy::Bidirectional),
         regex_refresh_interval_ms: settings.get_int("group.consumer.regex.refresh.interval.ms"),
+    }
+}
+
+/// The settings of a streams group, within the broker's bounds.
+fn streams_options(settings: &Settings, own: &config::GroupOptions) -> StreamsOptions {
+    let within = |value: i32, key: &str| {
+        let bound = |end: &str| settings.get_int(&format!("group.streams.{end}.{key}"));
+        value.clamp(bound("min"), bound("max").max(bound("min")))
+    };
+    let max_size = settings.get_int("group.streams.max.size").min(settings.get_int("vltava.max.group.members"));
+    let standbys = own.streams_num_standby_replicas.min(settings.get_int("group.streams.max.standby.replicas"));
+    StreamsOptions {
+        session_timeout_ms: within(own.streams_session_timeout_ms, "session.timeout.ms"),
+        heartbeat_interval_ms: within(own.streams_heartbeat_interval_ms, "heartbeat.interval.ms"),
+        assignment_interval_ms: within(own.streams_assignment_interval_ms, "assignment.interval.ms"),
+        initial_rebalance_delay_ms: own.streams_initial_rebalance_delay_ms,
+        standby_replicas: standbys as usize,
+        max_group_size: max_size as usize,
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use groups::{ConsumerGroupState, GroupState};
+use groups::{ConsumerGroupState, GroupState, StreamsGroupState};
 use observe::{Page, Summary};
 use transactions::TransactionState;
 use wire::ApiKey;
@@ -11,12 +11,13 @@ use super::rates::Rates;
 use crate::node::Node;
 
 /// What members of groups ask for, and what they commit.
-const OF_GROUPS: [ApiKey; 7] = [
+const OF_GROUPS: [ApiKey; 8] = [
     ApiKey::JoinGroup,
     ApiKey::SyncGroup,
     ApiKey::Heartbeat,
     ApiKey::LeaveGroup,
     ApiKey::ConsumerGroupHeartbeat,
+    ApiKey::StreamsGroupHeartbeat,
     ApiKey::OffsetCommit,
     ApiKey::TxnOffsetCommit,
 ];
@@ -41,10 +42,20 @@ pub(super) fn groups(node: &Node, rates: &Rates, now: Duration, page: &mut Page)
         let labels = [("state", state.name())];
         page.gauge(&format!("{GROUP}_consumer_group_count"), &labels, census.consumer_in(state) as f64);
     }
-    for (protocol, count) in [("classic", census.classic()), ("consumer", census.consumer())] {
+    for state in StreamsGroupState::ALL {
+        let labels = [("state", state.name())];
+        page.gauge(&format!("{GROUP}_streams_group_count"), &labels, census.streams_in(state) as f64);
+    }
+    for (protocol, count) in
+        [("classic", census.classic()), ("consumer", census.consumer()), ("streams", census.streams())]
+    {
         page.gauge(&format!("{GROUP}_group_count"), &[("protocol", protocol)], count as f64);
     }
-    for (protocol, count) in [("classic", census.classic_members), ("consumer", census.consumer_members)] {
+    for (protocol, count) in [
+        ("classic", census.classic_members),
+        ("consumer", census.consumer_members),
+        ("streams", census.streams_members),
+    ] {
         page.gauge("vltava_groups_members", &[("protocol", protocol)], count as f64);
     }
     page.gauge("vltava_groups_member_bytes", &[], node.broker().groups.usage().member_bytes() as f64);

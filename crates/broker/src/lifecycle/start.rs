@@ -221,9 +221,9 @@ impl Server {
 
     /// Features that the cluster has finalised and that this program does not serve yet.
     pub fn unserved_features(&self) -> Vec<String> {
-        use metadata::features::{SHARE_VERSION, STREAMS_VERSION};
+        use metadata::features::SHARE_VERSION;
         let image = self.node.cluster.image();
-        let unserved = [SHARE_VERSION, STREAMS_VERSION];
+        let unserved = [SHARE_VERSION];
         let finalised = unserved.iter().map(|&name| (name, image.feature_level(name))).filter(|(_, level)| *level > 0);
         finalised.map(|(name, level)| format!("{name}={level}")).collect()
     }

@@ -146,6 +146,8 @@ impl Layout {
             ("transaction.state.log.min.isr", &min_isr),
             ("group.initial.rebalance.delay.ms", "0"),
             ("group.consumer.assignment.interval.ms", "0"),
+            ("group.streams.initial.rebalance.delay.ms", "0"),
+            ("group.streams.assignment.interval.ms", "0"),
         ];
         let mut pairs = Vec::new();
         self.identity(id).iter().for_each(|(key, value)| connect::set(&mut pairs, key, value));

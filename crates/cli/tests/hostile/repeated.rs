@@ -83,6 +83,10 @@ pub const ROWS: &[Row] = &[
         let request = ConsumerGroupDescribeRequest { group_ids: vec!["x".into(); TIMES], ..Default::default() };
         times(it.connect().await.ask(0, &request).await.groups.len())
     }),
+    row!("one streams group", "told once", kafka("told 1000 times"), async |it: &Stage| {
+        let request = wire::StreamsGroupDescribeRequest { group_ids: vec!["x".into(); TIMES], ..Default::default() };
+        times(it.connect().await.ask(0, &request).await.groups.len())
+    }),
     row!("the offsets of one group", "told once", kafka("told 1000 times"), async |it: &Stage| {
         let group = offsets::Group { group_id: "x".into(), topics: None, ..Default::default() };
         let request = OffsetFetchRequest { groups: vec![group; TIMES], ..Default::default() };

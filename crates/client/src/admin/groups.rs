@@ -164,25 +164,21 @@ impl Admin {
         Ok(gathered)
     }
 
-    /// Describes groups, whichever of the two protocols they speak. A group that does not exist is GROUP_ID_NOT_FOUND.
+    /// Describes groups, whichever protocol they use. A group that does not exist is GROUP_ID_NOT_FOUND.
     pub async fn describe_groups<N: Into<String>>(
         &self,
         groups: impl IntoIterator<Item = N>,
     ) -> Each<String, GroupDescription> {
         let groups: Vec<String> = groups.into_iter().map(Into::into).collect();
         let mut described = self.describe_new_groups(groups).await;
-        let classic: Vec<String> = described
-            .iter()
-            .filter(|(_, outcome)| match outcome {
-                Err(error) => {
-                    matches!(error.code(), Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion))
-                }
-                Ok(_) => false,
-            })
-            .map(|(group, _)| group.clone())
-            .collect();
+        let classic = missing(&described);
         if !classic.is_empty() {
             described.extend(self.describe_classic_groups(classic).await);
+        }
+        let streams = missing(&described);
+        if !streams.is_empty() {
+            described
+                .extend(self.describe_streams_as_groups(streams).await.into_iter().filter(|(_, it)| !is_missing(it)));
         }
         for (group, outcome) in &mut described {
             if let Ok(description) = outcome {
@@ -244,6 +240,16 @@ impl<T> Gathered<T> {
         }
         gathered
     }
+}
+
+/// Whether the group may still exist with another protocol.
+fn is_missing(outcome: &Result<GroupDescription, AdminError>) -> bool {
+    let code = outcome.as_ref().err().and_then(AdminError::code);
+    matches!(code, Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion))
+}
+
+fn missing(described: &Each<String, GroupDescription>) -> Vec<String> {
+    described.iter().filter(|(_, outcome)| is_missing(outcome)).map(|(group, _)| group.clone()).collect()
 }
 
 fn new_group(group: new_protocol::Group) -> (String, Answer<GroupDescription>) {

@@ -116,7 +116,8 @@ impl Turn<'_> {
     pub(crate) fn join(&mut self, ticket: Ticket, command: JoinGroup) {
         let joins_consumers = self.has_consumers(&command.group_id);
         let replaces_consumers = !joins_consumers && self.consumer_group(&command.group_id).is_some();
-        let is_new_group = replaces_consumers || !self.has_group(&command.group_id);
+        let replaces_streams = self.streams_group(&command.group_id).is_some();
+        let is_new_group = replaces_consumers || replaces_streams || !self.has_group(&command.group_id);
         if let Err(code) = self.check_join(&command, is_new_group) {
             self.answer(ticket, Answer::Join(JoinAnswer::refused(code, command.member_id)));
             return;
@@ -135,6 +136,10 @@ impl Turn<'_> {
         } else if is_new_group {
             if replaces_consumers {
                 self.bury_empty_consumers(&group_id);
+            } else if replaces_streams {
+                let tombstones = self.streams_tombstones(&group_id);
+                self.out.records.extend(tombstones);
+                self.forget_streams_group(&group_id);
             }
             let Some(group) = self.living_group(&group_id) else { return };
             // Written now, so that the group is known before its first generation is.
@@ -155,7 +160,7 @@ impl Turn<'_> {
         } else if command.member_id.is_empty() && command.new_member_id.len() > i16::MAX as usize {
             // Made of a client id that is as long as it can be. No answer and no record could name the member.
             Err(ErrorCode::InvalidRequest)
-        } else if command.protocol_type.len() > MOST_TYPE_BYTES {
+        } else if command.protocol_type.len() > MOST_TYPE_BYTES || self.has_streams_members(&command.group_id) {
             Err(ErrorCode::InconsistentGroupProtocol)
         } else if self.soft.is_being_deleted(&command.group_id) {
             Err(ErrorCode::CoordinatorLoadInProgress)

@@ -42,6 +42,7 @@ mod upgrade;
 pub use assignors::{AssignmentSpec, Assignor, MemberSpec};
 pub use describe::{ConsumerGroupDescription, ConsumerMemberDescription, DescribeConsumerGroups};
 pub use group::ConsumerGroup;
+pub(crate) use heartbeat::Refusal;
 pub use heartbeat::{ConsumerHeartbeat, ConsumerHeartbeatAnswer};
 pub(crate) use living::LivingMembers;
 pub use member::{ClassicMember, ConsumerMember, MemberState};

@@ -44,6 +44,9 @@ impl<'a> Turn<'a> {
         if self.consumer_group(group_id).is_some() {
             return Ok((self.draft(group_id), false));
         }
+        if self.streams_group(group_id).is_some() {
+            return Err(Refusal::new(ErrorCode::GroupIdNotFound, format!("Group {group_id} is not a consumer group.")));
+        }
         if !joins {
             return Err(Refusal::new(ErrorCode::GroupIdNotFound, format!("Consumer group {group_id} not found.")));
         }

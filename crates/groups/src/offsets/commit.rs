@@ -12,6 +12,7 @@ use super::{OffsetAndMetadata, PartitionResult};
 use crate::classic::GroupState;
 use crate::consumer::HeldSince;
 use crate::coordinator::Turn;
+use crate::streams::TasksSince;
 use crate::{Answer, GroupRecord, Producer};
 
 /// Offsets are committed.
@@ -86,6 +87,22 @@ impl CommittedTopic {
     }
 }
 
+/// The partitions that a commit with an older member epoch may include.
+#[derive(Clone, Debug)]
+enum Held {
+    Partitions(Box<HeldSince>),
+    Tasks(TasksSince),
+}
+
+impl Held {
+    fn admits(&self, topic: &str, topic_id: Uuid, partition: i32) -> bool {
+        match self {
+            Held::Partitions(held) => held.admits(topic_id, partition),
+            Held::Tasks(held) => held.admits(topic, partition),
+        }
+    }
+}
+
 impl Turn<'_> {
     pub(crate) fn commit_offsets(&mut self, ticket: Ticket, command: CommitOffsets) {
         let mut records = Vec::new();
@@ -129,7 +146,7 @@ impl Turn<'_> {
     }
 
     /// May this be committed? A commit also tells that its member is alive, and must not wait behind its held heartbeat.
-    fn check_commit(&mut self, command: &CommitOffsets) -> Result<Option<HeldSince>, ErrorCode> {
+    fn check_commit(&mut self, command: &CommitOffsets) -> Result<Option<Held>, ErrorCode> {
         if command.transaction.is_some() && command.group_id.is_empty() {
             return Err(ErrorCode::InvalidGroupId);
         }
@@ -139,7 +156,10 @@ impl Turn<'_> {
         if let Some(consumers) = self.consumer_group(&command.group_id) {
             let scope = consumers.check_commit(command);
             self.release_consumer(&command.group_id, &command.member_id);
-            return scope;
+            return Ok(scope?.map(Box::new).map(Held::Partitions));
+        }
+        if let Some(streams) = self.streams_group(&command.group_id) {
+            return Ok(streams.check_commit(command)?.map(Held::Tasks));
         }
         self.check_classic_commit(command).map(|()| None)
     }
@@ -194,7 +214,7 @@ impl Turn<'_> {
         &self,
         command: &CommitOffsets,
         topic: &CommitTopic,
-        held: Option<&HeldSince>,
+        held: Option<&Held>,
         records: &mut Vec<GroupRecord>,
     ) -> CommittedTopic {
         let mut results = Vec::with_capacity(topic.partitions.len());
@@ -203,7 +223,7 @@ impl Turn<'_> {
         let topic_id = known.map_or(topic.topic_id, |topic| topic.id);
         for partition in &topic.partitions {
             let mut error = ErrorCode::None;
-            if held.is_some_and(|held| !held.admits(topic_id, partition.partition)) {
+            if held.is_some_and(|held| !held.admits(&topic.name, topic_id, partition.partition)) {
                 error = command.stale_epoch();
             } else if is_longer_than(partition.metadata.as_deref(), self.soft.options.offset_metadata_max_bytes) {
                 error = ErrorCode::OffsetMetadataTooLarge;

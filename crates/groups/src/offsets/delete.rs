@@ -66,12 +66,14 @@ impl Turn<'_> {
         let (group_id, durable) = (&command.group_id, self.durable);
         let named = command.topics.iter().map(|(name, _)| name);
         let read = self.soft.groups.get(group_id.as_str()).map(|group| group.read_among(named)).unwrap_or_default();
-        let consumers = self.consumer_group(group_id);
+        let (consumers, streams) = (self.consumer_group(group_id), self.streams_group(group_id));
         let (committed, pending) = (durable.offsets.group(group_id), durable.pending.group(group_id));
         let mut gone = BTreeSet::new();
         let mut topics = Vec::with_capacity(command.topics.len());
         for (name, partitions) in &command.topics {
-            let is_read = read.contains(name.as_bytes()) || consumers.is_some_and(|group| group.is_subscribed_to(name));
+            let is_read = read.contains(name.as_bytes())
+                || consumers.is_some_and(|group| group.is_subscribed_to(name))
+                || streams.is_some_and(|group| group.is_subscribed_to(name));
             let committed = committed.and_then(|topics| topics.get(name.as_str()));
             let pending = pending.and_then(|topics| topics.get(name.as_str()));
             let is_there = |partition: &&i32| {

@@ -3,8 +3,8 @@
 //! | group | an offset expires the retention after |
 //! |---|---|
 //! | only commits, never had members | it was committed |
-//! | empty, of either protocol | the group became empty, or it was committed, whichever came later (an administrator may have set it) |
-//! | stable, consumers | it was committed, if nobody reads its topic now |
+//! | empty, of any protocol | the group became empty, or it was committed, whichever came later (an administrator may have set it) |
+//! | stable, consumers; streams | it was committed, if nobody reads its topic now |
 //! | all others | never |
 //!
 //! An offset whose commit said when it expires keeps to that. One with a pending successor stays.
@@ -65,8 +65,34 @@ impl Turn<'_> {
                 self.forget_consumer_group(group_id);
             }
         }
-        let interval_ms = self.soft.options.retention_check_interval_ms;
+        let is_done = self.expire_streams(&mut room);
+        let interval_ms = if is_done { self.soft.options.retention_check_interval_ms } else { 0 };
         self.soft.timers.schedule(Timer::Cleanup, self.now.after_ms(interval_ms));
+    }
+
+    /// The same for streams groups. Returns false if the decision is full before the end.
+    fn expire_streams(&mut self, room: &mut Room) -> bool {
+        let durable = self.durable;
+        for group_id in durable.streams.keys() {
+            let Some(group) = self.streams_group(group_id) else { continue };
+            let since = if group.is_empty() { Since::Moment(group.target_timestamp) } else { Since::Commit };
+            let (mut records, all_expired) =
+                self.expired_offsets(group_id, since, |topic| group.is_subscribed_to(topic));
+            let is_over = all_expired && group.is_empty() && !durable.pending.has_group(group_id);
+            if is_over {
+                records.extend(self.streams_tombstones(group_id));
+            }
+            for record in records {
+                if !room.admits(&record) {
+                    return false;
+                }
+                self.out.records.push(record);
+            }
+            if is_over {
+                self.forget_streams_group(group_id);
+            }
+        }
+        true
     }
 
     /// Tombstones for what has expired of one group; last the group's own if nothing is left of it.

@@ -112,7 +112,9 @@ impl Turn<'_> {
 
     fn fetch_group(&self, group: FetchGroup, require_stable: bool) -> FetchedGroup {
         let consumers = self.consumer_group(&group.group_id);
-        if let Some(Err(code)) = consumers.map(|it| it.check_fetch(group.member_id.as_ref(), group.member_epoch)) {
+        let (member_id, epoch) = (group.member_id.as_ref(), group.member_epoch);
+        let of_streams = || self.streams_group(&group.group_id).map(|it| it.check_fetch(member_id, epoch));
+        if let Some(Err(code)) = consumers.map(|it| it.check_fetch(member_id, epoch)).or_else(of_streams) {
             return FetchedGroup::failed(group.group_id, code);
         }
         let committed = self.durable.offsets.group(&group.group_id);

@@ -194,11 +194,9 @@ impl Coordinated {
     }
 
     fn check(&self) {
-        assert_eq!(
-            self.coordinator.consumer_group("g"),
-            replay::<GroupCoordinator>(&self.log).consumer_group("g"),
-            "replay is live"
-        );
+        let replayed = replay::<GroupCoordinator>(&self.log);
+        assert_eq!(self.coordinator.consumer_group("g"), replayed.consumer_group("g"), "replay is live");
+        assert_eq!(self.coordinator.streams_group("g"), replayed.streams_group("g"), "replay is live");
         let Some(group) = self.coordinator.consumer_group("g") else { return };
         assert!(self.coordinator.group("g").is_none(), "a group is of one kind");
         let mut held = BTreeSet::new();

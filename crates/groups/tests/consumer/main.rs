@@ -10,3 +10,4 @@ mod patterns;
 mod properties;
 mod questions;
 mod static_members;
+mod streams;

@@ -40,6 +40,8 @@ impl ClusterBuilder {
             .set("transaction.state.log.min.isr", &min_isr)
             .set("group.initial.rebalance.delay.ms", "0")
             .set("group.consumer.assignment.interval.ms", "0")
+            .set("group.streams.initial.rebalance.delay.ms", "0")
+            .set("group.streams.assignment.interval.ms", "0")
             .set("broker.heartbeat.interval.ms", "200")
             // The records of `produce_request` have old timestamps.
             .set("log.retention.ms", "-1")

@@ -182,6 +182,13 @@ rows! {
     ConsumerGroupDescribe (groups::consumer_describe) {
         Describe Group => Refused(1, GroupAuthorizationFailed),
     }
+    StreamsGroupHeartbeat (groups::streams_heartbeat) {
+        Read Group => Refused(1, GroupAuthorizationFailed),
+        Describe Topic => Refused(1, TopicAuthorizationFailed),
+    }
+    StreamsGroupDescribe (groups::streams_describe) {
+        Describe Group => Refused(1, GroupAuthorizationFailed),
+    }
     ListGroups (groups::list) {
         Describe Group | Describe Cluster => LeftOut,
     }

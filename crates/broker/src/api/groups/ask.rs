@@ -1,7 +1,7 @@
 //! How the handlers of groups reach a coordinator.
 
 use groups::{Answer, Command, GroupCoordinator};
-use metadata::features::GROUP_VERSION;
+use metadata::features::{GROUP_VERSION, STREAMS_VERSION};
 use types::{CONSUMER_OFFSETS, ErrorCode};
 
 use crate::coordinator::Asked;
@@ -27,7 +27,19 @@ pub(super) const UNEXPECTED: ErrorCode = ErrorCode::UnknownServerError;
 
 /// Is the consumer protocol served here? Its feature is finalised, and the configuration does not leave it out.
 pub(super) fn serves_consumer_protocol(context: &Context) -> bool {
+    serves(context, GROUP_VERSION, "consumer")
+}
+
+/// The same for the streams protocol.
+pub(super) fn serves_streams_protocol(context: &Context) -> bool {
+    serves(context, STREAMS_VERSION, "streams")
+}
+
+/// The error message when streams groups are not served.
+pub(super) const STREAMS_DISABLED: &str = "Streams groups are disabled. They need the feature streams.version=1, and \
+                                           `streams` in group.coordinator.rebalance.protocols.";
+
+fn serves(context: &Context, feature: &str, name: &str) -> bool {
     let protocols = context.node.settings.get_list("group.coordinator.rebalance.protocols");
-    context.node.cluster.image().feature_level(GROUP_VERSION) >= 1
-        && protocols.iter().any(|protocol| protocol == "consumer")
+    context.node.cluster.image().feature_level(feature) >= 1 && protocols.iter().any(|protocol| protocol == name)
 }

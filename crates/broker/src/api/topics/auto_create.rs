@@ -45,7 +45,8 @@ pub(crate) async fn auto_create(context: &Context, name: &str) -> ErrorCode {
     }
 }
 
-async fn create(context: &Context, topic: Topic) -> Result<(ErrorCode, Option<Str>), ErrorCode> {
+/// Creates one topic, and returns the error code and message of the controller.
+pub(crate) async fn create(context: &Context, topic: Topic) -> Result<(ErrorCode, Option<Str>), ErrorCode> {
     let (node, is_internal) = (&*context.node, types::is_internal(&topic.name));
     let request =
         CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT.as_millis() as i32, ..Default::default() };
@@ -74,7 +75,7 @@ async fn create(context: &Context, topic: Topic) -> Result<(ErrorCode, Option<St
 }
 
 /// A client's topic gets the defaults. The internal topics have their own settings.
-fn topic(node: &Node, name: &str) -> Topic {
+pub(crate) fn topic(node: &Node, name: &str) -> Topic {
     let number = |key: &str| node.settings.get_int(key);
     let (num_partitions, replication_factor, configs) = match name {
         CONSUMER_OFFSETS => (

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use metadata::MetadataVersion;
-use metadata::features::{Feature, METADATA_VERSION, SHARE_VERSION, STREAMS_VERSION};
+use metadata::features::{Feature, METADATA_VERSION, SHARE_VERSION};
 use types::{ErrorCode, NodeId};
 use vltava_client::{Admin, ConfigResource, ConfigResourceKind, DescribeConfigs, GroupFilter, GroupKind, GroupListing};
 
@@ -101,32 +101,20 @@ fn feature(name: &str, level: i16) -> Option<Finding> {
 }
 
 fn groups(listed: &[GroupListing], levels: &BTreeMap<String, i16>) -> Vec<Finding> {
-    let kinds = [
-        (GroupKind::Share, "share", "share-groups", SHARE_VERSION, "move the applications to consumer groups"),
-        (
-            GroupKind::Streams,
-            "streams",
-            "streams-groups",
-            STREAMS_VERSION,
-            "set group.protocol=classic in the applications",
-        ),
-    ];
-    let findings = kinds.into_iter().filter_map(|(kind, name, check, feature, change)| {
-        let mut ids: Vec<&String> = listed.iter().filter(|it| it.kind == kind).map(|it| &it.group_id).collect();
-        ids.sort();
-        let cause = format!("Vltava does not support {name} groups, so their clients would fail");
-        if !ids.is_empty() {
-            let remedy = format!("{change}, then delete the groups with `kafka-{name}-groups.sh --delete`");
-            return Some(
-                Finding::error(check, format!("{name} groups exist: {}", some_of(&ids))).cause(cause).remedy(remedy),
-            );
-        }
-        let finding = Finding::warning(check, format!("{feature} is enabled, but no {name} group exists"))
-            .cause(cause)
-            .remedy(format!("create none, or prevent them with `kafka-features.sh disable --feature {feature}`"));
-        levels.get(feature).is_some_and(|level| *level > 0).then_some(finding)
-    });
-    findings.collect()
+    const CHECK: &str = "share-groups";
+    let mut ids: Vec<&String> = listed.iter().filter(|it| it.kind == GroupKind::Share).map(|it| &it.group_id).collect();
+    ids.sort();
+    let finding = if !ids.is_empty() {
+        Finding::error(CHECK, format!("share groups exist: {}", some_of(&ids))).remedy(
+            "move the applications to consumer groups, then delete the groups with `kafka-share-groups.sh --delete`",
+        )
+    } else if levels.get(SHARE_VERSION).is_some_and(|level| *level > 0) {
+        Finding::warning(CHECK, format!("{SHARE_VERSION} is enabled, but no share group exists"))
+            .remedy(format!("create none, or prevent them with `kafka-features.sh disable --feature {SHARE_VERSION}`"))
+    } else {
+        return Vec::new();
+    };
+    vec![finding.cause("Vltava does not support share groups, so their clients would fail")]
 }
 
 fn tiered_topics(snapshot: &Snapshot) -> Option<Finding> {
@@ -191,11 +179,15 @@ mod tests {
             state: "Empty".to_owned(),
             kind,
         };
-        let listed = [group("queue", GroupKind::Share), group("readers", GroupKind::Consumer)];
-        let found = groups(&listed, &[(STREAMS_VERSION.to_owned(), 1)].into());
-        let found: Vec<_> = found.iter().map(|it| (it.severity, it.problem.as_str())).collect();
-        let unused = "streams.version is enabled, but no streams group exists";
-        assert_eq!(found, [(Severity::Error, "share groups exist: queue"), (Severity::Warning, unused)]);
+        let found = |listed: &[GroupListing]| -> Vec<_> {
+            let findings = groups(listed, &[(SHARE_VERSION.to_owned(), 1)].into());
+            findings.into_iter().map(|it| (it.severity, it.problem)).collect()
+        };
+        let listed =
+            [group("queue", GroupKind::Share), group("readers", GroupKind::Consumer), group("app", GroupKind::Streams)];
+        assert_eq!(found(&listed), [(Severity::Error, "share groups exist: queue".to_owned())]);
+        let unused = "share.version is enabled, but no share group exists";
+        assert_eq!(found(&listed[1..]), [(Severity::Warning, unused.to_owned())]);
     }
 
     #[test]

@@ -4,8 +4,9 @@ use types::Str;
 use wire::{
     ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, DeleteGroupsRequest, DescribeGroupsRequest,
     FindCoordinatorRequest, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, ListGroupsRequest,
-    OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, SyncGroupRequest, leave_group_request,
-    offset_commit_request, offset_delete_request, offset_fetch_request,
+    OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, StreamsGroupDescribeRequest,
+    StreamsGroupHeartbeatRequest, SyncGroupRequest, leave_group_request, offset_commit_request, offset_delete_request,
+    offset_fetch_request, streams_group_heartbeat_request,
 };
 
 use super::PARTITIONS;
@@ -111,6 +112,24 @@ pub fn describe(it: &Things) -> Question {
 
 pub fn consumer_describe(it: &Things) -> Question {
     in_version(0, ConsumerGroupDescribeRequest { group_ids: vec![it.group.clone()], ..Default::default() })
+}
+
+/// The coordinator rejects it, because only a join may have a topology.
+pub fn streams_heartbeat(it: &Things) -> Question {
+    use streams_group_heartbeat_request::{Subtopology, Topology};
+    let subtopologies = vec![Subtopology { source_topics: vec![it.topic.clone()], ..Default::default() }];
+    let request = StreamsGroupHeartbeatRequest {
+        group_id: it.group.clone(),
+        member_id: STRANGER,
+        member_epoch: 5,
+        topology: Some(Topology { subtopologies, ..Default::default() }),
+        ..Default::default()
+    };
+    in_version(0, request)
+}
+
+pub fn streams_describe(it: &Things) -> Question {
+    in_version(0, StreamsGroupDescribeRequest { group_ids: vec![it.group.clone()], ..Default::default() })
 }
 
 pub fn list(_: &Things) -> Question {

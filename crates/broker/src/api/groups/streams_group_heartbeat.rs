@@ -1,0 +1,238 @@
+//! StreamsGroupHeartbeat (88), version 0: a member of a streams group (KIP-1071).
+//!
+//! Missing repartition and changelog topics are created in the member's name before the response is sent. A failure is
+//! added to the text of the status MISSING_INTERNAL_TOPICS.
+//! Authorization: Read on the group, Describe on all topics of the topology, and Create on the cluster or on each
+//! missing topic.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use groups::{Answer, Command, StreamsHeartbeat, StreamsHeartbeatAnswer, StreamsStatus, Task, TaskSets};
+use records::{StreamsGroupTopologyValue, streams_group_topology_value as stored};
+use security::{Operation, Resource};
+use streams_plan::InternalTopic;
+use types::{ErrorCode, Str};
+use wire::create_topics_request::{Config, Topic};
+use wire::streams_group_heartbeat_request::Topology;
+use wire::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, streams_group_heartbeat_response as response};
+
+use super::ask;
+use crate::api::together::{AT_ONCE, together};
+use crate::api::topics::auto_create;
+use crate::request::Context;
+use crate::tasks;
+
+/// How long a heartbeat waits for its internal topics.
+const CREATE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The minimum heartbeat interval after a failed creation, because each heartbeat tries again.
+const CREATE_RETRY_MS: i32 = 1_000;
+/// The maximum length of the controller's reason in a status.
+const MAX_REASON_CHARS: usize = 1_000;
+/// The maximum number of tasks in one list of a request. No group has more.
+const MAX_REPORTED_TASKS: usize = 50_000;
+
+pub(crate) async fn handle(context: Context, request: StreamsGroupHeartbeatRequest) -> StreamsGroupHeartbeatResponse {
+    let mut answer = match check(&context, &request) {
+        Ok(()) => submit(&context, request).await,
+        Err((error, message)) => failed(error, message),
+    };
+    if let Some(failure) = create_topics(&context, std::mem::take(&mut answer.missing_topics)).await {
+        let missing = answer.statuses.iter_mut().filter(|(status, _)| *status == StreamsStatus::MissingInternalTopics);
+        missing.for_each(|(_, detail)| *detail = format!("{detail} {failure}"));
+        answer.heartbeat_interval_ms = answer.heartbeat_interval_ms.max(CREATE_RETRY_MS);
+    }
+    to_response(answer)
+}
+
+fn failed(error: ErrorCode, message: Option<&'static str>) -> StreamsHeartbeatAnswer {
+    StreamsHeartbeatAnswer { error, message: message.map(Str::from_static), ..Default::default() }
+}
+
+/// Checks the permissions, and the fields that the coordinator does not get.
+fn check(context: &Context, request: &StreamsGroupHeartbeatRequest) -> Result<(), (ErrorCode, Option<&'static str>)> {
+    if !ask::serves_streams_protocol(context) {
+        return Err((ErrorCode::UnsupportedVersion, Some(ask::STREAMS_DISABLED)));
+    }
+    if !context.allows(Operation::Read, Resource::group(&request.group_id)) {
+        return Err((ErrorCode::GroupAuthorizationFailed, None));
+    }
+    let subtopologies = || request.topology.iter().flat_map(|topology| &topology.subtopologies);
+    let mut topics = subtopologies().flat_map(|it| {
+        let repartitioned = it.repartition_source_topics.iter().map(|topic| &topic.name);
+        let changelogs = it.state_changelog_topics.iter().map(|topic| &topic.name);
+        it.source_topics.iter().chain(&it.repartition_sink_topics).chain(repartitioned).chain(changelogs)
+    });
+    if topics.any(|name| !context.allows(Operation::Describe, Resource::topic(name))) {
+        return Err((ErrorCode::TopicAuthorizationFailed, None));
+    }
+    let lists = [request.active_tasks.is_some(), request.standby_tasks.is_some(), request.warmup_tasks.is_some()];
+    let active: usize = request.active_tasks.iter().flatten().map(|it| it.partitions.len()).sum();
+    let standby: usize = request.standby_tasks.iter().flatten().map(|it| it.partitions.len()).sum();
+    let violations = [
+        (request.instance_id.is_some(), "Static membership is not supported in streams groups."),
+        (request.task_offsets.is_some() || request.task_end_offsets.is_some(), "Task offsets are not supported."),
+        (request.warmup_tasks.iter().flatten().next().is_some(), "Warm-up tasks are not supported."),
+        (subtopologies().any(|it| !it.source_topic_regex.is_empty()), "Source topic patterns are not supported."),
+        (lists.contains(&true) && lists.contains(&false), "If one task list is non-null, all must be non-null."),
+        (active.max(standby) > MAX_REPORTED_TASKS, "The member reports more tasks than a group can have."),
+    ];
+    match violations.into_iter().find(|(is_violated, _)| *is_violated) {
+        Some((_, message)) => Err((ErrorCode::InvalidRequest, Some(message))),
+        None => Ok(()),
+    }
+}
+
+async fn submit(context: &Context, request: StreamsGroupHeartbeatRequest) -> StreamsHeartbeatAnswer {
+    let tasks = |id: Str, partitions: Vec<i32>| partitions.into_iter().map(move |partition| (id.clone(), partition));
+    let owned = request.active_tasks.zip(request.standby_tasks).map(|(active, standby)| TaskSets {
+        active: active.into_iter().flat_map(|it| tasks(it.subtopology_id, it.partitions)).collect(),
+        standby: standby.into_iter().flat_map(|it| tasks(it.subtopology_id, it.partitions)).collect(),
+    });
+    let heartbeat = StreamsHeartbeat {
+        group_id: request.group_id.clone(),
+        member_id: request.member_id,
+        member_epoch: request.member_epoch,
+        endpoint_epoch: request.endpoint_information_epoch,
+        rack_id: request.rack_id,
+        rebalance_timeout_ms: Some(request.rebalance_timeout_ms).filter(|&timeout| timeout != -1),
+        topology: request.topology.map(to_stored),
+        owned,
+        process_id: request.process_id,
+        endpoint: request.user_endpoint.map(|endpoint| (endpoint.host, endpoint.port)),
+        client_tags: request.client_tags.map(|tags| tags.into_iter().map(|tag| (tag.key, tag.value)).collect()),
+        shutdown_application: request.shutdown_application,
+        client_id: context.client_id().into(),
+        client_host: format!("/{}", context.session.host()).into(),
+    };
+    match ask::ask(context, &request.group_id, Command::StreamsHeartbeat(Box::new(heartbeat))).await {
+        Ok(Answer::StreamsHeartbeat(answer)) => *answer,
+        Ok(_) => failed(ask::UNEXPECTED, None),
+        Err(code) => failed(code, None),
+    }
+}
+
+/// Copies a list of internal topics into the generated types of the record.
+macro_rules! stored_topics {
+    ($list:expr, $topic:ident, $config:ident) => {
+        $list
+            .into_iter()
+            .map(|topic| stored::$topic {
+                name: topic.name,
+                partitions: topic.partitions,
+                replication_factor: topic.replication_factor,
+                topic_configs: (topic.topic_configs.into_iter())
+                    .map(|it| stored::$config { key: it.key, value: it.value, ..Default::default() })
+                    .collect(),
+                ..Default::default()
+            })
+            .collect()
+    };
+}
+
+fn to_stored(topology: Topology) -> StreamsGroupTopologyValue {
+    let subtopologies = topology.subtopologies.into_iter().map(|it| {
+        let groups = it.copartition_groups.into_iter().map(|group| stored::CopartitionGroup {
+            source_topics: group.source_topics,
+            repartition_source_topics: group.repartition_source_topics,
+            ..Default::default()
+        });
+        stored::Subtopology {
+            subtopology_id: it.subtopology_id,
+            source_topics: it.source_topics,
+            repartition_sink_topics: it.repartition_sink_topics,
+            state_changelog_topics: stored_topics!(
+                it.state_changelog_topics,
+                StateChangelogTopic,
+                StateChangelogTopicTopicConfig
+            ),
+            repartition_source_topics: stored_topics!(
+                it.repartition_source_topics,
+                RepartitionSourceTopic,
+                RepartitionSourceTopicTopicConfig
+            ),
+            copartition_groups: groups.collect(),
+            ..Default::default()
+        }
+    });
+    StreamsGroupTopologyValue { epoch: topology.epoch, subtopologies: subtopologies.collect(), ..Default::default() }
+}
+
+/// Creates internal topics and returns the first failure. Later heartbeats create those beyond `AT_ONCE`.
+async fn create_topics(context: &Context, topics: Vec<InternalTopic>) -> Option<String> {
+    if topics.is_empty() {
+        return None;
+    }
+    let creations = topics.into_iter().take(AT_ONCE).map(|topic| create_topic(context, topic)).collect();
+    tasks::timeout(CREATE_TIMEOUT, together(creations)).await?.into_iter().find_map(Result::err)
+}
+
+async fn create_topic(context: &Context, topic: InternalTopic) -> Result<(), String> {
+    let name = topic.name;
+    if !context.would_allow(Operation::Create, Resource::CLUSTER)
+        && !context.allows(Operation::Create, Resource::topic(&name))
+    {
+        return Err(format!("The client is not authorized to create {name}."));
+    }
+    let config =
+        |(name, value): (String, String)| Config { name: name.into(), value: Some(value.into()), ..Default::default() };
+    let defaults = auto_create::topic(&context.node, &name);
+    let topic = Topic {
+        num_partitions: topic.partitions,
+        replication_factor: if topic.replication_factor > 0 {
+            topic.replication_factor
+        } else {
+            defaults.replication_factor
+        },
+        configs: topic.configs.into_iter().map(config).collect(),
+        ..defaults
+    };
+    match auto_create::create(context, topic).await.unwrap_or_else(|code| (code, None)) {
+        (ErrorCode::None | ErrorCode::TopicAlreadyExists, _) => Ok(()),
+        (code, None) => Err(format!("Creating {name} failed with {code}.")),
+        (code, Some(reason)) => {
+            let reason: String = reason.chars().take(MAX_REASON_CHARS).collect();
+            Err(format!("Creating {name} failed with {code}: {reason}"))
+        }
+    }
+}
+
+/// Builds a list of the response from pairs of a name and partitions.
+macro_rules! list {
+    ($pairs:expr, $element:ident { $name:ident }) => {
+        $pairs.map(|($name, partitions)| response::$element { $name, partitions, ..Default::default() }).collect()
+    };
+}
+
+fn to_response(answer: StreamsHeartbeatAnswer) -> StreamsGroupHeartbeatResponse {
+    let statuses = answer.statuses.into_iter().map(|(status, detail)| response::Status {
+        status_code: status as i8,
+        status_detail: detail.into(),
+        ..Default::default()
+    });
+    let grouped = |tasks: &BTreeSet<Task>| TaskSets::by_subtopology(tasks).into_iter();
+    let listed =
+        |topics: BTreeMap<Str, BTreeSet<i32>>| topics.into_iter().map(|(topic, set)| (topic, Vec::from_iter(set)));
+    let endpoint =
+        |((host, port), partitions): ((Str, u16), groups::EndpointPartitions)| response::PartitionsByUserEndpoint {
+            user_endpoint: response::UserEndpoint { host, port, ..Default::default() },
+            active_partitions: list!(listed(partitions.active), ActivePartition { topic }),
+            standby_partitions: list!(listed(partitions.standby), StandbyPartition { topic }),
+            ..Default::default()
+        };
+    let tasks = answer.tasks.as_ref();
+    StreamsGroupHeartbeatResponse {
+        error_code: answer.error.code(),
+        error_message: answer.message,
+        member_id: answer.member_id,
+        member_epoch: answer.member_epoch,
+        heartbeat_interval_ms: answer.heartbeat_interval_ms,
+        status: Some(statuses.collect()),
+        active_tasks: tasks.map(|tasks| list!(grouped(&tasks.active), ActiveTask { subtopology_id })),
+        standby_tasks: tasks.map(|tasks| list!(grouped(&tasks.standby), StandbyTask { subtopology_id })),
+        warmup_tasks: tasks.map(|_| Vec::new()),
+        endpoint_information_epoch: answer.endpoint_epoch,
+        partitions_by_user_endpoint: answer.endpoints.map(|endpoints| endpoints.into_iter().map(endpoint).collect()),
+        ..Default::default()
+    }
+}

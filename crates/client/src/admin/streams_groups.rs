@@ -1,0 +1,217 @@
+//! Describes streams groups (KIP-1071): their topology, their members and the members' tasks.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use types::{NodeId, Str, TopicPartition};
+use wire::StreamsGroupDescribeRequest;
+use wire::streams_group_describe_response as response;
+
+use super::rounds::{Answer, Call, Route, answer, coordinator_moves};
+use super::{Admin, Each, GroupDescription, GroupKind, GroupMember};
+use crate::cluster::CoordinatorKind;
+
+/// The protocol type with which brokers list streams groups.
+const PROTOCOL_TYPE: &str = "streams";
+/// The only assignor of streams groups.
+const ASSIGNOR: &str = "sticky";
+
+/// A streams group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StreamsGroupDescription {
+    /// Its id, which is the application id.
+    pub group_id: String,
+    /// "Empty", "NotReady", "Assigning", "Reconciling" or "Stable".
+    pub state: String,
+    /// The broker that coordinates it, if known.
+    pub coordinator: Option<NodeId>,
+    /// The group epoch.
+    pub epoch: i32,
+    /// The epoch of the target assignment.
+    pub assignment_epoch: i32,
+    /// The epoch of the topology.
+    pub topology_epoch: i32,
+    /// The parts of its topology.
+    pub subtopologies: Vec<StreamsSubtopology>,
+    /// Its members.
+    pub members: Vec<StreamsGroupMember>,
+}
+
+/// The topics of one subtopology.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StreamsSubtopology {
+    /// Its id.
+    pub id: String,
+    /// The user's topics that it reads.
+    pub source_topics: Vec<String>,
+    /// The repartition topics that it reads.
+    pub repartition_source_topics: Vec<String>,
+    /// The repartition topics that it writes.
+    pub repartition_sink_topics: Vec<String>,
+    /// The changelogs of its stores.
+    pub changelog_topics: Vec<String>,
+}
+
+/// A member of a streams group, usually one thread of an instance.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StreamsGroupMember {
+    /// Its id.
+    pub member_id: String,
+    /// Its epoch.
+    pub epoch: i32,
+    /// Its `client.id`.
+    pub client_id: String,
+    /// The host that it connects from.
+    pub host: String,
+    /// The id of its instance.
+    pub process_id: String,
+    /// The host and port at which the instance serves interactive queries.
+    pub endpoint: Option<(String, u16)>,
+    /// Its current tasks.
+    pub assignment: StreamsTasks,
+    /// Its tasks in the target assignment.
+    pub target: StreamsTasks,
+}
+
+/// Tasks by role, each as a subtopology id with partitions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StreamsTasks {
+    /// The tasks that the member runs.
+    pub active: Vec<(String, Vec<i32>)>,
+    /// The tasks whose changelogs it follows.
+    pub standby: Vec<(String, Vec<i32>)>,
+}
+
+impl Admin {
+    /// Describes streams groups. A group that does not exist, or is of another kind, fails with GROUP_ID_NOT_FOUND.
+    pub async fn describe_streams_groups<N: Into<String>>(
+        &self,
+        groups: impl IntoIterator<Item = N>,
+    ) -> Each<String, StreamsGroupDescription> {
+        self.request_streams_groups(groups.into_iter().map(Into::into).collect()).await
+    }
+
+    async fn request_streams_groups(&self, groups: Vec<String>) -> Each<String, StreamsGroupDescription> {
+        let call = Call::new("describe_streams_groups", coordinator_moves);
+        let build = |groups: &[String], _| {
+            Ok(StreamsGroupDescribeRequest { group_ids: groups.iter().map(Into::into).collect(), ..Default::default() })
+        };
+        let route = Route::Coordinator(CoordinatorKind::Group, String::clone);
+        let described = self.rounds(call, route, groups, build, |_, it| it.groups.into_iter().map(group).collect());
+        let mut described = described.await;
+        for description in described.values_mut().flatten() {
+            description.coordinator = self.cluster().known_coordinator(CoordinatorKind::Group, &description.group_id);
+        }
+        described
+    }
+
+    /// Describes streams groups as groups of consumers: a member has the input partitions of its active tasks.
+    pub(super) async fn describe_streams_as_groups(&self, groups: Vec<String>) -> Each<String, GroupDescription> {
+        let described = self.request_streams_groups(groups).await;
+        let running = described.values().flatten().filter(|group| !group.members.is_empty());
+        let topics: BTreeSet<&String> =
+            running.flat_map(|it| &it.subtopologies).flat_map(StreamsSubtopology::inputs).collect();
+        // A subtopology has as many tasks as its widest input has partitions, so other inputs may lack a partition.
+        let topics = self.describe_topics(topics).await;
+        let exists = |topic: &str, partition: i32| match topics.get(topic) {
+            Some(Ok(topic)) => usize::try_from(partition).is_ok_and(|partition| partition < topic.partitions.len()),
+            _ => true,
+        };
+        described.into_iter().map(|(id, group)| (id, group.map(|group| group.to_group(&exists)))).collect()
+    }
+}
+
+impl StreamsSubtopology {
+    fn inputs(&self) -> impl Iterator<Item = &String> {
+        self.source_topics.iter().chain(&self.repartition_source_topics)
+    }
+}
+
+impl StreamsGroupDescription {
+    fn to_group(&self, exists: &dyn Fn(&str, i32) -> bool) -> GroupDescription {
+        let partitions = |tasks: &StreamsTasks| {
+            let mut found = Vec::new();
+            for (id, partitions) in &tasks.active {
+                for topic in self.subtopologies.iter().filter(|it| it.id == *id).flat_map(StreamsSubtopology::inputs) {
+                    let existing = partitions.iter().filter(|&&partition| exists(topic, partition));
+                    found.extend(existing.map(|&partition| TopicPartition::new(topic.as_str(), partition)));
+                }
+            }
+            found
+        };
+        let members = self.members.iter().map(|member| GroupMember {
+            member_id: member.member_id.clone(),
+            instance_id: None,
+            client_id: member.client_id.clone(),
+            host: member.host.clone(),
+            assignment: partitions(&member.assignment),
+            target: Some(partitions(&member.target)),
+            epoch: Some(member.epoch),
+            upgraded: None,
+            subscription: self.subtopologies.iter().flat_map(StreamsSubtopology::inputs).cloned().collect(),
+            metadata: Bytes::new(),
+        });
+        GroupDescription {
+            group_id: self.group_id.clone(),
+            kind: GroupKind::Streams,
+            state: self.state.clone(),
+            protocol_type: PROTOCOL_TYPE.to_owned(),
+            assignor: ASSIGNOR.to_owned(),
+            coordinator: self.coordinator,
+            members: members.collect(),
+            epoch: Some(self.epoch),
+            assignment_epoch: Some(self.assignment_epoch),
+        }
+    }
+}
+
+/// Reads a current or a target assignment. The generated types differ only in name.
+macro_rules! tasks {
+    ($assignment:expr) => {
+        StreamsTasks {
+            active: $assignment.active_tasks.into_iter().map(|it| (it.subtopology_id.into(), it.partitions)).collect(),
+            standby: $assignment
+                .standby_tasks
+                .into_iter()
+                .map(|it| (it.subtopology_id.into(), it.partitions))
+                .collect(),
+        }
+    };
+}
+
+fn group(group: response::Group) -> (String, Answer<StreamsGroupDescription>) {
+    let names = |names: Vec<Str>| names.into_iter().map(Into::into).collect();
+    let topology = group.topology.unwrap_or_default();
+    let subtopologies = topology.subtopologies.into_iter().flatten().map(|it| StreamsSubtopology {
+        id: it.subtopology_id.into(),
+        source_topics: names(it.source_topics),
+        repartition_source_topics: it.repartition_source_topics.into_iter().map(|topic| topic.name.into()).collect(),
+        repartition_sink_topics: names(it.repartition_sink_topics),
+        changelog_topics: it.state_changelog_topics.into_iter().map(|topic| topic.name.into()).collect(),
+    });
+    let members = group.members.into_iter().map(|member| StreamsGroupMember {
+        member_id: member.member_id.into(),
+        epoch: member.member_epoch,
+        client_id: member.client_id.into(),
+        host: member.client_host.into(),
+        process_id: member.process_id.into(),
+        endpoint: member.user_endpoint.map(|endpoint| (endpoint.host.into(), endpoint.port)),
+        assignment: tasks!(member.assignment),
+        target: tasks!(member.target_assignment),
+    });
+    let description = StreamsGroupDescription {
+        group_id: group.group_id.into(),
+        state: group.group_state.into(),
+        coordinator: None,
+        epoch: group.group_epoch,
+        assignment_epoch: group.assignment_epoch,
+        topology_epoch: topology.epoch,
+        subtopologies: subtopologies.collect(),
+        members: members.collect(),
+    };
+    (description.group_id.clone(), answer(group.error_code, group.error_message.as_ref(), description))
+}

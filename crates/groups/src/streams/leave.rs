@@ -1,0 +1,66 @@
+//! Removes members of a streams group that leave or time out. The next heartbeat computes the new target.
+
+use types::Str;
+
+use super::heartbeat::unknown_member;
+use super::record::Entry;
+use super::request::{LEAVES, StreamsHeartbeat};
+use super::response::StreamsHeartbeatAnswer;
+use super::turn::Draft;
+use crate::consumer::Refusal;
+use crate::coordinator::Turn;
+use crate::timers::Timer;
+use crate::{EventKind, RebalanceReason, Timeout};
+
+impl Turn<'_> {
+    pub(super) fn leave_streams(&mut self, request: &StreamsHeartbeat) -> Result<StreamsHeartbeatAnswer, Refusal> {
+        let draft = self.streams_draft(&request.group_id)?;
+        let member = draft.group.members.get_key_value(&request.member_id);
+        let member_id = member.ok_or_else(|| unknown_member(request))?.0.clone();
+        if request.shutdown_application {
+            self.soft.streams.entry(draft.id.clone()).or_default().shutdown_by.get_or_insert_with(|| member_id.clone());
+        }
+        self.remove_streams_member(draft, &member_id, RebalanceReason::Left)?;
+        Ok(StreamsHeartbeatAnswer { member_id, member_epoch: LEAVES, ..Default::default() })
+    }
+
+    /// Removes a member whose session or rebalance timeout has expired.
+    pub(crate) fn fence_streams_member(&mut self, group_id: &Str, member_id: &Str, timeout: Timeout) {
+        let Ok(draft) = self.streams_draft(group_id) else { return };
+        if !draft.group.members.contains_key(member_id) {
+            return;
+        }
+        match self.remove_streams_member(draft, member_id, RebalanceReason::TimedOut(timeout)) {
+            Ok(()) => self.soft.events.push(group_id, Some(member_id), EventKind::MemberTimedOut(timeout)),
+            // The tombstones exceed `message.max.bytes`, which an operator may raise.
+            Err(_) => self.restart_streams_session(group_id, member_id),
+        }
+    }
+
+    fn remove_streams_member(
+        &mut self,
+        mut draft: Draft,
+        member_id: &Str,
+        reason: RebalanceReason,
+    ) -> Result<(), Refusal> {
+        Entry::member_tombstones(member_id).into_iter().for_each(|entry| draft.write(entry));
+        draft.bump_epoch(draft.group.basis, reason, member_id);
+        let (group_id, is_empty) = (draft.id.clone(), draft.group.is_empty());
+        if is_empty {
+            // The retention of the group's offsets starts at this timestamp.
+            draft.write(Entry::target_epoch(draft.group.epoch, self.now.wall_ms));
+        }
+        self.commit_streams(draft, false)?;
+        self.cancel_streams_timers(&group_id, member_id);
+        if is_empty {
+            self.soft.streams.remove(&group_id);
+        }
+        Ok(())
+    }
+
+    pub(super) fn cancel_streams_timers(&mut self, group_id: &Str, member_id: &Str) {
+        let (group, member) = (group_id.clone(), member_id.clone());
+        self.soft.timers.cancel(Timer::StreamsSession { group: group.clone(), member: member.clone() });
+        self.soft.timers.cancel(Timer::StreamsRevocation { group, member });
+    }
+}

@@ -1,0 +1,61 @@
+//! Which offset commits and fetches a streams group accepts.
+//!
+//! A commit with an older member epoch is accepted for tasks that the member has owned since that epoch. A rebalance
+//! therefore does not abort the transactions of tasks that stay.
+
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+use types::{ErrorCode, Str};
+
+use super::group::StreamsGroup;
+use super::member::Member;
+use super::topology::Topology;
+use crate::CommitOffsets;
+
+/// The tasks that a member has owned since an epoch.
+#[derive(Clone, Debug)]
+pub(crate) struct TasksSince {
+    member: Arc<Member>,
+    topology: Arc<Topology>,
+    epoch: i32,
+}
+
+impl TasksSince {
+    /// Whether one of the tasks reads this partition.
+    pub(crate) fn admits(&self, topic: &str, partition: i32) -> bool {
+        let assigned_at = |id: &Str| self.member.assignment.assigned_at.get(&(id.clone(), partition));
+        self.topology.readers.get(topic).into_iter().flatten().filter_map(assigned_at).any(|&at| at <= self.epoch)
+    }
+}
+
+impl StreamsGroup {
+    /// Checks a commit. `Some` limits it to the partitions of those tasks.
+    pub(crate) fn check_commit(&self, command: &CommitOffsets) -> Result<Option<TasksSince>, ErrorCode> {
+        let (epoch, is_transactional) = (command.generation, command.transaction.is_some());
+        // Old producers commit in transactions without a member id.
+        let is_anonymous = epoch == -1 && command.member_id.is_empty() && command.instance_id.is_none();
+        if (epoch < 0 && self.is_empty()) || (is_transactional && is_anonymous) {
+            return Ok(None);
+        }
+        let member = self.members.get(&command.member_id).ok_or(ErrorCode::UnknownMemberId)?;
+        if !is_transactional && !command.reports_missing_group {
+            // Versions before 9 do not have STALE_MEMBER_EPOCH.
+            return Err(ErrorCode::UnsupportedVersion);
+        }
+        match epoch.cmp(&member.assignment.epoch) {
+            Ordering::Equal => Ok(None),
+            Ordering::Greater => Err(ErrorCode::StaleMemberEpoch),
+            Ordering::Less => Ok(Some(TasksSince { member: member.clone(), topology: self.topology.clone(), epoch })),
+        }
+    }
+
+    /// Checks a fetch. A request without a member is always accepted.
+    pub(crate) fn check_fetch(&self, member_id: Option<&Str>, epoch: i32) -> Result<(), ErrorCode> {
+        if member_id.is_none() && epoch < 0 {
+            return Ok(());
+        }
+        let member = member_id.and_then(|id| self.members.get(id)).ok_or(ErrorCode::UnknownMemberId)?;
+        if epoch == member.assignment.epoch { Ok(()) } else { Err(ErrorCode::StaleMemberEpoch) }
+    }
+}

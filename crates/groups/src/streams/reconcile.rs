@@ -1,0 +1,72 @@
+//! Moves one member toward its target: it first revokes tasks, then gets the target's epoch and the tasks that are free.
+//!
+//! A standby that is to become active on the same member is not revoked. It keeps following the changelog until the
+//! task is free, and is then promoted in one step, so a store in memory need not be restored.
+
+use std::collections::BTreeSet;
+
+use types::{ErrorCode, Str};
+
+use super::group::StreamsGroup;
+use super::member::{Assignment, Member, Progress, Task, TaskSets};
+use crate::consumer::Refusal;
+
+/// The member's next assignment, or `None` if it does not change. `owned` is what the member reported.
+pub(super) fn next(
+    group: &StreamsGroup,
+    member_id: &Str,
+    owned: Option<&TaskSets>,
+) -> Result<Option<Assignment>, Refusal> {
+    let Some(member) = group.members.get(member_id) else { return Ok(None) };
+    let current = &member.assignment;
+    let may_own = |tasks: &TaskSets| !tasks.is_empty() && owned.is_none_or(|owned| owned.overlaps(tasks));
+    // A member epoch of 0 would mean a join.
+    let target_epoch = group.target_epoch.max(1);
+    match current.progress {
+        Progress::Stable if current.epoch == target_epoch => return Ok(None),
+        Progress::UnrevokedTasks if may_own(&current.revoking) => return Ok(None),
+        Progress::Unknown if !owned.is_some_and(TaskSets::is_empty) => {
+            let message = "The member is in an unknown state. It must abandon all its tasks and rejoin.";
+            return Err(Refusal::new(ErrorCode::FencedMemberEpoch, message));
+        }
+        _ => {}
+    }
+
+    let target = group.targets.get(member_id).cloned().unwrap_or_default();
+    let split = |tasks: &BTreeSet<Task>, stays: &dyn Fn(&Task) -> bool| tasks.iter().cloned().partition(stays);
+    let (mut tasks, mut revoking) = (TaskSets::default(), TaskSets::default());
+    (tasks.active, revoking.active) = split(&current.tasks.active, &|task| target.active.contains(task));
+    (tasks.standby, revoking.standby) =
+        split(&current.tasks.standby, &|task| target.standby.contains(task) || target.active.contains(task));
+
+    let mut next = if may_own(&revoking) {
+        Assignment { epoch: current.epoch, progress: Progress::UnrevokedTasks, tasks, revoking, ..Default::default() }
+    } else {
+        add_free_tasks(group, member_id, member, &target, &mut tasks);
+        let progress = if tasks == *target { Progress::Stable } else { Progress::UnreleasedTasks };
+        Assignment { epoch: target_epoch, progress, tasks, ..Default::default() }
+    };
+    next.previous_epoch = if next.epoch == current.epoch { current.previous_epoch } else { current.epoch };
+    let assigned_at = |task: &Task| (task.clone(), current.assigned_at.get(task).copied().unwrap_or(next.epoch));
+    next.assigned_at = next.tasks.active.iter().chain(&next.revoking.active).map(assigned_at).collect();
+    Ok((next != *current).then_some(next))
+}
+
+/// An active task is free if no other member has it as active, and no other member of the process has it as standby.
+/// A standby is free if no other member of the process has the task in any role.
+fn add_free_tasks(group: &StreamsGroup, member_id: &Str, member: &Member, target: &TaskSets, tasks: &mut TaskSets) {
+    let mut active: Vec<Task> = target.active.difference(&tasks.active).cloned().collect();
+    let mut standby: Vec<Task> = target.standby.difference(&tasks.standby).cloned().collect();
+    for (_, other) in group.members.iter().filter(|(id, _)| *id != member_id) {
+        let (has, is_local) = (&other.assignment, other.metadata.process_id == member.metadata.process_id);
+        active.retain(|task| !(has.has_active(task) || (is_local && has.has_standby(task))));
+        if is_local {
+            standby.retain(|task| !(has.has_active(task) || has.has_standby(task)));
+        }
+    }
+    tasks.standby.extend(standby);
+    for task in active {
+        tasks.standby.remove(&task);
+        tasks.active.insert(task);
+    }
+}

@@ -1,0 +1,58 @@
+//! Computes the target assignment of a streams group with the sticky assignor.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use streams_plan::{Assignment, Member, Plan, TaskId};
+use types::Str;
+
+use super::StreamsOptions;
+use super::group::StreamsGroup;
+use super::member::{Task, TaskSets};
+use super::record::Entry;
+use super::topology::Planned;
+use super::turn::Draft;
+
+impl Draft {
+    /// Brings the target to the group epoch. A group that runs no task does not wait for the assignment interval.
+    pub(super) fn update_target(&mut self, planned: &Planned, options: &StreamsOptions, wall_ms: i64) {
+        let group = &self.group;
+        if group.epoch <= group.target_epoch {
+            return;
+        }
+        let age_ms = wall_ms.saturating_sub(group.target_timestamp);
+        let is_recent = (0..i64::from(options.assignment_interval_ms)).contains(&age_ms);
+        if is_recent && group.targets.values().any(|target| !target.is_empty()) {
+            return;
+        }
+        let targets = match planned.ready() {
+            Some(plan) => assign(group, plan, options.standby_replicas),
+            None => vec![TaskSets::default(); group.len()],
+        };
+        let ids: Vec<Str> = group.members.keys().cloned().collect();
+        for (id, target) in ids.into_iter().zip(targets) {
+            if self.group.targets.get(&id).is_none_or(|old| **old != target) {
+                self.write(Entry::Target(id, Some(target.to_target())));
+            }
+        }
+        self.write(Entry::target_epoch(self.group.epoch, wall_ms));
+    }
+}
+
+/// The targets of all members, in the order of their ids.
+fn assign(group: &StreamsGroup, plan: &Plan, standby_replicas: usize) -> Vec<TaskSets> {
+    let ids: Vec<Str> = group.topology.subtopologies.iter().map(|it| Str::from(&it.id)).collect();
+    let indexes: BTreeMap<&Str, usize> = ids.iter().zip(0..).collect();
+    let indexed = |tasks: &BTreeSet<Task>| {
+        let task_id = |(id, partition): &Task| Some(TaskId { subtopology: *indexes.get(id)?, partition: *partition });
+        tasks.iter().filter_map(task_id).collect()
+    };
+    let members = group.members.iter().map(|(id, member)| {
+        let previous =
+            group.targets.get(id).map(|it| Assignment { active: indexed(&it.active), standby: indexed(&it.standby) });
+        Member { process_id: member.metadata.process_id.to_string(), previous: previous.unwrap_or_default() }
+    });
+    let named =
+        |tasks: BTreeSet<TaskId>| tasks.into_iter().map(|it| (ids[it.subtopology].clone(), it.partition)).collect();
+    let assignments = streams_plan::assign(&plan.tasks, &members.collect::<Vec<_>>(), standby_replicas);
+    assignments.into_iter().map(|it| TaskSets { active: named(it.active), standby: named(it.standby) }).collect()
+}
