@@ -9,7 +9,11 @@ Each update adds one to the row's version, so the events of a row show every los
 """
 
 import json
+import os
+import random
+import signal
 import threading
+import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
@@ -20,6 +24,8 @@ from servers import CheckError, Node, Postgres, Worker, wait_for
 from topics import Reader, create_topic, expect
 
 ROWS, STAGE_ROWS, PARTITIONS = 10_000, 2_500, 3
+# `interop/run --long` adds failures at random moments, which overlap with the recovery from earlier ones.
+RANDOM_FAILURES = 25 if os.environ.get("LONG") == "true" else 0
 SHORT_SESSIONS = {"session.timeout.ms": 3000, "heartbeat.interval.ms": 300}
 QUICK_RECOVERY = {
     **SHORT_SESSIONS,
@@ -28,8 +34,9 @@ QUICK_RECOVERY = {
     "vltava.task.restart.backoff.max.ms": 1000,
 }
 NODE_SETTINGS = {"group.min.session.timeout.ms": 1000}
-# The snapshot must read its rows one by one, and a backend that waits at the gate must notice a killed worker.
-POSTGRES_SETTINGS = {"enable_sort": "off", "client_connection_check_interval": 200}
+# The snapshot must read its rows one by one, and the server must soon notice a killed or frozen worker.
+POSTGRES_SETTINGS = {"enable_sort": "off", "jit": "off", "client_connection_check_interval": 200,
+                     "wal_sender_timeout": "5s"}
 
 # The row policy makes the snapshot wait at the row that the sequence `gate` names. So each kill hits a running
 # snapshot, however fast the machine is. A sequence is not transactional, so the snapshot sees the gate move.
@@ -212,6 +219,18 @@ class Scenario:
             server.start()
             advance()
 
+    def fail_at_random(self) -> None:
+        """Kills any server, or freezes a worker of the exactly-once group until the other has taken its tasks."""
+        server = random.choice([self.node, self.postgres, *self.once.workers, *self.least.workers])
+        if server in self.once.workers and server.process and random.random() < 0.5:
+            server.process.send_signal(signal.SIGSTOP)
+            time.sleep(random.uniform(3, 8))
+            server.process.send_signal(signal.SIGCONT)
+        else:
+            server.kill()
+            server.start()
+        time.sleep(random.uniform(0, 2))
+
     def check_objects(self) -> None:
         expected = Counter(json.dumps(json.loads(it.value)) for it in self.once.reader.records if it.value)
 
@@ -238,6 +257,8 @@ def check(folder: Path, passed: Callable[[str], None]) -> None:
             scenario.advance_stream()
             last_early_row = scenario.last_row()
             scenario.kill_each(scenario.advance_stream)
+            for _ in range(RANDOM_FAILURES):
+                scenario.fail_at_random()
         table, deleted = versions(postgres, "accounts"), versions(postgres, "deleted")
         scenario.wait_for_each("the topics to add up to the table", lambda pipeline: pipeline.table() == table)
         wait_for("the SQL sink's table to converge", lambda: versions(postgres, "accounts", "replica") == table)
