@@ -23,6 +23,7 @@ pub(crate) const SSL_MODES: [&str; 6] = ["disable", "allow", "prefer", "require"
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The idle time before the first TCP keepalive probe, and between probes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
+const NO_TLS: &str = "the server does not support TLS";
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 
 /// A socket with or without TLS.
@@ -112,6 +113,10 @@ impl Endpoint {
                 }
             }
             reasons.dedup();
+            if reasons.len() > 1 {
+                // The mode allows a connection without TLS, so the other attempt has the cause.
+                reasons.retain(|reason| reason != NO_TLS);
+            }
             Err(reasons.join("; "))
         };
         let outcome = tokio::time::timeout(CONNECT_TIMEOUT, attempts).await;
@@ -136,7 +141,7 @@ impl Endpoint {
         let Some(config) = tls else { return Ok(Box::new(tcp)) };
         tcp.write_all(&SSL_REQUEST).await?;
         if tcp.read_u8().await? != b'S' {
-            return Err(io::Error::other("the server does not support TLS"));
+            return Err(io::Error::other(NO_TLS));
         }
         let name = ServerName::try_from(self.bare_host().to_owned()).map_err(io::Error::other)?;
         Ok(Box::new(TlsConnector::from(config).connect(name, tcp).await?))
@@ -155,4 +160,31 @@ pub(crate) fn describe(error: &tokio_postgres::Error) -> String {
 /// A name as a quoted SQL identifier.
 pub(crate) fn identifier(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn missing_tls_is_reported_only_if_the_mode_requires_it() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        tokio::spawn(async move {
+            while let Ok((mut socket, _)) = listener.accept().await {
+                if socket.read_u64().await.is_ok() {
+                    socket.write_u8(b'N').await.unwrap();
+                }
+            }
+        });
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
+        let tls = Some(Arc::new(builder.with_root_certificates(rustls::RootCertStore::empty()).with_no_client_auth()));
+        for (attempts, reason) in [(vec![tls.clone(), None], "wrong password"), (vec![tls], NO_TLS)] {
+            let (host, user, database) = ("127.0.0.1".to_owned(), String::new(), String::new());
+            let endpoint = Endpoint { host, port, user, password: None, database, tls: Tls { attempts } };
+            let error = endpoint.open(|_| async { Err::<(), _>("wrong password".to_owned()) }).await.unwrap_err();
+            assert_eq!(error.message, format!("cannot connect to PostgreSQL at 127.0.0.1:{port}: {reason}"));
+        }
+    }
 }
