@@ -64,12 +64,13 @@ def check_group_moves(source: Node, target: Node, originals: list[Record], copie
     with closing(consumer(source, "billing")) as group:
         group.commit(offsets=[position("orders", it.partition, it.offset) for it in before], asynchronous=False)
     with closing(consumer(target, "billing")) as group:
-        def committed() -> list[int] | None:
-            offsets = [it.offset for it in group.committed([position("A.orders", it.partition) for it in after], 60)]
-            return offsets if min(offsets) >= 0 else None
+        def is_at_next_records() -> bool:
+            committed = group.committed([position("A.orders", it.partition) for it in after], 60)
+            behind = [record.offset - it.offset for record, it in zip(after, committed, strict=True)]
+            expect(min(behind) >= 0, f"the group would skip records: it is at {committed}, and not at {after}")
+            return not any(behind)
 
-        offsets = wait_for("the group's offsets in the target", committed)
-    expect(offsets == [record.offset for record in after], f"the group is at {offsets}, and not at {after}")
+        wait_for(f"the group to be at {after} in the target", is_at_next_records)
 
 
 def check(folder: Path, passed: Callable[[str], None]) -> None:
