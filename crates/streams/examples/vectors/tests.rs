@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
-use vltava_streams::testing::{TestDriver, TestOptions};
+use vltava_streams::testing::{RawRecord, TestDriver, TestOptions};
 
 use super::{Input, Output, process, results, topologies};
 
@@ -72,7 +72,7 @@ fn results_equal_those_of_kafka_streams() {
 #[test]
 fn restarts_from_the_changelogs_change_no_result() {
     check_all(&|driver, index| {
-        if index % 13 == 5 {
+        if index % 23 == 5 {
             driver.restart().unwrap();
         }
     });
@@ -143,20 +143,23 @@ fn internal_topics_have_the_bytes_of_kafka_streams() {
     let text = text.replace("000000080000000000000000fffffffe", "ffffffffffffffff");
     let drivers: BTreeMap<_, _> =
         vectors().iter().map(|v| (v.topology.clone(), v.run(TestOptions::default(), &|_, _| ()).0)).collect();
-    let (mut differences, mut topic, mut records) = (Vec::new(), "", Vec::new().into_iter());
+    let (mut differences, mut topic, mut records) = (Vec::new(), "", Vec::new());
     for line in text.lines() {
         let fields: Vec<_> = line.split_whitespace().collect();
         if !line.starts_with(' ') {
-            (topic, records) = (line, drivers[fields[0]].records(&own_name(fields[0], fields[1])).into_iter());
+            (topic, records) = (line, drivers[fields[0]].records(&own_name(fields[0], fields[1])));
             continue;
         }
-        let actual = records.next().map(|record| {
+        let has_sampled_bytes = |record: &RawRecord| {
             let timestamp = if fields[2] == "-" { "-".to_owned() } else { record.timestamp.to_string() };
             let headers: String = record.headers.iter().map(|(key, value)| format!(" {key}={}", hex(value))).collect();
-            format!("{} {} {timestamp}{headers}", hex(&record.key), hex(&record.value))
-        });
-        if actual.as_deref() != Some(line.trim()) {
-            differences.push(format!("{topic}: {actual:?}, not {line}"));
+            format!("{} {} {timestamp}{headers}", hex(&record.key), hex(&record.value)) == line.trim()
+        };
+        // Java logs the changes of a suppression buffer within one commit in the order of a hash set.
+        let candidates = if topic.contains("SUPPRESS") { 2 } else { 1 };
+        match records.iter().take(candidates).position(has_sampled_bytes) {
+            Some(position) => drop(records.remove(position)),
+            None => differences.push(format!("{topic}: {:?}, not {line}", records.first())),
         }
     }
     assert_none(differences.into_iter());

@@ -70,9 +70,9 @@ impl<K: Data, R: Data> Calls<K, R> {
 impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
     /// Replaces each value with the result of an asynchronous call, such as a request to another service.
     ///
-    /// Each task runs up to `concurrency` calls at once, and emits the results in the order of the records. An error goes
-    /// to the [`ErrorHandler`](crate::ErrorHandler). A commit waits for the calls in flight, so give each call a timeout.
-    /// After a failure, calls are repeated, even with exactly-once processing.
+    /// Each task runs up to `concurrency` calls at once, and emits the results in the order of the records. An error
+    /// goes to the [`ErrorHandler`](crate::ErrorHandler). A commit waits for the calls in flight, so give each call a
+    /// timeout. After a failure, calls are repeated, even with exactly-once processing.
     pub fn map_values_async<R: Data, E: Into<BoxError>, F: Future<Output = Result<R, E>> + Send + 'static>(
         &self,
         concurrency: usize,

@@ -85,8 +85,8 @@ impl<K, V> View<K, V> for NoStore {
 
 /// The latest value of each key, and the stream of its changes (Java's `KTable`).
 ///
-/// Tables that are read from a topic or aggregated have a store. Filters, mappings and joins compute their rows from the
-/// tables before them, unless they are followed by [`materialize`](Table::materialize).
+/// Tables that are read from a topic or aggregated have a store. Filters, mappings and joins compute their rows from
+/// the tables before them, unless they are followed by [`materialize`](Table::materialize).
 #[derive(Clone)]
 pub struct Table<K, V> {
     pub(super) topology: Topology,

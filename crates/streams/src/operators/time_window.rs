@@ -1,4 +1,5 @@
-//! Tumbling and hopping windows. A window is `[start, start + size)`, and is open while its end is after the close time.
+//! Tumbling and hopping windows. A window is `[start, start + size)`, and is open while its end is after the close
+//! time.
 
 use std::sync::Arc;
 

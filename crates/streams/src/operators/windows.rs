@@ -82,8 +82,8 @@ impl<Kind> Windows<Kind> {
 
     /// Like [`emit_on_close`](Windows::emit_on_close), and also closes windows when no more records arrive.
     ///
-    /// Once the operator has received no record for `timeout` and its task has no lag, its stream time advances with the
-    /// wall clock until its last window is closed. Results then depend on when records arrive.
+    /// Once the operator has received no record for `timeout` and its task has no lag, its stream time advances with
+    /// the wall clock until its last window is closed. Results then depend on when records arrive.
     pub fn close_when_idle(mut self, timeout: Duration) -> Self {
         self.spec.idle_timeout = Some(millis(timeout));
         self.emit_on_close()

@@ -10,7 +10,8 @@
 //!
 //! 1. [`Task::new`] opens the backends of the task's stores.
 //! 2. For each store in [`Task::stores`] that has a changelog, read the changelog from the backend's saved offset. Pass
-//!    the records to [`Task::restore`], and call [`Task::restored`] after each batch. A standby task stays in this step.
+//!    the records to [`Task::restore`], and call [`Task::restored`] after each batch. A standby task stays in this
+//!    step.
 //! 3. [`Task::resume`] takes the committed offset and metadata of each input, and [`Task::start`] ends the restoration.
 //!    The backends can now be given to [`Stores::set`](crate::Stores) for queries.
 //! 4. Add fetched records with [`Task::add_record`], and report the consumer's position and lag with
