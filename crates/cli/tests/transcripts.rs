@@ -84,6 +84,30 @@ async fn run(words: &[String], broker: &TestBroker, files: &Path) -> Output {
     tokio::task::spawn_blocking(move || command.output().expect("the program runs")).await.expect("it ends")
 }
 
+/// Joins a streams group with a source topic and a changelog, or leaves it.
+async fn streams_heartbeat(client: &mut Client, group: &str, topics: Option<(&str, &str)>) {
+    use wire::streams_group_heartbeat_request::{StateChangelogTopic, Subtopology, Topology};
+    let subtopology = |(source, changelog): (&str, &str)| Subtopology {
+        subtopology_id: "0".into(),
+        source_topics: vec![source.into()],
+        state_changelog_topics: vec![StateChangelogTopic { name: changelog.into(), ..Default::default() }],
+        ..Default::default()
+    };
+    let request = wire::StreamsGroupHeartbeatRequest {
+        group_id: group.into(),
+        member_id: "thread".into(),
+        member_epoch: if topics.is_some() { 0 } else { -1 },
+        process_id: Some("process".into()),
+        rebalance_timeout_ms: 60_000,
+        topology: topics.map(|topics| Topology { subtopologies: vec![subtopology(topics)], ..Default::default() }),
+        active_tasks: Some(Vec::new()),
+        standby_tasks: Some(Vec::new()),
+        warmup_tasks: Some(Vec::new()),
+        ..Default::default()
+    };
+    assert_eq!(client.ask(0, &request).await.error_code, 0);
+}
+
 /// What the test does itself.
 async fn act(words: &[String], client: &mut Client, files: &Path) {
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
@@ -96,6 +120,8 @@ async fn act(words: &[String], client: &mut Client, files: &Path) {
         ["commit", group, topic, partition, offset] => {
             commit(client, group, topic, partition.parse().expect("a number"), offset.parse().expect("a number")).await;
         }
+        ["join-streams", group, source, changelog] => streams_heartbeat(client, group, Some((source, changelog))).await,
+        ["leave-streams", group] => streams_heartbeat(client, group, None).await,
         ["write", file, content] => std::fs::write(files.join(file), content).expect("a file can be written"),
         other => panic!("nobody knows how to {other:?}"),
     }
@@ -204,4 +230,4 @@ macro_rules! transcripts {
     };
 }
 
-transcripts!(cluster, configs, errors, groups, kafka, partitions, records, security, topics);
+transcripts!(cluster, configs, errors, groups, kafka, partitions, records, security, streams, topics);

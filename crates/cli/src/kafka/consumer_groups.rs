@@ -89,7 +89,7 @@ pub(crate) struct ConsumerGroups {
 /// The reset target. The flags are those of `vltava groups reset-offsets`, but other actions do not require them.
 #[derive(Clone, Debug, clap::Args)]
 #[group(required = false, multiple = false)]
-struct ResetTarget {
+pub(super) struct ResetTarget {
     #[arg(long)]
     to_earliest: bool,
     #[arg(long)]
@@ -109,7 +109,7 @@ struct ResetTarget {
 }
 
 impl ResetTarget {
-    fn target(&self) -> Target {
+    pub(super) fn target(&self) -> Target {
         Target {
             to_earliest: self.to_earliest,
             to_latest: self.to_latest,

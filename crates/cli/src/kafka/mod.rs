@@ -34,6 +34,8 @@ mod producer_perf_test;
 mod reassign_partitions;
 mod server;
 mod storage;
+mod streams_application_reset;
+mod streams_groups;
 mod topics;
 mod transactions;
 
@@ -89,6 +91,8 @@ tools! {
     "kafka-producer-perf-test" producer_perf_test::ProducerPerfTest,
     "kafka-reassign-partitions" reassign_partitions::ReassignPartitions,
     "kafka-storage" storage::Storage,
+    "kafka-streams-application-reset" streams_application_reset::ApplicationReset,
+    "kafka-streams-groups" streams_groups::StreamsGroups,
     "kafka-topics" topics::Topics,
     "kafka-transactions" transactions::Transactions,
 }

@@ -9,9 +9,11 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Properties;
+import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.consumer.Consumer;
 import org.apache.kafka.clients.producer.Producer;
 import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.GroupState;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.Serdes;
 import org.apache.kafka.streams.KafkaStreams;
@@ -20,6 +22,7 @@ import org.apache.kafka.streams.StreamsConfig;
 import org.apache.kafka.streams.kstream.Materialized;
 import org.apache.kafka.streams.state.Stores;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
 
 /** Kafka Streams with exactly_once_v2: it reads, keeps state and writes in transactions. */
 class StreamsTest {
@@ -31,6 +34,22 @@ class StreamsTest {
         builder.<String, String>stream(input).groupByKey()
                 .count(Materialized.<String, Long>as(Stores.inMemoryKeyValueStore("counts")).withKeySerde(Serdes.String()).withValueSerde(Serdes.Long()))
                 .toStream().mapValues(count -> Long.toString(count)).to(output);
+        return new KafkaStreams(builder.build(), settings(application, state));
+    }
+
+    /** Counts words through a repartition topic, as a member of a streams group. */
+    private static KafkaStreams countingWords(String application, Path state, String input, String output) {
+        var builder = new StreamsBuilder();
+        builder.<String, String>stream(input).flatMapValues(line -> List.of(line.split(" "))).groupBy((key, word) -> word)
+                .count(Materialized.<String, Long>as(Stores.inMemoryKeyValueStore("counts")).withKeySerde(Serdes.String()).withValueSerde(Serdes.Long()))
+                .toStream().mapValues(count -> Long.toString(count)).to(output);
+        var settings = settings(application, state);
+        settings.put(StreamsConfig.GROUP_PROTOCOL_CONFIG, "streams");
+        settings.remove(StreamsConfig.consumerPrefix("session.timeout.ms"));
+        return new KafkaStreams(builder.build(), settings);
+    }
+
+    private static Properties settings(String application, Path state) {
         var settings = new Properties();
         settings.put(StreamsConfig.APPLICATION_ID_CONFIG, application);
         settings.put(StreamsConfig.BOOTSTRAP_SERVERS_CONFIG, Broker.BOOTSTRAP);
@@ -42,7 +61,7 @@ class StreamsTest {
         settings.put(StreamsConfig.STATESTORE_CACHE_MAX_BYTES_CONFIG, 0);
         settings.put(StreamsConfig.consumerPrefix("auto.offset.reset"), "earliest");
         settings.put(StreamsConfig.consumerPrefix("session.timeout.ms"), 6_000);
-        return new KafkaStreams(builder.build(), settings);
+        return settings;
     }
 
     private static void send(String input, int from, int to) throws Exception {
@@ -79,6 +98,36 @@ class StreamsTest {
             counts.put("key-" + key, records / KEYS);
         }
         return counts;
+    }
+
+    /** Sends 40 lines with each word once, and waits until the words of all rounds are counted. */
+    private static void countRound(String input, String output, int round) throws Exception {
+        try (Producer<String, String> producer = Broker.producer(Map.of())) {
+            for (int line = 0; line < 40; line++) {
+                producer.send(new ProducerRecord<>(input, "line-" + line, String.join(" ", each(0).keySet())));
+            }
+        }
+        Broker.eventually("all are counted", () -> counted(output), counts -> counts.equals(each(round * 40 * KEYS)));
+    }
+
+    @Test
+    void two_members_of_a_streams_group_count_words_exactly_once(@TempDir Path state) throws Exception {
+        String input = Broker.topic(PARTITIONS);
+        String output = Broker.topic(PARTITIONS);
+        String application = Broker.fresh("application");
+        try (Admin admin = Broker.admin();
+                KafkaStreams first = countingWords(application, state.resolve("first"), input, output);
+                KafkaStreams second = countingWords(application, state.resolve("second"), input, output)) {
+            first.start();
+            countRound(input, output, 1);
+            second.start();
+            Broker.eventually("both have tasks", () -> admin.describeStreamsGroups(List.of(application)).all().get().get(application),
+                    group -> group.groupState() == GroupState.STABLE
+                            && group.members().stream().filter(member -> !member.assignment().activeTasks().isEmpty()).count() == 2);
+            countRound(input, output, 2);
+            first.close();
+            countRound(input, output, 3);
+        }
     }
 
     @Test
