@@ -14,16 +14,29 @@ use crate::schema::{Position, ResolvedReference, SchemaError};
 
 /// The file name of the schema itself, which Confluent's registry also uses.
 const ROOT: &str = "default";
+const META: &str = "confluent/meta.proto";
 
 pub(super) fn compile(text: &str, references: &[&ResolvedReference]) -> Result<ProtobufSchema, SchemaError> {
     let root = parse(ROOT, text)?;
     let stored = print::print(root.file_descriptor_proto(), Style::AsWritten);
+    let root = with_meta_import(root, text)?;
     let mut files = Files(HashMap::new());
     files.add(root, references, &mut vec![ROOT.to_owned()])?;
     let mut compiler = protox::Compiler::with_file_resolver(files);
     compiler.open_file(ROOT).map_err(|error| schema_error(&error))?;
     let file = finished_descriptor(&compiler).ok_or_else(|| SchemaError::new("the compiled descriptor is invalid"))?;
     Ok(ProtobufSchema { file, text: stored })
+}
+
+/// Confluent's converter uses options such as `confluent.field_meta` without importing their file.
+fn with_meta_import(file: File, text: &str) -> Result<File, SchemaError> {
+    let is_used = ["file", "message", "field", "enum", "enum_value"]
+        .iter()
+        .any(|it| text.contains(&format!("confluent.{it}_meta)")));
+    if !is_used || file.file_descriptor_proto().dependency.iter().any(|import| import == META) {
+        return Ok(file);
+    }
+    parse(file.name(), &format!("{text}\nimport \"{META}\";"))
 }
 
 /// Rebuilds the compiled files without positions and comments, which are most of a descriptor's size.
@@ -100,7 +113,10 @@ fn open(name: &str, references: &[&ResolvedReference]) -> Result<Option<File>, S
     }
     let referenced = references.iter().find(|reference| reference.name == name).map(|reference| reference.text.clone());
     let text = referenced.or_else(|| builtin::source(name));
-    text.map(|text| parse(name, &text).map_err(|error| error.in_reference(name))).transpose()
+    text.map(|text| {
+        parse(name, &text).and_then(|file| with_meta_import(file, &text)).map_err(|error| error.in_reference(name))
+    })
+    .transpose()
 }
 
 fn parse(name: &str, text: &str) -> Result<File, SchemaError> {

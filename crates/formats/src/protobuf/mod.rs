@@ -43,11 +43,17 @@ impl ProtobufSchema {
     }
 
     /// The message that a record's message indexes select. `[0]` is the first message of the file.
-    /// As in Confluent's Java serializers, the generated entry types of maps have no index.
+    /// As in Confluent's Java serializers, the generated entry types of maps have no index. Its Python
+    /// serializer counts them, so an index beyond the last nested message is read that way.
     pub fn message(&self, indexes: &[u32]) -> Option<MessageDescriptor> {
         let (first, nested) = indexes.split_first()?;
         let outer = self.file.messages().nth(*first as usize)?;
-        nested.iter().try_fold(outer, |message, index| declared_children(&message).nth(*index as usize))
+        nested.iter().try_fold(outer, |message, index| {
+            let (index, entries) = (*index as usize, message.child_messages().filter(|it| it.is_map_entry()).count());
+            declared_children(&message)
+                .nth(index)
+                .or_else(|| declared_children(&message).nth(index.checked_sub(entries)?))
+        })
     }
 
     /// The message indexes of the message with this full name, if the file itself defines it.

@@ -224,3 +224,19 @@ fn comparison_stops_at_its_limits() {
     let wide = parse(Avro, &format!("[{}]", (0..2000).map(fixed).collect::<Vec<_>>().join(",")));
     assert!(error(&wide, &wide).contains("steps"));
 }
+
+#[test]
+fn confluents_options_need_no_import() {
+    let text = r#"syntax = "proto3"; message A {
+        int32 a = 1 [(confluent.field_meta) = { params: [{ key: "connect.type", value: "int16" }] }]; }"#;
+    let stored = Schema::parse(Protobuf, text, &[]).unwrap().stored_text(false);
+    assert!(stored.contains("int16") && !stored.contains("import"), "{stored}");
+}
+
+#[test]
+fn a_message_index_that_counts_map_entries_is_understood() {
+    let text = "syntax = 'proto3'; message A { map<string, string> m = 1; message B {} }";
+    let Schema::Protobuf(file) = Schema::parse(Protobuf, text, &[]).unwrap() else { unreachable!() };
+    let names = [0, 1, 2].map(|index| file.message(&[0, index]).map(|message| message.name().to_owned()));
+    assert_eq!(names.each_ref().map(Option::as_deref), [Some("B"), Some("B"), None]);
+}
