@@ -40,11 +40,12 @@ pub struct TrialStep {
 /// It waits at most `wait` for them.
 pub async fn try_connector(
     worker: &WorkerConfig,
-    plugins: Plugins,
+    mut plugins: Plugins,
     properties: &Properties,
     count: usize,
     wait: Duration,
 ) -> Result<Vec<Vec<TrialStep>>> {
+    crate::converters::registry::register(&mut plugins, true);
     let catalog = Catalog::new(worker, plugins).await.map_err(Error::fatal)?;
     let mut properties = properties.clone();
     let name = properties.entry("name".to_owned()).or_insert_with(|| "trial".to_owned()).clone();

@@ -3,6 +3,7 @@
 mod binary;
 pub(crate) mod header;
 mod json;
+pub(crate) mod registry;
 mod string;
 
 use connect_api::{Description, Type};
@@ -16,6 +17,7 @@ pub(crate) fn register(plugins: &mut Plugins) {
     plugins.add_converter(describe("json.JsonConverter", "json", json::keys()), json::new);
     plugins.add_converter(describe("storage.StringConverter", "string", string::keys()), string::new);
     plugins.add_header_converter(describe("storage.SimpleHeaderConverter", "simple", Vec::new()), header::new);
+    registry::register(plugins, false);
     for (class, alias, kind) in [
         ("converters.ByteArrayConverter", "bytes", Type::Bytes),
         ("converters.BooleanConverter", "boolean", Type::Boolean),

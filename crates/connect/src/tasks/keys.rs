@@ -115,7 +115,10 @@ pub(crate) fn check_pipeline(
     properties: &Properties,
 ) -> Vec<ConfigError> {
     let config = Config::parse(&[], properties).unwrap_or_default();
-    let mut errors = Pipeline::new(settings, plugins, properties).err().unwrap_or_default();
+    // A converter reads its files when it is made.
+    let may_convert = check_converter_files(files, properties).is_empty();
+    let mut errors =
+        may_convert.then(|| Pipeline::new(settings, plugins, properties).err()).flatten().unwrap_or_default();
     errors.extend(check_overrides(settings, files, properties));
     for key in [QUEUE_KEY, "offsets.storage.topic"] {
         errors.extend(config.get(key).map(str::trim).filter(|it| !it.is_empty()).and_then(|it| check_topic(key, it)));
@@ -128,6 +131,17 @@ pub(crate) fn check_pipeline(
         }
     }
     errors
+}
+
+/// Applies the worker's rules for files to the trust and key stores of a connector's converters.
+fn check_converter_files(files: &dyn FileAccess, properties: &Properties) -> Vec<ConfigError> {
+    let is_of_converter = |key: &str| {
+        ["key.", "value.", "header."]
+            .iter()
+            .any(|role| key.strip_prefix(role).is_some_and(|rest| rest.starts_with("converter.")))
+    };
+    let own = properties.iter().filter(|(key, _)| is_of_converter(key));
+    own.filter_map(|(key, value)| files.resolve(key, named_file(key, value)?).err()).collect()
 }
 
 fn check_topic(key: &str, topic: &str) -> Option<ConfigError> {
@@ -181,7 +195,7 @@ pub(super) fn check_overrides(
     files: &dyn FileAccess,
     properties: &Properties,
 ) -> Vec<ConfigError> {
-    let mut errors = Vec::new();
+    let mut errors = check_converter_files(files, properties);
     for client in Client::ALL {
         let prefix = format!("{}override.", client.prefix());
         let (overrides, known_errors) = (with_prefix(properties, &prefix), errors.len());

@@ -76,6 +76,11 @@ async fn wrong_requests_name_the_key_and_store_nothing() {
         (json!({"tasks.max": 0}), "`tasks.max`"),
         (json!({"errors.tolerance": "some"}), "`errors.tolerance`"),
         (json!({"value.converter": "Nothing"}), "`value.converter`"),
+        (json!({"value.converter": "avro"}), "`value.converter.schema.registry.url`"),
+        (
+            json!({"key.converter": "avro", "key.converter.schema.registry.url": "https://127.0.0.1:1", "key.converter.schema.registry.ssl.truststore.location": "/missing/ca.pem"}),
+            "outside the directories",
+        ),
         (json!({"transforms": "a", "transforms.a.type": "RegexRouter"}), "`transforms.a.regex`"),
         (json!({"producer.override.acks": "1"}), "`producer.override.acks`"),
         (json!({"exactly.once.support": "required"}), "`exactly.once.support`"),

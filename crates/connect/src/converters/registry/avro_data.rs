@@ -1,0 +1,340 @@
+//! Connect's values in Avro's binary encoding, without a tree in between. Strings and bytes share the record's buffer.
+
+use bytes::Bytes;
+use connect_api::{Decimal, Error, Logical, Result, Schema, Struct, Text, Type, Value};
+use formats::DataError;
+use formats::avro::binary::{Reader, write_bytes, write_long};
+use formats::avro::{self, AvroSchema, Kind, NodeId, Record};
+
+use super::avro_schema::UNION;
+use super::from_avro::{self, is_null};
+use super::{Options, integer, mismatch, or_default, scrub};
+
+/// A registered schema may declare a fixed of any size.
+const MAX_DECIMAL_PADDING: usize = 1 << 16;
+/// The record `Anything` has the optional fields boolean, bytes, double, float, int, long, string, array and map.
+const ANYTHING_FIELDS: usize = 9;
+
+type Read<T> = std::result::Result<T, DataError>;
+
+/// Writes values with a registered schema.
+pub(super) struct Writer<'a> {
+    pub avro: &'a AvroSchema,
+    pub options: Options,
+    /// Whether the Avro schema was derived from Connect's. Otherwise fields are matched by name.
+    pub is_positional: bool,
+}
+
+impl Writer<'_> {
+    pub fn write(&self, id: NodeId, schema: &Schema, value: &Value, out: &mut Vec<u8>) -> Result<()> {
+        let (node, value) = (self.avro.node(id), or_default(schema, value, self.options));
+        match (&node.kind, value, &schema.kind) {
+            (Kind::Union(branches), ..) => return self.union(branches, schema, value, out),
+            (Kind::Null, Value::Null, _) => {}
+            (Kind::Boolean, Value::Boolean(flag), _) => out.push((*flag).into()),
+            (Kind::String | Kind::Bytes, Value::String(text), _) => write_bytes(out, text.as_bytes()),
+            (Kind::Float, Value::Float32(number), _) => out.extend(number.to_le_bytes()),
+            (Kind::Double, Value::Float32(number), _) => out.extend(f64::from(*number).to_le_bytes()),
+            (Kind::Double, Value::Float64(number), _) => out.extend(number.to_le_bytes()),
+            (Kind::Bytes, Value::Bytes(bytes), _) => write_bytes(out, bytes),
+            (Kind::Fixed(fixed), Value::Bytes(bytes), _) if bytes.len() == fixed.size => out.extend_from_slice(bytes),
+            (Kind::Bytes | Kind::Fixed(_), Value::Decimal(decimal), _) => write_decimal(node, schema, decimal, out)?,
+            (Kind::Enum(choice), Value::String(symbol), _) => {
+                let index = choice.symbols.iter().position(|known| **known == **symbol);
+                write_long(out, index.ok_or_else(|| Error::data("the string is not a symbol of the enum"))? as i64);
+            }
+            (Kind::Array(item), Value::Array(items), Type::Array(schema)) => {
+                write_block(items, out, |value, out| self.write(*item, schema, value, out))?;
+            }
+            (Kind::Map(item), Value::Map(entries), Type::Map(_, schema)) => write_block(entries, out, |entry, out| {
+                write_bytes(out, entry.0.as_str().ok_or_else(|| mismatch("string", &entry.0))?.as_bytes());
+                self.write(*item, schema, &entry.1, out)
+            })?,
+            (Kind::Array(item), Value::Map(entries), Type::Map(keys, values)) => {
+                let (key, item) = entry_types(self.avro, *item).ok_or_else(|| mismatch("array", value))?;
+                write_block(entries, out, |entry, out| {
+                    self.write(key, keys, &entry.0, out)?;
+                    self.write(item, values, &entry.1, out)
+                })?;
+            }
+            (Kind::Record(record), Value::Struct(row), _) => self.record(record, schema, row, out)?,
+            (kind, ..) => match (kind, integer(value)) {
+                (Kind::Int, Some(number)) if i32::try_from(number).is_ok() => write_long(out, number),
+                (Kind::Long, Some(number)) => write_long(out, self.in_unit(node, value, number)?),
+                (Kind::Float, Some(number)) => out.extend((number as f32).to_le_bytes()),
+                (Kind::Double, Some(number)) => out.extend((number as f64).to_le_bytes()),
+                _ => return Err(mismatch(kind.type_name(), value)),
+            },
+        }
+        Ok(())
+    }
+
+    /// Connect's times are milliseconds, and a registered schema may have another unit.
+    fn in_unit(&self, node: &avro::Node, value: &Value, number: i64) -> Result<i64> {
+        use avro::Logical::{LocalTimestamp, Time, Timestamp};
+        let factor = match (value, node.logical) {
+            (Value::Time(_) | Value::Timestamp(_), Some(Time(unit) | Timestamp(unit) | LocalTimestamp(unit))) => {
+                match unit {
+                    avro::TimeUnit::Millis => 1,
+                    avro::TimeUnit::Micros => 1000,
+                    avro::TimeUnit::Nanos => 1_000_000,
+                }
+            }
+            _ => 1,
+        };
+        number.checked_mul(factor).ok_or_else(|| Error::data("the time does not fit the schema's unit"))
+    }
+
+    fn record(&self, record: &Record, schema: &Schema, row: &Struct, out: &mut Vec<u8>) -> Result<()> {
+        let fields = row.schema.fields();
+        let is_positional = self.is_positional && (row.schema.is(schema) || row.schema.kind == schema.kind);
+        for (position, target) in record.fields.iter().enumerate() {
+            let is_named = |name: &str| target.name == name || target.aliases.iter().any(|alias| alias == name);
+            let index = match fields.get(position) {
+                Some(field) if is_positional || is_named(&field.name) => Some(position),
+                _ => fields
+                    .iter()
+                    .position(|it| is_named(&it.name) || (self.options.scrubs_names && is_named(&scrub(&it.name)))),
+            };
+            let written = match index.and_then(|index| fields.get(index).zip(row.values.get(index))) {
+                Some((field, value)) => self.write(target.node, &field.schema, value, out),
+                None => self.default(target, out),
+            };
+            written.map_err(|error| error.context(format_args!("the field {}", target.name)))?;
+        }
+        Ok(())
+    }
+
+    fn default(&self, field: &avro::Field, out: &mut Vec<u8>) -> Result<()> {
+        let schema = match field.default_json().as_deref() {
+            Some("null") => Some(Schema::of(Type::String).with_optional(true)),
+            _ => from_avro::of_node(self.avro, field.node),
+        };
+        let default = schema.as_ref().and_then(|schema| Some((schema, from_avro::default_of(field, schema)?)));
+        let (schema, value) = default.ok_or_else(|| Error::data("the record lacks it, and it has no default"))?;
+        self.write(field.node, schema, &value, out)
+    }
+
+    /// Takes the first branch that accepts the value. The struct of a union selects the branch by its position.
+    fn union(&self, branches: &[NodeId], schema: &Schema, value: &Value, out: &mut Vec<u8>) -> Result<()> {
+        let (mut schema, mut value, mut skipped) = (schema, value, 0);
+        if let (Value::Struct(row), Some(UNION)) = (value, schema.name.as_deref()) {
+            let index = row.values.iter().position(|value| !value.is_null()).unwrap_or(0);
+            if let Some((field, member)) = row.schema.fields().get(index).zip(row.values.get(index)) {
+                (schema, value, skipped) = (&field.schema, member, if self.is_positional { index } else { 0 });
+            }
+        }
+        let (start, mut failure) = (out.len(), None);
+        let candidates = branches.iter().enumerate().filter(|(_, id)| is_null(self.avro, **id) == value.is_null());
+        for (index, id) in candidates.skip(skipped) {
+            write_long(out, index as i64);
+            match self.write(*id, schema, value, out) {
+                Ok(()) => return Ok(()),
+                Err(error) => failure = failure.or(Some(error)),
+            }
+            out.truncate(start);
+        }
+        Err(failure.unwrap_or_else(|| mismatch("union", value)))
+    }
+}
+
+fn entry_types(avro: &AvroSchema, entry: NodeId) -> Option<(NodeId, NodeId)> {
+    let Kind::Record(record) = &avro.node(entry).kind else { return None };
+    if let [key, value] = &record.fields[..] { Some((key.node, value.node)) } else { None }
+}
+
+fn write_block<T>(items: &[T], out: &mut Vec<u8>, write: impl Fn(&T, &mut Vec<u8>) -> Result<()>) -> Result<()> {
+    if !items.is_empty() {
+        write_long(out, items.len() as i64);
+        items.iter().try_for_each(|item| write(item, out))?;
+    }
+    out.push(0);
+    Ok(())
+}
+
+fn write_decimal(node: &avro::Node, schema: &Schema, decimal: &Decimal, out: &mut Vec<u8>) -> Result<()> {
+    let scale = match (node.logical, schema.logical()) {
+        (Some(avro::Logical::Decimal { scale, .. }), _) => scale.try_into().unwrap_or(i32::MAX),
+        (_, Some(Logical::Decimal(scale))) => scale,
+        _ => decimal.scale(),
+    };
+    let decimal = decimal.with_scale(scale)?;
+    let bytes = decimal.unscaled();
+    let Kind::Fixed(fixed) = &node.kind else {
+        write_bytes(out, bytes);
+        return Ok(());
+    };
+    let padding = fixed.size.checked_sub(bytes.len()).filter(|padding| *padding <= MAX_DECIMAL_PADDING);
+    let padding = padding.ok_or_else(|| Error::data("the decimal does not fit the size of its fixed"))?;
+    out.resize(out.len() + padding, if bytes.first().is_some_and(|first| *first >= 0x80) { 0xff } else { 0 });
+    out.extend_from_slice(bytes);
+    Ok(())
+}
+
+/// Reads a payload. `schema` must be the result of [`from_avro::schema`].
+pub(super) fn read(avro: &AvroSchema, schema: &Schema, payload: &Bytes) -> Result<Value> {
+    Input::new(payload).whole(|input| input.value(avro, avro.root(), schema))
+}
+
+/// Reads the record that [`write_anything`] writes.
+pub(super) fn read_anything(payload: &Bytes) -> Result<Value> {
+    Input::new(payload).whole(Input::anything)
+}
+
+struct Input<'a> {
+    payload: &'a Bytes,
+    reader: Reader<'a>,
+}
+
+impl<'a> Input<'a> {
+    fn new(payload: &'a Bytes) -> Self {
+        Input { payload, reader: Reader::new(payload) }
+    }
+
+    fn whole(mut self, read: impl FnOnce(&mut Self) -> Read<Value>) -> Result<Value> {
+        let value = read(&mut self).and_then(|value| self.reader.finish().map(|()| value));
+        value.map_err(|error| Error::data(formats::Error::CorruptPayload(error)))
+    }
+
+    fn value(&mut self, avro: &AvroSchema, id: NodeId, schema: &Schema) -> Read<Value> {
+        let narrow = |_| DataError::new(format_args!("the number does not fit the type {}", schema.kind.name()));
+        Ok(match (&avro.node(id).kind, &schema.kind) {
+            (Kind::Union(branches), _) => self.union(avro, branches, schema)?,
+            (Kind::Null, _) => Value::Null,
+            (Kind::Boolean, _) => self.reader.boolean()?.into(),
+            (Kind::Int, Type::Int8) => Value::Int8(self.reader.int()?.try_into().map_err(narrow)?),
+            (Kind::Int, Type::Int16) => Value::Int16(self.reader.int()?.try_into().map_err(narrow)?),
+            (Kind::Int, _) => match schema.logical() {
+                Some(Logical::Date) => Value::Date(self.reader.int()?),
+                Some(Logical::Time) => Value::Time(self.reader.int()?),
+                _ => Value::Int32(self.reader.int()?),
+            },
+            (Kind::Long, _) if schema.logical().is_some() => Value::Timestamp(self.reader.long()?),
+            (Kind::Long, _) => Value::Int64(self.reader.long()?),
+            (Kind::Float, _) => self.reader.float()?.into(),
+            (Kind::Double, _) => self.reader.double()?.into(),
+            (Kind::String, _) => self.string()?,
+            (Kind::Enum(choice), _) => self.reader.symbol(choice)?.into(),
+            (Kind::Bytes, _) => binary(self.payload.slice_ref(self.reader.bytes()?), schema)?,
+            (Kind::Fixed(fixed), _) => binary(self.payload.slice_ref(self.reader.fixed(fixed.size)?), schema)?,
+            (Kind::Array(item), Type::Array(schema)) => Value::Array(self.blocks(|it| it.value(avro, *item, schema))?),
+            (Kind::Array(entry), Type::Map(keys, values)) => {
+                let (key, value) = entry_types(avro, *entry).ok_or_else(|| DataError::new("the map has no entries"))?;
+                Value::Map(self.blocks(|it| Ok((it.value(avro, key, keys)?, it.value(avro, value, values)?)))?)
+            }
+            (Kind::Map(value), Type::Map(_, schema)) => {
+                Value::Map(self.blocks(|it| Ok((it.string()?, it.value(avro, *value, schema)?)))?)
+            }
+            (Kind::Record(record), Type::Struct(fields)) => {
+                self.reader.enter(fields.len())?;
+                let mut values = Vec::with_capacity(fields.len());
+                for (source, field) in record.fields.iter().zip(fields) {
+                    values.push(self.value(avro, source.node, &field.schema).map_err(|it| it.within(&source.name))?);
+                }
+                self.reader.leave();
+                Struct::new(schema.clone(), values).into()
+            }
+            (kind, _) => return Err(DataError::new(format_args!("Connect has no type for this {}", kind.type_name()))),
+        })
+    }
+
+    fn union(&mut self, avro: &AvroSchema, branches: &[NodeId], schema: &Schema) -> Read<Value> {
+        let branch = self.reader.branch(branches)?;
+        if is_null(avro, branch) || (branches.len() == 2 && branches.iter().any(|id| is_null(avro, *id))) {
+            return self.value(avro, branch, schema);
+        }
+        self.reader.enter(branches.len())?;
+        let others = branches.iter().filter(|id| !is_null(avro, **id)).zip(schema.fields());
+        let member = |(id, field): (&NodeId, &connect_api::Field)| {
+            if *id == branch { self.value(avro, branch, &field.schema) } else { Ok(Value::Null) }
+        };
+        let values = others.map(member).collect::<Read<_>>()?;
+        self.reader.leave();
+        Ok(Struct::new(schema.clone(), values).into())
+    }
+
+    fn string(&mut self) -> Read<Value> {
+        let text = Text::try_from(self.payload.slice_ref(self.reader.bytes()?));
+        text.map(Value::String).map_err(|_| DataError::new("a string is not UTF-8"))
+    }
+
+    fn blocks<T>(&mut self, mut item: impl FnMut(&mut Self) -> Read<T>) -> Read<Vec<T>> {
+        self.reader.enter(0)?;
+        let mut items = Vec::new();
+        while let count @ 1.. = self.reader.block()? {
+            for _ in 0..count {
+                items.push(item(self)?);
+            }
+        }
+        self.reader.leave();
+        Ok(items)
+    }
+
+    fn anything(&mut self) -> Read<Value> {
+        let mut value = Value::Null;
+        for field in 0..ANYTHING_FIELDS {
+            if self.reader.long()? == 0 {
+                continue;
+            }
+            value = match field {
+                0 => self.reader.boolean()?.into(),
+                1 => self.payload.slice_ref(self.reader.bytes()?).into(),
+                2 => self.reader.double()?.into(),
+                3 => self.reader.float()?.into(),
+                4 => self.reader.int()?.into(),
+                5 => self.reader.long()?.into(),
+                6 => self.string()?,
+                7 => Value::Array(self.blocks(Self::anything)?),
+                _ => Value::Map(self.blocks(|input| Ok((input.anything()?, input.anything()?)))?),
+            };
+        }
+        Ok(value)
+    }
+}
+
+fn binary(bytes: Bytes, schema: &Schema) -> Read<Value> {
+    match schema.logical() {
+        Some(Logical::Decimal(scale)) => Decimal::from_bytes(bytes, scale).map(Value::Decimal).map_err(DataError::new),
+        _ => Ok(Value::Bytes(bytes)),
+    }
+}
+
+/// Writes a value without a schema. A struct becomes a map, a decimal a string, and a date or a time its number.
+pub(super) fn write_anything(value: &Value, out: &mut Vec<u8>) -> Result<()> {
+    let field = match value {
+        Value::Null => {
+            out.extend([0; ANYTHING_FIELDS]);
+            return Ok(());
+        }
+        Value::Struct(row) => {
+            let entries = row.schema.fields().iter().map(|it| it.name.clone().into()).zip(row.values.iter().cloned());
+            return write_anything(&Value::Map(entries.collect()), out);
+        }
+        Value::Decimal(decimal) => return write_anything(&decimal.to_string().into(), out),
+        Value::Boolean(_) => 0,
+        Value::Bytes(_) => 1,
+        Value::Float64(_) => 2,
+        Value::Float32(_) => 3,
+        Value::Int8(_) | Value::Int16(_) | Value::Int32(_) | Value::Date(_) | Value::Time(_) => 4,
+        Value::Int64(_) | Value::Timestamp(_) => 5,
+        Value::String(_) => 6,
+        Value::Array(_) => 7,
+        Value::Map(_) => 8,
+    };
+    out.resize(out.len() + field, 0);
+    write_long(out, 1);
+    match value {
+        Value::Boolean(flag) => out.push((*flag).into()),
+        Value::Bytes(bytes) => write_bytes(out, bytes),
+        Value::Float64(number) => out.extend(number.to_le_bytes()),
+        Value::Float32(number) => out.extend(number.to_le_bytes()),
+        Value::String(text) => write_bytes(out, text.as_bytes()),
+        Value::Array(items) => write_block(items, out, write_anything)?,
+        Value::Map(entries) => {
+            write_block(entries, out, |(key, value), out| write_anything(key, out).and(write_anything(value, out)))?;
+        }
+        _ => write_long(out, integer(value).unwrap_or(0)),
+    }
+    out.resize(out.len() + ANYTHING_FIELDS - 1 - field, 0);
+    Ok(())
+}

@@ -1,0 +1,244 @@
+//! Connect's schemas as Avro schemas. The attributes are in Confluent's order, so that both get the same id.
+
+use connect_api::{Error, Field, Logical, Result, Schema, Type, Value, json};
+
+use super::{Options, PRECISION, scrub};
+
+pub(super) const DEFAULT_NAME: &str = "io.confluent.connect.avro.ConnectDefault";
+pub(super) const MAP_ENTRY: &str = "io.confluent.connect.avro.MapEntry";
+/// The record for data without a schema.
+pub(super) const ANYTHING: &str = "io.confluent.connect.avro.Anything";
+/// The name of a struct that has one optional field for each branch of a union.
+pub(super) const UNION: &str = "io.confluent.connect.avro.Union";
+/// The parameter with an enum's name. Each symbol has a parameter that starts with this and a dot.
+pub(super) const ENUM: &str = "io.confluent.connect.avro.Enum";
+pub(super) const FIXED_SIZE: &str = "connect.fixed.size";
+pub(super) const DEFAULT_PRECISION: u32 = 64;
+
+/// The members of a JSON object, each with its JSON text.
+type Members = Vec<(&'static str, String)>;
+
+pub(super) fn text(schema: Option<&Schema>, options: Options) -> Result<String> {
+    let Some(schema) = schema else { return Ok(anything()) };
+    Mapper { options, defined: Vec::new(), unnamed: 0 }.of(schema)
+}
+
+fn anything() -> String {
+    let field = |name: &str, kind: &str| format!(r#"{{"name":"{name}","type":["null",{kind}],"default":null}}"#);
+    let mut fields: Vec<String> =
+        ["boolean", "bytes", "double", "float", "int", "long", "string"].map(|name| field(name, &quoted(name))).into();
+    let entry = r#"{"type":"record","name":"MapEntry","fields":[
+        {"name":"key","type":"Anything"},{"name":"value","type":"Anything"}]}"#;
+    for (name, items) in [("array", r#""Anything""#), ("map", entry)] {
+        fields.push(field(name, &format!(r#"{{"type":"array","items":{items}}}"#)));
+    }
+    format!(r#"{{"type":"record","name":"{ANYTHING}","fields":[{}]}}"#, fields.join(","))
+}
+
+struct Mapper {
+    options: Options,
+    /// The named types that the text has defined, each with its full name.
+    defined: Vec<(String, Schema)>,
+    unnamed: usize,
+}
+
+impl Mapper {
+    fn of(&mut self, schema: &Schema) -> Result<String> {
+        if schema.name.as_deref() == Some(UNION) {
+            let mut branches = Vec::from_iter(schema.optional.then(|| quoted("null")));
+            for field in schema.fields() {
+                branches.push(self.required(&field.schema)?);
+            }
+            return Ok(format!("[{}]", branches.join(",")));
+        }
+        let base = self.required(schema)?;
+        // A default must match the first branch.
+        Ok(match (schema.optional, field_default(schema)) {
+            (false, _) => base,
+            (true, Some(_)) => format!(r#"[{base},"null"]"#),
+            (true, None) => format!(r#"["null",{base}]"#),
+        })
+    }
+
+    /// The type without the branch for null.
+    fn required(&mut self, schema: &Schema) -> Result<String> {
+        let of_type = |name| vec![("type", quoted(name))];
+        let is_enum = self.options.is_enhanced && schema.parameter(ENUM).is_some();
+        let named_kind = match schema.kind {
+            Type::Struct(_) => Some("record"),
+            Type::String if is_enum => Some("enum"),
+            Type::Bytes if schema.parameter(FIXED_SIZE).is_some() => Some("fixed"),
+            _ => None,
+        };
+        let mut members = match (&schema.kind, named_kind) {
+            (_, Some(kind)) => match self.define(schema, self.full_name(schema)) {
+                (name, true) => [of_type(kind), name_members(&name), self.contents(schema)?].concat(),
+                (name, false) => return Ok(quoted(&name)),
+            },
+            (Type::Int8 | Type::Int16 | Type::Int32, _) => of_type("int"),
+            (Type::Int64, _) => of_type("long"),
+            (Type::Float32, _) => of_type("float"),
+            (Type::Float64, _) => of_type("double"),
+            (Type::Array(item), _) => vec![("type", quoted("array")), ("items", self.of(item)?)],
+            (Type::Map(key, value), _) if has_plain_keys(key) => {
+                vec![("type", quoted("map")), ("values", self.of(value)?)]
+            }
+            (Type::Map(key, value), _) => vec![("type", quoted("array")), ("items", self.entry(schema, key, value)?)],
+            (kind, _) => of_type(kind.name()),
+        };
+        members.extend(self.properties(schema)?);
+        Ok(object(&members))
+    }
+
+    /// The fields, the symbols or the size of a named type.
+    fn contents(&mut self, schema: &Schema) -> Result<Members> {
+        Ok(vec![match &schema.kind {
+            Type::Struct(fields) => ("fields", self.fields(fields)?),
+            Type::String => {
+                let symbols = schema.parameters.iter().filter_map(|(key, _)| key.strip_prefix(ENUM)?.strip_prefix('.'));
+                ("symbols", format!("[{}]", symbols.map(quoted).collect::<Vec<_>>().join(",")))
+            }
+            _ => ("size", schema.parameter(FIXED_SIZE).and_then(|it| it.parse::<u32>().ok()).unwrap_or(0).to_string()),
+        }])
+    }
+
+    /// The record for the entries of a map whose keys are not plain strings.
+    fn entry(&mut self, map: &Schema, key: &Schema, value: &Schema) -> Result<String> {
+        let (name, is_new) = self.define(map, Some(self.full_name(map).unwrap_or_else(|| MAP_ENTRY.to_owned())));
+        if !is_new {
+            return Ok(quoted(&name));
+        }
+        let mut members = [vec![("type", quoted("record"))], name_members(&name)].concat();
+        members.push(("fields", self.fields(&[Field::new("key", key.clone()), Field::new("value", value.clone())])?));
+        members.extend((name != MAP_ENTRY).then(|| ("connect.internal.type", quoted("MapEntry"))));
+        Ok(object(&members))
+    }
+
+    fn fields(&mut self, fields: &[Field]) -> Result<String> {
+        let mut texts = Vec::new();
+        for Field { name, schema } in fields {
+            let mut members = vec![("name", quoted(&self.name(name))), ("type", self.of(schema)?)];
+            match field_default(schema) {
+                Some(default) => members.push(("default", self.default(schema, default)?)),
+                None if schema.optional => members.push(("default", "null".to_owned())),
+                None => {}
+            }
+            texts.push(object(&members));
+        }
+        Ok(format!("[{}]", texts.join(",")))
+    }
+
+    /// The full name of a named type, and whether this is its first use. A different type with a name that is taken
+    /// gets a number after it.
+    fn define(&mut self, schema: &Schema, name: Option<String>) -> (String, bool) {
+        let content = |schema: &Schema| (!matches!(schema.kind, Type::Struct(_))).then(|| schema.parameters.clone());
+        let is_same = |it: &Schema| it.name == schema.name && it.kind == schema.kind && content(it) == content(schema);
+        if let Some((name, _)) = self.defined.iter().find(|(_, defined)| is_same(defined)) {
+            return (name.clone(), false);
+        }
+        self.unnamed += usize::from(name.is_none());
+        let (base, first) = name.map_or((DEFAULT_NAME.to_owned(), self.unnamed), |name| (name, 1));
+        let mut names = (first..).map(|number| if number == 1 { base.clone() } else { format!("{base}{number}") });
+        let name = names.find(|name| self.defined.iter().all(|(taken, _)| taken != name)).unwrap_or_default();
+        self.defined.push((name.clone(), schema.clone()));
+        (name, true)
+    }
+
+    fn full_name(&self, schema: &Schema) -> Option<String> {
+        Some(schema.name.as_deref()?.split('.').map(|part| self.name(part)).collect::<Vec<_>>().join("."))
+    }
+
+    fn name(&self, name: &str) -> String {
+        if self.options.scrubs_names { scrub(name) } else { name.to_owned() }
+    }
+
+    /// The attributes for Connect's metadata and for logical types.
+    fn properties(&self, schema: &Schema) -> Result<Members> {
+        let mut members = Members::new();
+        if let Some(Logical::Decimal(scale)) = schema.logical() {
+            let precision = schema.parameter(PRECISION).and_then(|it| it.parse().ok()).unwrap_or(DEFAULT_PRECISION);
+            members.extend([("scale", scale.to_string()), ("precision", precision.to_string())]);
+        }
+        if self.options.has_metadata {
+            let parameters: Vec<_> = schema.parameters.iter().map(|(key, value)| (&**key, quoted(value))).collect();
+            let default = schema.default.as_ref().map(|default| self.default(schema, default)).transpose()?;
+            let is_narrow = matches!(schema.kind, Type::Int8 | Type::Int16);
+            let metadata = [
+                ("connect.doc", schema.doc.as_deref().map(quoted)),
+                ("connect.version", schema.version.map(|version| version.to_string())),
+                ("connect.parameters", (!parameters.is_empty()).then(|| object(&parameters))),
+                ("connect.default", default),
+                ("connect.name", schema.name.as_deref().map(quoted)),
+                ("connect.type", is_narrow.then(|| quoted(schema.kind.name()))),
+            ];
+            members.extend(metadata.into_iter().filter_map(|(key, value)| Some((key, value?))));
+        }
+        let logical = schema.logical().map(|logical| match logical {
+            Logical::Decimal(_) => "decimal",
+            Logical::Date => "date",
+            Logical::Time => "time-millis",
+            Logical::Timestamp => "timestamp-millis",
+        });
+        members.extend(logical.map(|name| ("logicalType", quoted(name))));
+        Ok(members)
+    }
+
+    /// A default value as Avro writes it. Each byte is one character.
+    fn default(&self, schema: &Schema, value: &Value) -> Result<String> {
+        let latin1 = |bytes: &[u8]| quoted(&bytes.iter().copied().map(char::from).collect::<String>());
+        let list = |items: Result<Vec<String>>| items.map(|items| format!("[{}]", items.join(",")));
+        match (&schema.kind, value, schema.logical()) {
+            (_, Value::Bytes(bytes), _) => Ok(latin1(bytes)),
+            (_, Value::Decimal(it), Some(Logical::Decimal(scale))) => Ok(latin1(it.with_scale(scale)?.unscaled())),
+            (Type::Array(item), Value::Array(items), _) => {
+                list(items.iter().map(|it| self.default(item, it)).collect())
+            }
+            (Type::Map(key, item), Value::Map(entries), _) if has_plain_keys(key) => {
+                let entries =
+                    entries.iter().map(|it| Ok((it.0.as_str().unwrap_or_default(), self.default(item, &it.1)?)));
+                Ok(object(&entries.collect::<Result<Vec<_>>>()?))
+            }
+            (Type::Map(key, item), Value::Map(entries), _) => {
+                let entry = |it: &(Value, Value)| {
+                    Ok(object(&[("key", self.default(key, &it.0)?), ("value", self.default(item, &it.1)?)]))
+                };
+                list(entries.iter().map(entry).collect())
+            }
+            (Type::Struct(fields), Value::Struct(row), _) => {
+                let members = fields.iter().zip(&row.values);
+                let members = members.map(|(field, it)| Ok((self.name(&field.name), self.default(&field.schema, it)?)));
+                Ok(object(&members.collect::<Result<Vec<_>>>()?))
+            }
+            _ => {
+                let mut text = Vec::new();
+                json::write_payload(&mut text, None, value, json::Options::default())?;
+                String::from_utf8(text).map_err(Error::data)
+            }
+        }
+    }
+}
+
+/// The default of a field. An optional struct has null as its first branch, and so as its default.
+fn field_default(schema: &Schema) -> Option<&Value> {
+    let has_none = schema.name.as_deref() == Some(UNION) || (schema.optional && matches!(schema.kind, Type::Struct(_)));
+    schema.default.as_ref().filter(|default| !has_none && !default.is_null())
+}
+
+pub(super) fn has_plain_keys(key: &Schema) -> bool {
+    key.kind == Type::String && !key.optional
+}
+
+/// The namespace is always given, so that a type does not inherit that of the enclosing record.
+fn name_members(full_name: &str) -> Members {
+    let (namespace, name) = full_name.rsplit_once('.').unwrap_or(("", full_name));
+    vec![("name", quoted(name)), ("namespace", quoted(namespace))]
+}
+
+fn quoted(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
+}
+
+fn object(members: &[(impl AsRef<str>, String)]) -> String {
+    let members: Vec<String> = members.iter().map(|(key, value)| format!("{}:{value}", quoted(key.as_ref()))).collect();
+    format!("{{{}}}", members.join(","))
+}

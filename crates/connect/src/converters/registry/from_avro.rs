@@ -1,0 +1,197 @@
+//! Avro schemas as Connect's schemas.
+
+use bytes::Bytes;
+use connect_api::{Decimal, Field, Logical, Schema, Struct, Text, Type, Value, json};
+use formats::avro::{self, AvroSchema, Kind, Node, NodeId, TimeUnit};
+use serde_json::Value as Json;
+
+use super::avro_schema::{DEFAULT_NAME, DEFAULT_PRECISION, ENUM, FIXED_SIZE, MAP_ENTRY, UNION};
+use super::{Budget, PRECISION};
+
+/// `None` if the schema is recursive or too large.
+pub(super) fn schema(avro: &AvroSchema) -> Option<Schema> {
+    of_node(avro, avro.root())
+}
+
+pub(super) fn of_node(avro: &AvroSchema, id: NodeId) -> Option<Schema> {
+    Mapper { avro, budget: Budget::default() }.of(id)
+}
+
+struct Mapper<'a> {
+    avro: &'a AvroSchema,
+    budget: Budget,
+}
+
+impl Mapper<'_> {
+    fn of(&mut self, id: NodeId) -> Option<Schema> {
+        self.budget.enter()?;
+        let node = self.avro.node(id);
+        let schema = match &node.kind {
+            Kind::Union(branches) => self.union(branches)?,
+            _ => with_metadata(self.plain(node)?, node),
+        };
+        self.budget.leave();
+        Some(schema)
+    }
+
+    fn plain(&mut self, node: &Node) -> Option<Schema> {
+        let logical = match node.logical {
+            Some(avro::Logical::Decimal { scale, .. }) => Some(Logical::Decimal(scale.try_into().ok()?)),
+            Some(avro::Logical::Date) => Some(Logical::Date),
+            Some(avro::Logical::Time(TimeUnit::Millis)) => Some(Logical::Time),
+            Some(avro::Logical::Timestamp(TimeUnit::Millis)) => Some(Logical::Timestamp),
+            _ => None,
+        };
+        if let Some(schema) = logical.map(Schema::of_logical) {
+            return Some(match node.logical {
+                Some(avro::Logical::Decimal { precision, .. }) if precision != DEFAULT_PRECISION => {
+                    schema.with_parameter(PRECISION, precision.to_string())
+                }
+                _ => schema,
+            });
+        }
+        let schema = match &node.kind {
+            Kind::Null | Kind::Union(_) => Schema::of(Type::String).with_optional(true),
+            Kind::Boolean => Schema::of(Type::Boolean),
+            Kind::Int => Schema::of(match property(node, "connect.type").as_str() {
+                Some("int8") => Type::Int8,
+                Some("int16") => Type::Int16,
+                _ => Type::Int32,
+            }),
+            Kind::Long => Schema::of(Type::Int64),
+            Kind::Float => Schema::of(Type::Float32),
+            Kind::Double => Schema::of(Type::Float64),
+            Kind::Bytes => Schema::of(Type::Bytes),
+            Kind::String => Schema::of(Type::String),
+            Kind::Fixed(fixed) => Schema::of(Type::Bytes).with_parameter(FIXED_SIZE, fixed.size.to_string()),
+            Kind::Enum(choice) => choice
+                .symbols
+                .iter()
+                .fold(Schema::of(Type::String).with_parameter(ENUM, choice.name.full()), |schema, symbol| {
+                    schema.with_parameter(format!("{ENUM}.{symbol}"), symbol.as_str())
+                }),
+            Kind::Map(value) => Schema::of(Type::Map(Schema::of(Type::String), self.of(*value)?)),
+            Kind::Array(item) => Schema::of(match map_entry(self.avro.node(*item)) {
+                Some((key, value)) => Type::Map(self.of(key)?, self.of(value)?),
+                None => Type::Array(self.of(*item)?),
+            }),
+            Kind::Record(record) => {
+                Schema::structure(record.fields.iter().map(|field| self.field(field)).collect::<Option<Vec<_>>>()?)
+            }
+        };
+        Some(match node.name().filter(|name| !name.full().starts_with(DEFAULT_NAME)) {
+            Some(name) => schema.named(name.full()),
+            None => schema,
+        })
+    }
+
+    fn field(&mut self, field: &avro::Field) -> Option<Field> {
+        let schema = self.of(field.node)?;
+        let schema = match default_of(field, &schema).filter(|default| !default.is_null()) {
+            Some(default) => schema.with_default(default),
+            None => schema,
+        };
+        Some(Field::new(field.name.as_str(), schema))
+    }
+
+    fn union(&mut self, branches: &[NodeId]) -> Option<Schema> {
+        let avro = self.avro;
+        let others: Vec<NodeId> = branches.iter().copied().filter(|id| !is_null(avro, *id)).collect();
+        let is_optional = others.len() < branches.len();
+        if let ([only], true) = (&others[..], is_optional) {
+            return Some(self.of(*only)?.with_optional(true));
+        }
+        let short = |id: &NodeId| avro.node(*id).name().map_or(avro.node(*id).label(), avro::Name::short);
+        let mut fields = Vec::new();
+        for id in &others {
+            let is_unique = others.iter().filter(|other| short(other) == short(id)).count() == 1;
+            let schema = self.of(*id)?.with_optional(true).with(|parts| parts.default = None);
+            fields.push(Field::new(if is_unique { short(id) } else { avro.node(*id).label() }, schema));
+        }
+        Some(Schema::structure(fields).named(UNION).with_optional(is_optional))
+    }
+}
+
+pub(super) fn is_null(avro: &AvroSchema, id: NodeId) -> bool {
+    matches!(avro.node(id).kind, Kind::Null)
+}
+
+/// The types of the key and the value, if this record is the entry of a Connect map.
+fn map_entry(node: &Node) -> Option<(NodeId, NodeId)> {
+    let is_entry = node.label() == MAP_ENTRY || property(node, "connect.internal.type") == "MapEntry";
+    match &node.kind {
+        Kind::Record(record) if is_entry && record.fields.len() == 2 => {
+            Some((record.fields[0].node, record.fields[1].node))
+        }
+        _ => None,
+    }
+}
+
+fn property(node: &Node, key: &str) -> Json {
+    let text = node.properties().find(|(name, _)| *name == key);
+    text.and_then(|(_, text)| serde_json::from_str(&text).ok()).unwrap_or_default()
+}
+
+/// Applies the attributes that a Connect converter has written.
+fn with_metadata(schema: Schema, node: &Node) -> Schema {
+    let parameters = node.properties().find(|(key, _)| *key == "connect.parameters");
+    let parameters = parameters.and_then(|(_, text)| json::parse(&text.into()).ok());
+    let schema = schema.with(|parts| {
+        parts.name = property(node, "connect.name").as_str().map(Into::into).or(parts.name.take());
+        parts.doc = property(node, "connect.doc").as_str().map(Into::into);
+        parts.version = property(node, "connect.version").as_i64().and_then(|it| it.try_into().ok()).or(parts.version);
+        if let Some(Value::Map(entries)) = parameters {
+            let given: Vec<(Text, Text)> =
+                entries.iter().map(|(key, it)| (key.to_string().into(), it.to_string().into())).collect();
+            parts.parameters.retain(|(key, _)| given.iter().all(|(other, _)| other != key));
+            parts.parameters.splice(..0, given);
+        }
+    });
+    match default(&schema, &property(node, "connect.default")).filter(|default| !default.is_null()) {
+        Some(default) => schema.with_default(default),
+        None => schema,
+    }
+}
+
+/// The default of an Avro field, as a value of the Connect schema of its type.
+pub(super) fn default_of(field: &avro::Field, schema: &Schema) -> Option<Value> {
+    default(schema, &serde_json::from_str(&field.default_json()?).ok()?)
+}
+
+/// `None` if the default does not fit the schema.
+fn default(schema: &Schema, given: &Json) -> Option<Value> {
+    Some(match (&schema.kind, given) {
+        (_, Json::Null) => schema.optional.then_some(Value::Null)?,
+        (Type::Bytes, Json::String(text)) => {
+            let bytes: Bytes = text.chars().map(|it| u8::try_from(it).ok()).collect::<Option<Vec<u8>>>()?.into();
+            match schema.logical() {
+                Some(Logical::Decimal(scale)) => Decimal::from_bytes(bytes, scale).ok()?.into(),
+                _ => bytes.into(),
+            }
+        }
+        (Type::Array(item), Json::Array(items)) => {
+            Value::Array(items.iter().map(|it| default(item, it)).collect::<Option<_>>()?)
+        }
+        (Type::Map(_, value), Json::Object(members)) => Value::Map(
+            members.iter().map(|(key, it)| Some((key.as_str().into(), default(value, it)?))).collect::<Option<_>>()?,
+        ),
+        (Type::Map(key, value), Json::Array(entries)) => Value::Map(
+            entries
+                .iter()
+                .map(|it| default(key, &it["key"]).zip(default(value, &it["value"])))
+                .collect::<Option<_>>()?,
+        ),
+        (Type::Struct(fields), _) if schema.name.as_deref() == Some(UNION) => {
+            let mut values = vec![Value::Null; fields.len()];
+            *values.first_mut()? = default(&fields.first()?.schema, given)?;
+            Struct::new(schema.clone(), values).into()
+        }
+        // Members that are left to their own defaults could expand exponentially.
+        (Type::Struct(fields), Json::Object(members)) => {
+            let values = fields.iter().map(|it| default(&it.schema, members.get(&*it.name).unwrap_or(&Json::Null)));
+            Struct::new(schema.clone(), values.collect::<Option<_>>()?).into()
+        }
+        (Type::Struct(_) | Type::Array(_) | Type::Map(..), _) => return None,
+        _ => json::parse_payload(&given.to_string().into(), Some(schema), json::Options::default()).ok()?,
+    })
+}

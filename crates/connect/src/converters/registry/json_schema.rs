@@ -1,0 +1,293 @@
+//! Connect's schemas as JSON Schemas and back, and their payloads.
+//!
+//! A payload is that of `JsonConverter`, with two exceptions. A union is its member's value, and a map without plain
+//! string keys is an array of `{"key": …, "value": …}`.
+
+use bytes::Bytes;
+use connect_api::{Error, Field, Logical, Result, Schema, Struct, Type, Value, json};
+use serde_json::{Map, Value as Json, json};
+
+use super::avro_schema::has_plain_keys;
+use super::{Budget, Options, or_default};
+
+/// The name of a struct that has one optional field for each branch of a `oneOf` or an `anyOf`.
+const UNION: &str = "io.confluent.connect.json.OneOf";
+const INDEX: &str = "connect.index";
+const TYPE: &str = "connect.type";
+
+fn is_union(schema: &Schema) -> bool {
+    schema.name.as_deref() == Some(UNION)
+}
+
+fn payload_options(options: Options) -> json::Options {
+    json::Options { numeric_decimals: options.numeric_decimals, replace_null_with_default: !options.ignores_defaults }
+}
+
+pub(super) fn from_connect(schema: &Schema, options: Options) -> Result<Json> {
+    let mut branches = Vec::from_iter(schema.optional.then(|| json!({ "type": "null" })));
+    if is_union(schema) {
+        for (index, field) in schema.fields().iter().enumerate() {
+            branches.push(indexed(required(&field.schema, options)?, index));
+        }
+    } else if schema.optional {
+        branches.push(required(schema, options)?);
+    } else {
+        return required(schema, options);
+    }
+    Ok(json!({ "oneOf": branches }))
+}
+
+fn indexed(mut schema: Json, index: usize) -> Json {
+    schema[INDEX] = index.into();
+    schema
+}
+
+fn required(schema: &Schema, options: Options) -> Result<Json> {
+    let of = |schema| from_connect(schema, options);
+    let is_numeric = options.numeric_decimals && matches!(schema.logical(), Some(Logical::Decimal(_)));
+    let mut text = match &schema.kind {
+        Type::Boolean | Type::String => json!({ "type": schema.kind.name() }),
+        Type::Bytes => json!({ "type": if is_numeric { "number" } else { "string" }, TYPE: "bytes" }),
+        Type::Float32 | Type::Float64 => json!({ "type": "number", TYPE: schema.kind.name() }),
+        Type::Array(item) => json!({ "type": "array", "items": of(item)? }),
+        Type::Map(key, value) if has_plain_keys(key) => {
+            json!({ "type": "object", TYPE: "map", "additionalProperties": of(value)? })
+        }
+        Type::Map(key, value) => {
+            let entry = json!({ "key": indexed(of(key)?, 0), "value": indexed(of(value)?, 1) });
+            json!({ "type": "array", TYPE: "map", "items": { "type": "object", "properties": entry } })
+        }
+        Type::Struct(fields) => {
+            let properties =
+                fields.iter().enumerate().map(|(at, it)| Ok((it.name.to_string(), indexed(of(&it.schema)?, at))));
+            let mut object = json!({ "type": "object", "properties": properties.collect::<Result<Map<_, _>>>()? });
+            if !options.is_open {
+                object["additionalProperties"] = false.into();
+            }
+            object
+        }
+        integer => json!({ "type": "integer", TYPE: integer.name() }),
+    };
+    let mut default = Vec::new();
+    schema.default.iter().try_for_each(|value| write(schema, value, options, &mut default))?;
+    let parameters: Map<_, _> = schema.parameters.iter().map(|(key, it)| (key.to_string(), json!(**it))).collect();
+    let annotations = [
+        ("title", json!(schema.name.as_deref())),
+        ("description", json!(schema.doc.as_deref())),
+        ("connect.version", json!(schema.version)),
+        ("connect.parameters", json!(Some(parameters).filter(|parameters| !parameters.is_empty()))),
+        ("default", serde_json::from_slice(&default).unwrap_or_default()),
+    ];
+    annotations.into_iter().filter(|(_, value)| !value.is_null()).for_each(|(key, value)| text[key] = value);
+    Ok(text)
+}
+
+/// `None` if Connect cannot express the schema: it is recursive, refers to another one, or leaves a type open.
+pub(super) fn to_connect(text: &str) -> Option<Schema> {
+    let root = serde_json::from_str(text).ok()?;
+    Mapper { root: &root, budget: Budget::default() }.of(&root)
+}
+
+struct Mapper<'a> {
+    root: &'a Json,
+    budget: Budget,
+}
+
+impl Mapper<'_> {
+    fn of(&mut self, node: &Json) -> Option<Schema> {
+        self.budget.enter()?;
+        let schema = match (&node["$ref"], node.get("oneOf").or(node.get("anyOf")), &node["type"]) {
+            _ if node.get("allOf").is_some() => return None,
+            (Json::String(target), ..) => self.of(self.root.pointer(target.strip_prefix('#')?)?)?,
+            (_, Some(branches), _) if node.get("properties").is_none() => {
+                let branches = branches.as_array()?;
+                let others = branches.iter().filter(|branch| branch["type"] != "null");
+                union(others.map(|branch| self.of(branch)).collect::<Option<_>>()?, branches.len())?
+            }
+            (_, None, Json::Array(types)) => {
+                let mut others = Vec::new();
+                for name in types.iter().filter(|name| *name != "null") {
+                    self.budget.enter()?;
+                    others.push(annotated(Schema::of(self.kind(node, name)?), node));
+                    self.budget.leave();
+                }
+                union(others, types.len())?
+            }
+            (_, None, name) => annotated(Schema::of(self.kind(node, name)?), node),
+            _ => return None,
+        };
+        self.budget.leave();
+        Some(schema)
+    }
+
+    fn kind(&mut self, node: &Json, name: &Json) -> Option<Type> {
+        let is_text_enum = || node["enum"].as_array().is_some_and(|values| values.iter().all(Json::is_string));
+        Some(match (name.as_str(), node[TYPE].as_str()) {
+            (Some("string" | "number"), Some("bytes")) => Type::Bytes,
+            (Some("string"), _) => Type::String,
+            (None, _) if is_text_enum() || node["const"].is_string() => Type::String,
+            (Some("boolean"), _) => Type::Boolean,
+            (Some("integer"), Some("int8")) => Type::Int8,
+            (Some("integer"), Some("int16")) => Type::Int16,
+            (Some("integer"), Some("int32")) => Type::Int32,
+            (Some("integer"), _) => Type::Int64,
+            (Some("number"), Some("float32")) => Type::Float32,
+            (Some("number"), _) => Type::Float64,
+            (Some("array"), Some("map")) => {
+                let entry = &node["items"]["properties"];
+                Type::Map(self.of(&entry["key"])?, self.of(&entry["value"])?)
+            }
+            (Some("array"), _) => Type::Array(self.of(&node["items"])?),
+            (Some("object") | None, _) => match node["properties"].as_object() {
+                Some(properties) => Type::Struct(self.fields(properties, &node["required"])?),
+                None => Type::Map(Schema::of(Type::String), self.of(&node["additionalProperties"])?),
+            },
+            _ => return None,
+        })
+    }
+
+    /// A converter lists no required properties; its fields are required unless they have a branch for null.
+    fn fields(&mut self, properties: &Map<String, Json>, required: &Json) -> Option<Vec<Field>> {
+        let mut properties: Vec<_> = properties.iter().collect();
+        properties.sort_by_key(|(_, property)| property[INDEX].as_u64().unwrap_or(u64::MAX));
+        let field = |(name, property): (&String, &Json)| {
+            let is_required = required.as_array().is_some_and(|names| names.iter().any(|it| it == name));
+            let schema = self.of(property)?;
+            let may_be_absent = !is_required && property.get(INDEX).is_none();
+            Some(Field::new(name.as_str(), if may_be_absent { schema.with_optional(true) } else { schema }))
+        };
+        properties.into_iter().map(field).collect()
+    }
+}
+
+/// `others` are those of the `branches` that are not null.
+fn union(others: Vec<Schema>, branches: usize) -> Option<Schema> {
+    let is_optional = others.len() < branches || others.iter().any(|other| other.optional);
+    if let [only] = &others[..] {
+        return Some(only.clone().with_optional(is_optional));
+    }
+    // Only a validator could tell which of two objects or arrays a payload is.
+    let is_nested = |it: &&Schema| matches!(it.kind, Type::Struct(_) | Type::Map(..) | Type::Array(_));
+    if others.iter().filter(is_nested).count() > 1 {
+        return None;
+    }
+    let member = |(index, schema): (usize, Schema)| {
+        Field::new(format!("{UNION}.field.{index}"), schema.with_optional(true).with(|parts| parts.default = None))
+    };
+    Some(Schema::structure(others.into_iter().enumerate().map(member)).named(UNION).with_optional(is_optional))
+}
+
+fn annotated(schema: Schema, node: &Json) -> Schema {
+    let schema = schema.with(|parts| {
+        parts.name = node["title"].as_str().map(Into::into);
+        parts.doc = node["description"].as_str().map(Into::into);
+        parts.version = node["connect.version"].as_i64().and_then(|version| version.try_into().ok());
+        let parameters = node["connect.parameters"].as_object().into_iter().flatten();
+        parts.parameters =
+            parameters.filter_map(|(key, it)| Some((key.as_str().into(), it.as_str()?.into()))).collect();
+    });
+    // The defaults of nested values could expand exponentially.
+    let default = node.get("default").filter(|it| !it.is_null() && !it.is_object() && it[0].is_null());
+    match default.and_then(|it| json::parse_payload(&it.to_string().into(), Some(&schema), Default::default()).ok()) {
+        Some(default) => schema.with_default(default),
+        None => schema,
+    }
+}
+
+/// Whether the payloads of this schema are those of `JsonConverter`.
+fn is_plain(schema: &Schema) -> bool {
+    match &schema.kind {
+        Type::Array(item) => is_plain(item),
+        Type::Map(key, value) => has_plain_keys(key) && is_plain(value),
+        _ => !is_union(schema) && schema.fields().iter().all(|field| is_plain(&field.schema)),
+    }
+}
+
+pub(super) fn write(schema: &Schema, value: &Value, options: Options, out: &mut Vec<u8>) -> Result<()> {
+    let value = or_default(schema, value, options);
+    let member = |name: &str, schema, value, out: &mut Vec<u8>| {
+        json::write_string(out, name);
+        out.push(b':');
+        write(schema, value, options, out).map_err(|error| error.context(format_args!("the field {name}")))
+    };
+    match (&schema.kind, value) {
+        (Type::Struct(fields), Value::Struct(row)) if is_union(schema) => {
+            match fields.iter().zip(&row.values).find(|(_, value)| !value.is_null()) {
+                Some((field, value)) => write(&field.schema, value, options, out),
+                None => json::write_payload(out, Some(schema), &Value::Null, payload_options(options)),
+            }
+        }
+        (Type::Struct(_), Value::Struct(row)) => {
+            let fields = row.schema.fields().iter().zip(&row.values);
+            write_list(*b"{}", fields, out, |(field, value), out| member(&field.name, &field.schema, value, out))
+        }
+        (Type::Array(item), Value::Array(items)) => {
+            write_list(*b"[]", items.iter(), out, |value, out| write(item, value, options, out))
+        }
+        (Type::Map(key, item), Value::Map(entries)) if has_plain_keys(key) => {
+            write_list(*b"{}", entries.iter(), out, |(key, value), out| member(&key.to_string(), item, value, out))
+        }
+        (Type::Map(key, item), Value::Map(entries)) => write_list(*b"[]", entries.iter(), out, |entry, out| {
+            let parts = [("key", key, &entry.0), ("value", item, &entry.1)].into_iter();
+            write_list(*b"{}", parts, out, |(name, schema, value), out| member(name, schema, value, out))
+        }),
+        _ => json::write_payload(out, Some(schema), value, payload_options(options)),
+    }
+}
+
+fn write_list<T>(
+    [open, close]: [u8; 2],
+    items: impl Iterator<Item = T>,
+    out: &mut Vec<u8>,
+    write: impl Fn(T, &mut Vec<u8>) -> Result<()>,
+) -> Result<()> {
+    out.push(open);
+    for (index, item) in items.enumerate() {
+        out.extend((index > 0).then_some(b','));
+        write(item, out)?;
+    }
+    out.push(close);
+    Ok(())
+}
+
+pub(super) fn read(schema: &Schema, text: &Bytes, options: Options) -> Result<Value> {
+    if is_plain(schema) || text.trim_ascii() == b"null" {
+        return json::parse_payload(text, Some(schema), payload_options(options));
+    }
+    let invalid = || Error::data(format!("the value does not match the schema's type {}", schema.kind.name()));
+    let (items, members) = (|| json::items(text)?.ok_or_else(invalid), |text| json::members(text)?.ok_or_else(invalid));
+    let member = |members: &[(connect_api::Text, Bytes)], name: &str, schema| {
+        let text =
+            members.iter().rfind(|(key, _)| *key == *name).map_or(Bytes::from_static(b"null"), |it| it.1.clone());
+        read(schema, &text, options).map_err(|error| error.context(format_args!("the field {name}")))
+    };
+    Ok(match &schema.kind {
+        Type::Struct(fields) if is_union(schema) => {
+            let mut fitting =
+                fields.iter().enumerate().filter_map(|(at, it)| Some((at, read(&it.schema, text, options).ok()?)));
+            let ((index, value), mut values) = (fitting.next().ok_or_else(invalid)?, vec![Value::Null; fields.len()]);
+            values[index] = value;
+            Struct::new(schema.clone(), values).into()
+        }
+        Type::Struct(fields) => {
+            let members = members(text)?;
+            let values = fields.iter().map(|field| member(&members, &field.name, &field.schema));
+            Struct::new(schema.clone(), values.collect::<Result<_>>()?).into()
+        }
+        Type::Map(key, value) if has_plain_keys(key) => Value::Map(
+            members(text)?
+                .into_iter()
+                .map(|(key, it)| Ok((key.into(), read(value, &it, options)?)))
+                .collect::<Result<_>>()?,
+        ),
+        Type::Map(key, value) => {
+            let entry = |text: &Bytes| {
+                let members = json::members(text)?.ok_or_else(invalid)?;
+                Ok((member(&members, "key", key)?, member(&members, "value", value)?))
+            };
+            Value::Map(items()?.iter().map(entry).collect::<Result<_>>()?)
+        }
+        Type::Array(item) => Value::Array(items()?.iter().map(|it| read(item, it, options)).collect::<Result<_>>()?),
+        _ => return Err(invalid()),
+    })
+}

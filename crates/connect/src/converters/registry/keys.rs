@@ -1,0 +1,122 @@
+//! The keys of the registry's converters, which are Confluent's.
+
+use std::time::Duration;
+
+use connect_api::{Config, ConfigError, Key, KeyType, Role};
+use formats::client::{Client, ClientOptions};
+use formats::schema::SchemaType;
+use formats::{EncoderOptions, Selection, SubjectStrategy};
+
+const URL: &str = "schema.registry.url";
+
+pub(super) fn keys(format: SchemaType) -> Vec<Key> {
+    let flag = |name, default, doc| Key::new(name, KeyType::Boolean, doc).default(default);
+    let mut keys = vec![
+        Key::new(URL, KeyType::List, "The URLs of the Schema Registry.").required(),
+        flag("auto.register.schemas", "true", "Whether schemas are registered, instead of looked up."),
+        flag("normalize.schemas", "false", "Whether the registry normalizes schemas."),
+        flag("use.latest.version", "false", "Without registration, write with the subject's latest version."),
+        flag("latest.compatibility.strict", "true", "Whether the latest version must read the record's schema."),
+        Key::new("latest.cache.ttl.sec", KeyType::Int, "How long the latest version is cached.").default("-1"),
+        Key::new("use.schema.id", KeyType::Int, "Without registration, write with this schema.").default("-1"),
+        flag("id.compatibility.strict", "true", "Whether that schema must read the record's schema."),
+        flag("ignore.default.for.nullables", "false", "Whether a null stays a null although its schema has a default."),
+        Key::new("basic.auth.credentials.source", KeyType::String, "Where the password is.")
+            .one_of(&["URL", "USER_INFO"]),
+        Key::new("basic.auth.user.info", KeyType::Password, "USER:PASSWORD for the registry."),
+        Key::new("bearer.auth.token", KeyType::Password, "A token for the registry."),
+    ];
+    for part in ["key", "value"] {
+        let key = |name: &str, doc| Key::new(&format!("{part}.{name}"), KeyType::Class, doc);
+        keys.push(key("subject.name.strategy", "TopicNameStrategy, RecordNameStrategy or TopicRecordNameStrategy."));
+        keys.push(key("schema.id.serializer", "PrefixSchemaIdSerializer, or HeaderSchemaIdSerializer for a GUID."));
+    }
+    let scrub = flag("scrub.invalid.names", "false", "Whether invalid characters in names are replaced.");
+    keys.extend(match format {
+        SchemaType::Avro => vec![
+            scrub,
+            flag("connect.meta.data", "true", "Whether Connect's names, versions and parameters are in the schema."),
+            flag("enhanced.avro.schema.support", "false", "Whether a string that was an enum is written as one."),
+        ],
+        SchemaType::Protobuf => vec![
+            scrub,
+            flag("optional.for.nullables", "false", "Whether optional fields have the label `optional`."),
+            flag("wrapper.for.nullables", "false", "Whether optional fields have Google's wrapper types."),
+            flag("enhanced.protobuf.schema.support", "false", "Whether the names of read schemas have the package."),
+        ],
+        SchemaType::Json => vec![
+            Key::new("decimal.format", KeyType::String, "How decimals are written.").one_of(&["BASE64", "NUMERIC"]),
+            flag("object.additional.properties", "true", "Whether objects allow other properties."),
+            flag("json.fail.invalid.schema", "false", "Whether payloads are validated."),
+        ],
+    });
+    keys
+}
+
+/// The keys that affect how schemas and values are mapped.
+#[derive(Clone, Copy)]
+pub(super) struct Options {
+    pub ignores_defaults: bool,
+    pub scrubs_names: bool,
+    pub has_metadata: bool,
+    pub is_enhanced: bool,
+    pub uses_optional: bool,
+    pub uses_wrappers: bool,
+    pub numeric_decimals: bool,
+    pub is_open: bool,
+    pub validates: bool,
+}
+
+impl Options {
+    pub fn new(config: &Config) -> Options {
+        Options {
+            ignores_defaults: config.flag("ignore.default.for.nullables"),
+            scrubs_names: config.flag("scrub.invalid.names"),
+            has_metadata: config.flag("connect.meta.data"),
+            is_enhanced: config.flag("enhanced.avro.schema.support") || config.flag("enhanced.protobuf.schema.support"),
+            uses_optional: config.flag("optional.for.nullables"),
+            uses_wrappers: config.flag("wrapper.for.nullables"),
+            numeric_decimals: config.text("decimal.format") == "NUMERIC",
+            is_open: config.flag("object.additional.properties"),
+            validates: config.flag("json.fail.invalid.schema"),
+        }
+    }
+}
+
+/// Reads the key stores that the keys name. The worker has checked a connector's paths, without surrounding spaces.
+pub(super) fn client(config: &Config) -> Result<Client, ConfigError> {
+    let properties = config.properties().iter();
+    let properties =
+        properties.map(|(key, value)| (&**key, if key.ends_with(".location") { value.trim() } else { value }));
+    ClientOptions::from_properties(properties).and_then(Client::new).map_err(|error| ConfigError::new(URL, error))
+}
+
+pub(super) fn encoder_options(config: &Config, role: Role) -> Result<EncoderOptions, ConfigError> {
+    let mut options = EncoderOptions::default();
+    options.is_key = role == Role::Key;
+    let [strategy, serializer] = ["subject.name.strategy", "schema.id.serializer"]
+        .map(|name| format!("{}.{name}", if options.is_key { "key" } else { "value" }));
+    let class = |key| config.text(key).rsplit('.').next().unwrap_or_default();
+    let unknown = |key| ConfigError::new(key, format!("the class `{}` is not supported", class(key)));
+    options.subject = match class(&strategy) {
+        "" | "TopicNameStrategy" => SubjectStrategy::Topic,
+        "RecordNameStrategy" => SubjectStrategy::Record,
+        "TopicRecordNameStrategy" => SubjectStrategy::TopicRecord,
+        _ => return Err(unknown(&strategy)),
+    };
+    options.guid_in_header = match class(&serializer) {
+        "" | "PrefixSchemaIdSerializer" => false,
+        "HeaderSchemaIdSerializer" if role != Role::Header => true,
+        _ => return Err(unknown(&serializer)),
+    };
+    options.selection = match config.integer("use.schema.id").and_then(|id| i32::try_from(id).ok()) {
+        _ if config.flag("auto.register.schemas") => Selection::AutoRegister,
+        Some(id @ 0..) => Selection::Id(id),
+        _ if config.flag("use.latest.version") => Selection::Latest,
+        _ => Selection::Lookup,
+    };
+    options.normalize = config.flag("normalize.schemas");
+    let seconds = config.count("latest.cache.ttl.sec");
+    options.latest_lifetime = (seconds > 0).then(|| Duration::from_secs(seconds as u64));
+    Ok(options)
+}

@@ -1,0 +1,229 @@
+//! The converters against a real registry.
+
+use connect_api::{Decimal, ErrorKind, Field, Logical, Struct};
+use formats::client::{Client, ClientOptions, Definition};
+use registry::{Registry, RegistryConfig};
+use testkit::TestBroker;
+
+use super::*;
+use crate::plugins::tests::properties;
+
+struct Stage {
+    client: Client,
+    url: String,
+    _running: (Registry, TestBroker),
+}
+
+/// A converter with methods that fetch what it lacks, and the headers of its record.
+struct Driver(Box<dyn Converter>, Vec<RawHeader>);
+
+impl Stage {
+    async fn start() -> Stage {
+        let broker = TestBroker::in_memory().await;
+        let servers = broker.address().to_string();
+        let keys = [("listeners", "http://127.0.0.1:0"), ("kafkastore.bootstrap.servers", servers.as_str())];
+        let registry = Registry::start(RegistryConfig::from_properties(keys).unwrap().0).await.unwrap();
+        let url = registry.urls()[0].to_string();
+        Stage { client: Client::new(ClientOptions::new(&url)).unwrap(), url, _running: (registry, broker) }
+    }
+
+    fn converter(&self, class: &str, keys: &[(&str, &str)]) -> Driver {
+        self.converter_of(Plugins::new(Vec::new()), class, keys)
+    }
+
+    fn converter_of(&self, plugins: Plugins, class: &str, keys: &[(&str, &str)]) -> Driver {
+        let mut all = properties(&[("c", class), ("c.schema.registry.url", &self.url)]);
+        all.extend(keys.iter().map(|(key, value)| (format!("c.{key}"), value.to_string())));
+        Driver(plugins.converter("c", Role::Value, &all).unwrap(), Vec::new())
+    }
+
+    /// Registers a schema for a topic, and returns a record with this JSON value.
+    async fn record(&self, topic: &str, format: SchemaType, schema: &str, value: &str) -> Bytes {
+        let schema = ResolvedSchema::parse(format, schema).unwrap();
+        let writer = Encoder::new(self.client.clone(), Default::default()).fetch(topic, Some(&schema)).await;
+        let mut bytes = Vec::new();
+        writer.unwrap().encode_json(value, &mut bytes).unwrap();
+        bytes.into()
+    }
+}
+
+impl Driver {
+    async fn encode(&mut self, topic: &str, data: &Data) -> Result<Bytes> {
+        let mut out = Vec::new();
+        while self.0.encode(topic, data, &mut out, &mut self.1)? == Step::Fetch {
+            self.0.fetch().await?;
+        }
+        Ok(out.into())
+    }
+
+    async fn decode(&mut self, bytes: &Bytes) -> Result<Data> {
+        loop {
+            match self.0.decode("t", Some(bytes), &self.1)? {
+                Step::Done(data) => return Ok(data),
+                Step::Fetch => self.0.fetch().await?,
+            }
+        }
+    }
+}
+
+fn row(name: &str, fields: Vec<(&str, Schema, Value)>) -> Data {
+    let schema =
+        Schema::structure(fields.iter().map(|(name, schema, _)| Field::new(*name, schema.clone()))).named(name);
+    Data::new(schema.clone(), Struct::new(schema, fields.into_iter().map(|field| field.2).collect()))
+}
+
+fn optional(kind: Type) -> Schema {
+    Schema::of(kind).with_optional(true)
+}
+
+/// A change event with Debezium's structure and every type.
+fn envelope() -> Data {
+    let (int, text) = (Schema::of(Type::Int32), Schema::of(Type::String));
+    let micros = Schema::of(Type::Int64).named("io.debezium.time.MicroTimestamp").with_version(1);
+    let price = Schema::of_logical(Logical::Decimal(2)).with_parameter(PRECISION, "9").with_optional(true);
+    let after = row(
+        "shop.public.orders.Value",
+        vec![
+            ("id", Schema::of(Type::Int16).with_default(0_i16), 7_i16.into()),
+            ("price", price, "-12.50".parse::<Decimal>().unwrap().into()),
+            ("day", Schema::of_logical(Logical::Date), Value::Date(-3)),
+            ("time", Schema::of_logical(Logical::Time), Value::Time(3_723_004)),
+            ("at", Schema::of_logical(Logical::Timestamp), Value::Timestamp(-1500)),
+            ("created", micros, 5_i64.into()),
+            ("note", optional(Type::String), Value::Null),
+            ("raw", Schema::of(Type::Bytes), Bytes::from_static(b"\xff").into()),
+            ("ok", Schema::of(Type::Boolean), true.into()),
+            ("weights", Schema::of(Type::Array(Schema::of(Type::Float32))), Value::Array(vec![1.5_f32.into()])),
+            ("labels", Schema::of(Type::Map(text.clone(), int.clone())), Value::Map(vec![("a".into(), 1.into())])),
+            ("names", Schema::of(Type::Map(int, text.clone())), Value::Map(vec![(1.into(), "a".into())])),
+        ],
+    );
+    let (schema, mut after) = (after.schema.unwrap().with_optional(true), after.value);
+    if let Value::Struct(after) = &mut after {
+        after.schema = schema.clone();
+    }
+    let fields = vec![("before", schema.clone(), Value::Null), ("after", schema, after), ("op", text, "c".into())];
+    row("shop.public.orders.Envelope", fields)
+}
+
+fn text(value: &Value) -> String {
+    let mut text = Vec::new();
+    json::write_payload(&mut text, None, value, json::Options { numeric_decimals: true, ..Default::default() })
+        .unwrap();
+    String::from_utf8(text).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_event_round_trips_in_each_format() {
+    let (stage, event) = (Stage::start().await, envelope());
+    for (class, keys) in [
+        ("io.confluent.connect.avro.AvroConverter", &[][..]),
+        ("avro", &[("value.schema.id.serializer", "HeaderSchemaIdSerializer")]),
+        ("io.confluent.connect.json.JsonSchemaConverter", &[("json.fail.invalid.schema", "true")]),
+        ("json-schema", &[("decimal.format", "NUMERIC")]),
+        ("io.confluent.connect.protobuf.ProtobufConverter", &[("optional.for.nullables", "true")]),
+        ("protobuf", &[("wrapper.for.nullables", "true")]),
+    ] {
+        let mut converter = stage.converter(class, keys);
+        let bytes = converter.encode(class, &event).await.expect(class);
+        let read = converter.decode(&bytes).await.expect(class);
+        assert_eq!(read.value.to_string(), event.value.to_string(), "{class}");
+        assert!(!class.contains("avro") || read == event, "{class}: {read:#?}");
+        assert!(read.schema.as_ref().unwrap().is(&converter.decode(&bytes).await.unwrap().schema.unwrap()));
+        let copy = converter.encode(&format!("{class}-copy"), &read).await.expect(class);
+        assert_eq!(converter.decode(&copy).await.expect(class).value.to_string(), event.value.to_string(), "{class}");
+        for length in [3, bytes.len() - 1] {
+            assert_eq!(converter.decode(&bytes.slice(..length)).await.unwrap_err().kind, ErrorKind::Data, "{class}");
+        }
+    }
+    let stored = stage.client.version("avro-value", None, false).await.unwrap().definition.schema;
+    for part in [
+        r#"{"name":"id","type":{"type":"int","connect.default":0,"connect.type":"int16"},"default":0}"#,
+        r#"{"type":"bytes","scale":2,"precision":9,"connect.version":1,"connect.parameters":{"scale":"2","#,
+        r#"{"name":"after","type":["null","Value"],"default":null}"#,
+    ] {
+        assert!(stored.contains(part), "{part} is not in {stored}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_of_other_producers_are_read_and_written_again() {
+    let stage = Stage::start().await;
+    let avro = r#"{"type":"record","name":"R","fields":[{"name":"u","type":["null","int","string"]},
+        {"name":"e","type":{"type":"enum","name":"E","symbols":["A","B"]}},
+        {"name":"f","type":{"type":"fixed","name":"F","size":3,"logicalType":"decimal","precision":5,"scale":1}}]}"#;
+    let list = r#"{"type":"record","name":"L","fields":[{"name":"next","type":["null","L"]}]}"#;
+    let protobuf = "syntax = 'proto3'; message M { uint32 n = 4; oneof o { string s = 1; E e = 2; }
+        map<string, int64> m = 3; enum E { A = 0; B = 1; } }";
+    let json = r##"{"type":"object","properties":{"a":{"type":["integer","string"]},"b":{"$ref":"#/definitions/b"}},
+        "definitions":{"b":{"type":"boolean"}}}"##;
+    let member = r#"{"io.confluent.connect.json.OneOf.field.0":null,"io.confluent.connect.json.OneOf.field.1":"x"}"#;
+    let json_read = format!(r#"{{"a":{member},"b":null}}"#);
+    for (index, (class, format, schema, value, expected)) in [
+        (
+            "avro",
+            SchemaType::Avro,
+            avro,
+            r#"{"u":"x","e":"B","f":-1.5}"#,
+            r#"{"u":{"int":null,"string":"x"},"e":"B","f":-1.5}"#,
+        ),
+        ("avro", SchemaType::Avro, list, r#"{"next":{"next":null}}"#, r#"{"next":{"next":null}}"#),
+        (
+            "protobuf",
+            SchemaType::Protobuf,
+            protobuf,
+            r#"{"e":"B","m":{"k":2}}"#,
+            r#"{"o_0":{"s":null,"e":"B"},"m":{"k":2},"n":0}"#,
+        ),
+        ("json-schema", SchemaType::Json, json, r#"{"a":"x"}"#, &json_read),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let mut converter = stage.converter(class, &[]);
+        let read = converter.decode(&stage.record(&format!("in{index}"), format, schema, value).await).await.unwrap();
+        assert_eq!(text(&read.value), expected);
+        let bytes = converter.encode(&format!("out{index}"), &read).await.unwrap();
+        assert_eq!(text(&converter.decode(&bytes).await.unwrap().value), expected);
+    }
+    for (class, data) in [("avro", Data::schemaless("a")), ("protobuf", Data::new(Schema::of(Type::Int64), 5_i64))] {
+        let mut converter = stage.converter(class, &[]);
+        let bytes = converter.encode(class, &data).await.unwrap();
+        assert_eq!(converter.decode(&bytes).await.unwrap(), data);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_select_the_subject_and_the_schema() {
+    let stage = Stage::start().await;
+    let data = row("my-db.Order", vec![("1st", Schema::of(Type::Int32), 1.into())]);
+    let error = stage.converter("avro", &[]).encode("t", &data).await.unwrap_err();
+    assert!(error.kind == ErrorKind::Failed && error.message.contains("scrub.invalid.names"), "{error}");
+
+    let scrub = ("scrub.invalid.names", "true");
+    let mut trial = Plugins::new(Vec::new());
+    register(&mut trial, true);
+    assert_eq!(stage.converter_of(trial, "avro", &[scrub]).encode("t", &data).await.unwrap(), &b"\0\0\0\0\0\x02"[..]);
+    let lookup = ("auto.register.schemas", "false");
+    assert_eq!(stage.converter("avro", &[scrub, lookup]).encode("t", &data).await.unwrap_err().kind, ErrorKind::Failed);
+    assert!(stage.client.subjects(None, true).await.unwrap().is_empty());
+
+    let strategy = ("value.subject.name.strategy", "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy");
+    stage.converter("avro", &[scrub, strategy, ("connect.meta.data", "false")]).encode("t", &data).await.unwrap();
+    let stored = stage.client.version("t-my_db.Order", None, false).await.unwrap().definition.schema;
+    assert_eq!(
+        stored,
+        r#"{"type":"record","name":"Order","namespace":"my_db","fields":[{"name":"x1st","type":"int"}]}"#
+    );
+
+    let latest = r#"{"type":"record","name":"Order","fields":[
+        {"name":"added","type":"string","default":"d"},{"name":"x1st","type":["null","long"]}]}"#;
+    stage.client.register("t-value", &Definition::new(SchemaType::Avro, latest), false).await.unwrap();
+    let mut converter = stage.converter("avro", &[scrub, lookup, ("use.latest.version", "true")]);
+    let bytes = converter.encode("t", &data).await.unwrap();
+    assert_eq!(text(&converter.decode(&bytes).await.unwrap().value), r#"{"added":"d","x1st":1}"#);
+    let other = row("my-db.Order", vec![("1st", Schema::of(Type::Boolean), true.into())]);
+    assert!(converter.encode("t", &other).await.unwrap_err().message.contains("cannot read the record's schema"));
+    let unknown = converter.decode(&Bytes::from_static(b"\0\0\0\0\x63\x02")).await.unwrap_err();
+    assert!(unknown.kind == ErrorKind::Data && unknown.message.contains("id 99"), "{unknown}");
+}
