@@ -30,6 +30,7 @@ mod profile;
 mod quorum;
 mod quotas;
 mod registry;
+mod schemas;
 mod serve;
 mod settings;
 mod stdio;
@@ -70,6 +71,7 @@ enum Command {
     Consume(stdio::consume::Consume),
     Topics(topics::Topics),
     Groups(groups::Groups),
+    Schemas(schemas::Schemas),
     Configs(configs::Configs),
     Cluster(cluster::Cluster),
     Quorum(quorum::Quorum),
@@ -115,6 +117,7 @@ fn main() -> ExitCode {
         Command::Consume(command) => command.run(),
         Command::Topics(command) => command.run(),
         Command::Groups(command) => command.run(),
+        Command::Schemas(command) => command.run(),
         Command::Configs(command) => command.run(),
         Command::Cluster(command) => command.run(),
         Command::Quorum(command) => command.run(),

@@ -17,6 +17,7 @@ use crate::exit::Failure;
 use crate::output::terminal;
 use crate::parse;
 use crate::profile::store::{self, Store};
+use crate::schemas::connection::{URL_KEY, is_registry_key};
 
 /// Keys and their values.
 pub(crate) type Pairs = Vec<(String, String)>;
@@ -31,6 +32,8 @@ const CONNECT_TIMEOUT_MS: &str = "500";
 /// The merged settings of a command.
 pub(crate) struct Settings {
     pub(crate) pairs: Pairs,
+    /// The keys of the Schema Registry's client, which are not in `pairs`.
+    pub(crate) registry: Pairs,
     /// `--timeout-ms` or `VLTAVA_TIMEOUT_MS`.
     pub(crate) timeout_ms: Option<u64>,
     /// True if the user has set a timeout. The command then waits that long for a cluster that is not ready.
@@ -70,6 +73,7 @@ impl Environment {
                 }
                 "brokers" | "bootstrap.server" => environment.pairs.push((SERVERS.to_owned(), value)),
                 "bootstrap.controller" => environment.pairs.push((CONTROLLERS.to_owned(), value)),
+                key if is_registry_key(key) => environment.pairs.push((key.to_owned(), value)),
                 key if is_known_key(key) => environment.pairs.push(parse::with_bytes((key.to_owned(), value))),
                 key => warn_of_misspelling(&variable, key),
             }
@@ -154,12 +158,17 @@ impl Settings {
         };
         let saved = profile.map(|name| resolved(Store::find()?.read(&name)?)).transpose()?;
         let mut pairs = with_java_names(saved.unwrap_or_default());
+        // The profile's credentials must not go to another registry.
+        if sources.iter().filter_map(|source| value(source, URL_KEY)).any(|url| value(&pairs, URL_KEY) != Some(url)) {
+            pairs.retain(|(key, _)| !is_registry_key(key));
+        }
         let shared_keys = pairs.iter().chain(&sources[0]).map(|(key, _)| key.clone()).collect();
         sources.into_iter().for_each(|source| overlay(&mut pairs, source));
         let timeout_ms = flags.timeout_ms.or(environment.timeout_ms);
         let is_patient =
             timeout_ms.is_some() || [API_TIMEOUT, "max.block.ms"].iter().any(|key| value(&pairs, key).is_some());
-        let mut settings = Settings { pairs, timeout_ms, is_patient, shared_keys };
+        let (registry, pairs) = pairs.into_iter().partition(|(key, _)| !flags.is_kafka_tool && is_registry_key(key));
+        let mut settings = Settings { pairs, registry, timeout_ms, is_patient, shared_keys };
         settings.add_defaults(flags.is_kafka_tool);
         Ok(settings)
     }

@@ -7,6 +7,8 @@ mod cluster;
 mod containers;
 #[path = "first_start/registry.rs"]
 mod registry;
+#[path = "first_start/schemas.rs"]
+mod schemas;
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};

@@ -97,7 +97,7 @@ impl ConsoleConsumer {
             ..Ends::default()
         };
         let skips = self.skip_message_on_error;
-        let outcome = reading::run(consumer, ends, commits, move |record, output| {
+        let outcome = reading::run(consumer, ends, commits, async move |record, output| {
             let before = output.len();
             match formatter.print(record, output) {
                 Ok(()) => Ok(()),

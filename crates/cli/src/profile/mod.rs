@@ -12,6 +12,7 @@ use vltava_client::config::{is_known_key, known_keys};
 use self::store::Store;
 use crate::exit::Failure;
 use crate::output::{Report, Table, dash, terminal};
+use crate::schemas::connection::{URL_KEY, is_registry_key};
 use crate::settings::{self, Pairs};
 use crate::{connect, parse, password};
 
@@ -86,6 +87,9 @@ struct Changes {
     /// The brokers, separated by commas.
     #[arg(short = 'b', long, visible_alias = "brokers", value_name = "HOST:PORT")]
     bootstrap_server: Option<String>,
+    /// The URLs of the cluster's Schema Registry, separated by commas.
+    #[arg(long, value_name = "URL")]
+    registry: Option<String>,
     /// Copy the settings of this client properties file.
     #[arg(long, value_name = "FILE")]
     command_config: Option<PathBuf>,
@@ -161,6 +165,7 @@ impl Changes {
         }
         let mut given = self.setting.clone();
         given.extend(self.bootstrap_server.iter().map(|servers| ("bootstrap.servers".to_owned(), servers.clone())));
+        given.extend(self.registry.iter().map(|urls| (URL_KEY.to_owned(), urls.clone())));
         if let Some(file) = &self.password_file {
             given.push(("sasl.password".to_owned(), password::in_file(file)?));
         }
@@ -170,7 +175,9 @@ impl Changes {
             if key.ends_with(".location") && !value.is_empty() && !config::has_variable(value) {
                 *value = std::path::absolute(value.trim())?.display().to_string();
             }
-            if let Some(nearest) = config::nearest_of(known_keys(), key).filter(|_| !is_known_key(key)) {
+            if let Some(nearest) =
+                config::nearest_of(known_keys(), key).filter(|_| !is_known_key(key) && !is_registry_key(key))
+            {
                 terminal::warn(&format!("the key `{key}` is unknown; did you mean `{nearest}`?"));
             }
         }
@@ -198,7 +205,7 @@ fn show(store: &Store, name: Option<String>, report: &mut Report) -> Result<(), 
     let file = store.file(&name).display().to_string();
     let (mut table, mut document) = (Table::new(&["KEY", "VALUE"]), Map::new());
     for (key, value) in store.read(&name)? {
-        let value = Some(value).filter(|_| !is_secret(&key));
+        let value = Some(value).filter(|value| !is_secret(&key) || (key == URL_KEY && !value.contains(['@', '?'])));
         table.row([key.as_str(), value.as_deref().unwrap_or("(hidden)")]);
         document.insert(key, value.into());
     }

@@ -7,6 +7,7 @@ use clap::Args;
 use types::{ErrorCode, TopicPartition};
 use vltava_client::{AdminError, Consumer, ConsumerConfig, ConsumerRecord, IsolationLevel, OffsetSpec};
 
+use super::decoding::Decoding;
 use super::produce::PROGRESS;
 use super::reading::{self, Ends};
 use super::template::Template;
@@ -15,6 +16,7 @@ use crate::connect::{Connect, DEFAULT_TIMEOUT_MS, block_on_workers, default, set
 use crate::exit::Failure;
 use crate::output::{partition_range, terminal};
 use crate::parse;
+use crate::schemas::connection::Registry;
 use crate::settings::{self, Settings};
 
 /// Consume records from topics.
@@ -29,6 +31,7 @@ Examples:
   vltava consume orders --from 2026-01-31T12:00:00 --to 2026-01-31T13:00:00 --json
   vltava consume orders --partition 0 --from 4711 --count 1
   vltava consume orders --format '%p:%o %k=%s\\n'
+  vltava consume orders --registry http://localhost:8081   Avro, Protobuf and JSON Schema as JSON
   vltava consume orders --group billing --follow")]
 pub(crate) struct Consume {
     #[command(flatten)]
@@ -64,6 +67,11 @@ pub(crate) struct Consume {
     /// and %S lengths of key and value; `\n`, `\t`, `\0`, `\xHH`.
     #[arg(long, value_name = "FORMAT", value_parser = Template::parse, conflicts_with = "json")]
     format: Option<Template>,
+    #[command(flatten)]
+    registry: Registry,
+    /// Do not decode keys and values that are in the Schema Registry's wire format.
+    #[arg(long)]
+    raw: bool,
     /// A consumer property; may be repeated.
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = parse::setting)]
     set: Vec<(String, String)>,
@@ -97,19 +105,26 @@ impl Consume {
         let as_json = self.connect.json;
         let (into_file, mut count) = (terminal::output_is_file(), 0_u64);
         let append = if terminal::is_displayed() { terminal::append_escaped } else { Vec::extend_from_slice };
-        let print = move |record: &ConsumerRecord, output: &mut Vec<u8>| {
+        let settings = self.registry.settings(&self.connect, &self.set)?;
+        let mut decoding = Decoding::new(&settings, template.prints().map(|it| !self.raw && (it || as_json)))?;
+        let print = async move |record: &ConsumerRecord, output: &mut Vec<u8>| {
+            let parts @ [key, value] = decoding.decode(record).await?;
             count += 1;
             if into_file && count.is_multiple_of(PROGRESS) {
                 terminal::progress(&format!("{count} records read"));
             }
             match as_json {
-                true => output.extend_from_slice(terminal::json(format!("{}\n", json::of_record(record))).as_bytes()),
-                false => template.render(record, output, append),
+                true => output.extend_from_slice(terminal::json(json::line(record, parts)).as_bytes()),
+                false => template.render(
+                    record,
+                    [key.or(record.key.as_deref()), value.or(record.value.as_deref())],
+                    output,
+                    append,
+                ),
             }
             Ok(())
         };
         let read = block_on_workers(async {
-            let settings = self.connect.settings(&self.set)?;
             let config = self.config(&settings)?;
             let consumer = Consumer::new(config.clone())?;
             if settings.is_patient {

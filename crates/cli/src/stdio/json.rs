@@ -11,17 +11,19 @@ use std::collections::BTreeMap;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use config::text::excerpt;
+use formats::wire::SchemaId;
 use serde_json::value::RawValue;
 use serde_json::{Value, from_str, json};
 use vltava_client::{ConsumerRecord, TimestampType};
 
+use super::decoding::{Decoded, PARTS};
 use super::line_format::{Headers, Outgoing};
 
 /// An object with its values as they were written: read and written again, numbers would lose digits and fields their order.
 type Fields<'a> = BTreeMap<String, &'a RawValue>;
 
 /// A record that was read.
-pub(super) fn of_record(record: &ConsumerRecord) -> Value {
+fn of_record(record: &ConsumerRecord) -> Value {
     let headers: Vec<Value> = record
         .headers
         .iter()
@@ -40,6 +42,27 @@ pub(super) fn of_record(record: &ConsumerRecord) -> Value {
     })
 }
 
+/// The line of a record. A decoded key or value is embedded as JSON, next to `key_schema_id` or `value_schema_id`.
+pub(super) fn line(record: &ConsumerRecord, parts: &[Decoded; 2]) -> String {
+    let (mut fields, mut embedded) = (of_record(record), String::new());
+    for (name, part) in PARTS.into_iter().zip(parts) {
+        let id = match &part.outcome {
+            None => continue,
+            Some(Err(error)) => {
+                fields[format!("{name}_error")] = error.to_string().into();
+                continue;
+            }
+            Some(Ok(SchemaId::Id(id))) => json!(id),
+            Some(Ok(SchemaId::Guid(guid))) => json!(guid.to_string()),
+        };
+        fields.as_object_mut().and_then(|fields| fields.remove(name));
+        embedded += &format!(r#","{name}":{},"{name}_schema_id":{id}"#, String::from_utf8_lossy(&part.json));
+    }
+    let mut line = fields.to_string();
+    line.insert_str(line.len() - 1, &embedded);
+    line + "\n"
+}
+
 fn of_bytes(bytes: Option<&[u8]>) -> Value {
     let Some(bytes) = bytes else { return Value::Null };
     match std::str::from_utf8(bytes) {
@@ -49,13 +72,23 @@ fn of_bytes(bytes: Option<&[u8]>) -> Value {
 }
 
 /// A record to be sent. Texts are taken as they are, what is neither text nor `base64` as the JSON that it is.
-pub(super) fn to_record(line: &[u8]) -> Result<Outgoing, String> {
+/// A key or a value that has a schema stays JSON text, unless it is null.
+pub(super) fn to_record(line: &[u8], [key_has_schema, value_has_schema]: [bool; 2]) -> Result<Outgoing, String> {
     let document: &RawValue = serde_json::from_slice(line).map_err(|error| format!("invalid JSON: {error}"))?;
     let fields: Fields<'_> = from_str(document.get()).map_err(|_| "expected an object: {\"key\": …, \"value\": …}")?;
     let mut record = Outgoing::default();
     for (name, value) in fields {
         let number = || from_str::<Option<i64>>(value.get()).map_err(|_| format!("{name} must be a number"));
+        let text = || (value.get() != "null").then(|| value.get().into());
         match name.as_str() {
+            "key" if key_has_schema => record.key = text(),
+            "value" if value_has_schema => record.value = text(),
+            "key_schema_id" if key_has_schema => {}
+            "value_schema_id" if value_has_schema => {}
+            "key_schema_id" | "value_schema_id" => {
+                let flag = if name.starts_with("key") { "--key-subject" } else { "--subject" };
+                return Err(format!("the record was decoded; encode it with {flag}, or copy it with `consume --raw`"));
+            }
             "key" => record.key = to_bytes(value)?,
             "value" => record.value = to_bytes(value)?,
             "partition" => {
@@ -68,7 +101,7 @@ pub(super) fn to_record(line: &[u8]) -> Result<Outgoing, String> {
             },
             "headers" => record.headers = to_headers(value)?,
             // Where a record was says nothing of where it goes.
-            "topic" | "offset" | "timestamp_type" | "leader_epoch" => {}
+            "topic" | "offset" | "timestamp_type" | "leader_epoch" | "key_error" | "value_error" => {}
             other => {
                 let known = ["key", "value", "headers", "partition", "timestamp_ms"];
                 let nearest = config::nearest_of(known.into_iter(), other).unwrap_or("value");
@@ -121,6 +154,10 @@ mod tests {
     use vltava_client::Header;
 
     use super::*;
+
+    fn to_record(line: &[u8]) -> Result<Outgoing, String> {
+        super::to_record(line, [false; 2])
+    }
 
     #[test]
     fn records_are_read_from_json() {

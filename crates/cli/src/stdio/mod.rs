@@ -5,6 +5,7 @@
 //! |---|---|
 //! | How does a line become a record? | `line_format.rs` |
 //! | How is a record written as JSON, and read from it? | `json.rs` |
+//! | How are Avro, Protobuf and JSON Schema read and written? | `decoding.rs`, `encoding.rs` |
 //! | How are records sent, and what if one fails? | `sending.rs` |
 //! | What is read, where does it end, what is committed? | `reading.rs` |
 //! | Where do the last N records start? | `last.rs` |
@@ -12,6 +13,8 @@
 //! | What do the words of `--format` mean? | `template.rs` |
 
 pub(crate) mod consume;
+mod decoding;
+mod encoding;
 mod json;
 mod last;
 pub(crate) mod line_format;

@@ -9,6 +9,7 @@ use clap::Args;
 use config::text::Content;
 use vltava_client::ProducerConfig;
 
+use super::encoding::{Encoding, SchemaFlags};
 use super::json;
 use super::line_format::{LineFormat, Outgoing};
 use super::lines::{self, Line, Source};
@@ -19,6 +20,7 @@ use crate::connect::{Connect, DEFAULT_TIMEOUT_MS, block_on_workers, default, set
 use crate::exit::Failure;
 use crate::output::{Report, terminal};
 use crate::parse;
+use crate::schemas::connection::Registry;
 use crate::settings::{self, Settings};
 
 /// So often the progress is shown, in records.
@@ -35,6 +37,7 @@ pub(crate) const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
   vltava produce orders --key customer-7 --header trace=7f3a --partition 2 message.txt
   vltava produce orders --json-lines records.jsonl        lines such as {\"key\": \"k\", \"value\": \"v\", \"headers\": {\"a\": \"1\"}}
   vltava consume orders --json | vltava produce copy --json-lines --ignore-partitions
+  vltava produce orders --schema order.avsc orders.jsonl   JSON values become Avro
   vltava produce photos --whole-files *.jpg               each file is one record")]
 pub(crate) struct Produce {
     #[command(flatten)]
@@ -80,6 +83,10 @@ pub(crate) struct Produce {
     /// A producer property; may be repeated.
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = parse::setting)]
     set: Vec<(String, String)>,
+    #[command(flatten)]
+    schemas: SchemaFlags,
+    #[command(flatten)]
+    registry: Registry,
 }
 
 impl Produce {
@@ -126,18 +133,25 @@ impl Produce {
     }
 
     async fn send_all(self) -> Result<(String, u64, Option<Failure>), Failure> {
-        let settings = self.connect.settings(&self.set)?;
+        let settings = self.registry.settings(&self.connect, &self.set)?;
         let config = self.config(&settings)?;
         let max_request_size = config.max_request_size;
+        let encoding = self.schemas.encoding(&settings, &self.topic).await?;
         let mut sending = Sending::new(config, self.topic.clone(), settings.is_patient)?;
         let mut stop = Stop::new()?;
-        let failed = self.send_lines(&mut sending, max_request_size, &mut stop).await.err();
+        let failed = self.send_lines(&mut sending, &encoding, max_request_size, &mut stop).await.err();
         let (written, settled) = sending.end(&mut stop).await;
         terminal::end_progress();
         Ok((self.topic, written, failed.or(settled.err())))
     }
 
-    async fn send_lines(&self, sending: &mut Sending, max_request_size: usize, stop: &mut Stop) -> Result<(), Failure> {
+    async fn send_lines(
+        &self,
+        sending: &mut Sending,
+        encoding: &Encoding,
+        max_request_size: usize,
+        stop: &mut Stop,
+    ) -> Result<(), Failure> {
         let format = LineFormat {
             key: self.key_separator.is_some(),
             key_separator: self.key_separator.clone().unwrap_or_default(),
@@ -151,7 +165,8 @@ impl Produce {
             (false, true) => Source::Whole(self.files.clone()),
             (false, false) => Source::Files(self.files.clone()),
         };
-        let content = if self.json_lines { Content::Text } else { Content::Bytes };
+        let is_json = self.json_lines || encoding.parts()[1];
+        let content = if is_json { Content::Text } else { Content::Bytes };
         let mut lines = lines::read(source, content, max_request_size)?;
         let mut number = 0_u64;
         loop {
@@ -164,8 +179,8 @@ impl Produce {
             let Some(line) = line else { return Ok(()) };
             let line = line.map_err(Failure::new)?;
             number += 1;
-            let record = self.record(&format, line)?;
-            sending.send(&self.completed(record), stop).await?;
+            let record = self.record(&format, encoding, line)?;
+            sending.send(&record, stop).await?;
             if number.is_multiple_of(PROGRESS) {
                 terminal::progress(&format!("{number} records sent"));
             }
@@ -173,14 +188,19 @@ impl Produce {
     }
 
     /// The record of a line. If there are several files, an error names the file.
-    fn record(&self, format: &LineFormat, line: Line) -> Result<Outgoing, Failure> {
+    fn record(&self, format: &LineFormat, encoding: &Encoding, line: Line) -> Result<Outgoing, Failure> {
         let (number, file) = (line.number, self.files.get(line.file).filter(|_| self.files.len() > 1));
         let record = match (self.whole_files, self.json_lines) {
             (true, _) => Ok(Outgoing { value: Some(line.bytes), ..Outgoing::default() }),
-            (false, true) => json::to_record(&line.bytes).map_err(|why| format!("line {number}: {why}")),
+            (false, true) => {
+                json::to_record(&line.bytes, encoding.parts()).map_err(|why| format!("line {number}: {why}"))
+            }
             (false, false) => format.record(&line.bytes, number),
         };
-        record.map_err(|why| Failure::new(file.map_or_else(|| why.clone(), |it| format!("{}: {why}", it.display()))))
+        let encode = |record| encoding.apply(self.completed(record)).map_err(|why| format!("line {number}: {why}"));
+        record
+            .and_then(encode)
+            .map_err(|why| Failure::new(file.map_or_else(|| why.clone(), |it| format!("{}: {why}", it.display()))))
     }
 
     /// The record with what all records have.

@@ -57,7 +57,7 @@ pub(crate) async fn run(
     mut consumer: Consumer,
     mut ends: Ends,
     commits: bool,
-    mut print: impl FnMut(&ConsumerRecord, &mut Vec<u8>) -> Result<(), Failure>,
+    mut print: impl AsyncFnMut(&ConsumerRecord, &mut Vec<u8>) -> Result<(), Failure>,
 ) -> Result<Outcome, Failure> {
     let mut outcome = Outcome { printed: 0, idle: false, unread: false };
     let mut last = Instant::now();
@@ -93,7 +93,12 @@ pub(crate) async fn run(
             if ends.count.is_some_and(|count| outcome.printed >= count) {
                 break;
             }
-            result = print(record, &mut buffer);
+            // Printing waits only to fetch a schema.
+            result = tokio::select! {
+                biased;
+                result = print(record, &mut buffer) => result,
+                () = stop.asked() => break,
+            };
             if result.is_err() {
                 break;
             }

@@ -70,8 +70,19 @@ impl Template {
         Ok(Template(parts))
     }
 
-    /// What is printed of this record. `append` writes its key, value and headers.
-    pub(crate) fn render(&self, record: &ConsumerRecord, output: &mut Vec<u8>, append: fn(&mut Vec<u8>, &[u8])) {
+    /// Whether the key and the value are printed.
+    pub(crate) fn prints(&self) -> [bool; 2] {
+        [Part::Key, Part::Value].map(|part| self.0.contains(&part))
+    }
+
+    /// What is printed of this record, with these texts for its key and value. `append` writes them and the headers.
+    pub(crate) fn render(
+        &self,
+        record: &ConsumerRecord,
+        [key, value]: [Option<&[u8]>; 2],
+        output: &mut Vec<u8>,
+        append: fn(&mut Vec<u8>, &[u8]),
+    ) {
         let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(-1, |bytes| bytes.len() as i64);
         for part in &self.0 {
             match part {
@@ -80,8 +91,8 @@ impl Template {
                 Part::Partition => output.extend_from_slice(record.partition.partition.to_string().as_bytes()),
                 Part::Offset => output.extend_from_slice(record.offset.to_string().as_bytes()),
                 Part::Timestamp => output.extend_from_slice(record.timestamp_ms.to_string().as_bytes()),
-                Part::Key => append(output, record.key.as_deref().unwrap_or_default()),
-                Part::Value => append(output, record.value.as_deref().unwrap_or_default()),
+                Part::Key => append(output, key.unwrap_or_default()),
+                Part::Value => append(output, value.unwrap_or_default()),
                 Part::KeyLength => output.extend_from_slice(length(&record.key).to_string().as_bytes()),
                 Part::ValueLength => output.extend_from_slice(length(&record.value).to_string().as_bytes()),
                 Part::Headers => {
@@ -151,7 +162,7 @@ mod tests {
     fn every_word_is_printed() {
         let template = Template::parse(r"%t-%p@%o %T [%k] %s %h %K %S%%\x41\n").expect("valid");
         let mut output = Vec::new();
-        template.render(&record(), &mut output, Vec::extend_from_slice);
+        template.render(&record(), [None, Some(b"tea")], &mut output, Vec::extend_from_slice);
         assert_eq!(String::from_utf8_lossy(&output), "orders-3@7 1 [] tea a=1,b=NULL -1 3%A\n");
         assert!(Template::parse("%x").is_err() && Template::parse("\\q").is_err() && Template::parse("%").is_err());
         assert_eq!(unescaped(r"\t|"), Ok("\t|".to_owned()));

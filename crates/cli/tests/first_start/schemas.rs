@@ -1,0 +1,137 @@
+//! `vltava schemas`, and `produce` and `consume` with schemas, against the registry in a node.
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+use super::*;
+
+const ORDER: &str = r#"{"type":"record","name":"Order","fields":[{"name":"id","type":"long"}]}"#;
+const WITH_NOTE: &str =
+    r#"{"type":"record","name":"Order","fields":[{"name":"id","type":"long"},{"name":"note","type":"string"}]}"#;
+
+/// A node with a registry, and a directory with schema files.
+struct Shop {
+    _node: Node,
+    directory: TempDir,
+    port: u16,
+    url: String,
+}
+
+impl Shop {
+    fn start() -> Shop {
+        let (directory, port) = (tempfile::tempdir().expect("a directory"), free_port());
+        let listeners = format!("listeners=PLAINTEXT://localhost:{port},CONTROLLER://localhost:0");
+        let node =
+            Node::start(directory.path(), &["--set", &listeners, "--set", "vltava.registry.listener=localhost:0"]);
+        let line = node.page.lines().find(|line| line.starts_with("  registry")).expect("the page has the URL");
+        let url = line.split_whitespace().find(|word| word.starts_with("http")).expect("a URL").to_owned();
+        let shop = Shop { _node: node, directory, port, url };
+        shop.write("order.avsc", ORDER);
+        shop.write("note.avsc", WITH_NOTE);
+        shop
+    }
+
+    fn write(&self, file: &str, text: &str) {
+        std::fs::write(self.directory.path().join(file), text).expect("written");
+    }
+
+    /// Runs a command that must exit with `code`. Returns its standard output and its standard error.
+    fn run(&self, code: i32, line: &str, input: &str) -> (String, String) {
+        self.write("input", input);
+        let mut command = Command::new(VLTAVA);
+        command.args(line.split(' ')).args(["-b", &format!("localhost:{}", self.port)]).current_dir(&self.directory);
+        command.env("VLTAVA_SCHEMA_REGISTRY_URL", &self.url);
+        let input = File::open(self.directory.path().join("input")).expect("written");
+        let output = command.stdin(input).output().expect("the program runs");
+        let [out, error] = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+        assert_eq!(output.status.code(), Some(code), "{line}: {out}{error}");
+        (out, error)
+    }
+
+    fn ok(&self, line: &str) -> String {
+        self.run(0, line, "").0
+    }
+
+    fn json(&self, code: i32, line: &str) -> Value {
+        serde_json::from_str(&self.run(code, &format!("{line} --json"), "").0).expect("JSON")
+    }
+}
+
+#[test]
+fn schemas_are_checked_compared_and_deleted() {
+    let shop = Shop::start();
+    assert_eq!(shop.json(0, "schemas check s order.avsc")["new_subject"], true);
+    shop.run(1, "schemas check s order.avsc --must-exist", "");
+    assert_eq!(shop.json(3, "schemas check s order.avsc --type protobuf")["valid"], false);
+    assert_eq!(shop.ok("schemas register s order.avsc"), "s: version 1, id 1\n");
+    assert!(shop.run(3, "schemas check s note.avsc", "").0.contains("Order.note"));
+    let diff = shop.json(3, "schemas diff s@1 note.avsc --require full");
+    assert!(diff["backward"]["differences"][0]["path"] == "Order.note" && diff["forward"]["compatible"] == true);
+
+    assert_eq!(shop.ok("schemas config s --compatibility forward"), "compatibility FORWARD, mode READWRITE\n");
+    shop.ok("schemas check s note.avsc");
+    shop.ok("schemas register s note.avsc");
+    assert_eq!(shop.ok("schemas get s").replace([' ', '\n'], ""), WITH_NOTE);
+    assert_eq!(shop.json(0, "schemas get --id 1")["schema"], ORDER);
+    shop.ok("schemas config s --mode readonly");
+    shop.run(1, "schemas delete s", "");
+    assert_eq!(shop.ok("schemas config s --reset"), "compatibility BACKWARD, mode READWRITE\n");
+    assert_eq!(shop.ok("schemas delete s@latest --permanent"), "s: version 2 permanently deleted\n");
+    shop.ok("schemas delete s");
+    assert_eq!([shop.ok("schemas list"), shop.ok("schemas list --deleted")], ["", "s\n"]);
+    shop.ok("schemas delete s --permanent");
+    assert_eq!(shop.ok("schemas list --deleted"), "");
+}
+
+#[test]
+fn an_export_is_imported_unchanged() {
+    let (source, target) = (Shop::start(), Shop::start());
+    source.write("uses.avsc", r#"{"type":"record","name":"Cart","fields":[{"name":"order","type":"Order"}]}"#);
+    for line in [
+        "register gone note.avsc",
+        "register z order.avsc",
+        "register a uses.avsc --reference Order=z",
+        "register old uses.avsc --reference Order=gone@1",
+        "delete old gone",
+        "register :.test:s note.avsc",
+        "config :.test: --compatibility NONE",
+        "config z --compatibility FULL --mode READONLY",
+        "config --compatibility FORWARD",
+    ] {
+        source.ok(&format!("schemas {line}"));
+    }
+    let export = source.ok("schemas export");
+    target.write("export.json", &export);
+    assert_eq!(target.ok("schemas import export.json --dry-run"), "5 versions would be imported, 0 already present\n");
+    assert_eq!(target.ok("schemas import export.json"), "5 versions imported, 0 already present\n");
+    assert_eq!(target.ok("schemas import export.json"), "0 versions imported, 5 already present\n");
+    assert_eq!(target.ok("schemas export"), export);
+    assert_eq!(target.ok("schemas list"), ":.test:s\na\nz\n");
+
+    target.write("other.json", &export.replace(r#"\"long\""#, r#"\"int\""#));
+    assert!(target.run(1, "schemas import other.json", "").1.contains("belongs to another schema"));
+}
+
+#[test]
+fn records_are_encoded_and_decoded_and_bad_ones_are_reported() {
+    let shop = Shop::start();
+    shop.write("key.proto", "syntax = 'proto3'; message Other {} message Key { string name = 1; }");
+    let first = "produce t --schema order.avsc --key-schema key.proto --key-message Key --key-separator |";
+    shop.run(0, first, "{\"name\":\"k\"}|{\"id\":1}\n");
+    shop.run(0, "produce t", "\0\0\0\0\x63\x02\n\0\0\0\0\x02\x02\x02\nplain\n");
+    let (_, error) = shop.run(1, "produce t --subject t-value", "{\"id\":2}\n{\"id\":\"x\"}\n");
+    assert!(error.contains("line 2") && error.contains("at id"), "{error}");
+
+    let (out, warnings) = shop.run(0, "consume t --format %k=%s\\n", "");
+    assert_eq!(out, "{\"name\":\"k\"}={\"id\":1}\n=\0\0\0\0\x63\x02\n=\0\0\0\0\x02\x02\x02\n=plain\n={\"id\":2}\n");
+    assert!(warnings.contains("offset 1 of t-0") && warnings.contains("offset 2 of t-0"), "{warnings}");
+    assert_eq!(shop.ok("consume t -n 1 --raw"), "\0\0\0\0\x02\x02\n");
+
+    let line = shop.json(0, "consume t --from 4");
+    assert!(line["value"]["id"] == 2 && line["value_schema_id"] == 2, "{line}");
+    assert!(shop.run(1, "produce copy --json-lines", &line.to_string()).1.contains("--raw"));
+    shop.run(0, "produce copy --json-lines --subject t-value", &line.to_string());
+    assert_eq!(shop.ok("consume copy --raw"), "\0\0\0\0\x02\x04\n");
+    let closed = format!("consume t --registry localhost:{}", free_port());
+    assert!(shop.run(1, &closed, "").1.contains("cannot reach the Schema Registry"));
+}
