@@ -1,0 +1,112 @@
+"""Clients register schemas on three nodes while each node is killed in turn. No id may be lost or given out twice."""
+
+import contextlib
+import http.client
+import itertools
+import subprocess
+import tempfile
+import threading
+import time
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+from servers import VLTAVA, Server, wait_for, write_properties
+
+from registries import call
+
+CLIENTS = 3
+# The registrations that must succeed after each kill and after each restart.
+PROGRESS = 6
+
+
+class Member(Server):
+    """A broker and controller with the registry inside."""
+
+    def __init__(self, folder: Path, number: int) -> None:
+        super().__init__(f"member-{number}", folder)
+        self.number = number
+        self.controller, self.registry = (f"127.0.0.1:{self.reserve_port()}" for _ in range(2))
+
+    def format(self, members: list["Member"]) -> None:
+        file = write_properties(self.folder / f"{self.name}.properties", {
+            "process.roles": "broker,controller",
+            "node.id": self.number,
+            "controller.quorum.voters": ",".join(f"{member.number}@{member.controller}" for member in members),
+            "controller.listener.names": "CONTROLLER",
+            "listeners": f"PLAINTEXT://{self.address},CONTROLLER://{self.controller}",
+            "log.dirs": self.folder / self.name,
+            "min.insync.replicas": 2,
+            "transaction.state.log.num.partitions": 1,
+            "broker.heartbeat.interval.ms": 300,
+            "broker.session.timeout.ms": 2500,
+            "vltava.metrics.listener": "",
+            "vltava.registry.listener": self.registry,
+        })
+        subprocess.run([VLTAVA, "format", "-t", "A" * 21 + "w", "-c", file], check=True, stdout=subprocess.DEVNULL)
+        self.command = [str(VLTAVA), "serve", str(file)]
+
+    def is_cluster_healthy(self) -> bool:
+        command = [VLTAVA, "cluster", "health", "-b", self.address]
+        return subprocess.run(command, capture_output=True, check=False).returncode == 0
+
+    def call(self, path: str, body: object = None) -> tuple[int, Any]:
+        """A node that is down counts as the status 503."""
+        try:
+            return call(f"http://{self.registry}{path}", body)
+        except (OSError, http.client.HTTPException):
+            return 503, None
+
+
+class Kills(unittest.TestCase):
+    def setUp(self) -> None:
+        folder = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="registry-")))
+        self.members = [self.enterContext(contextlib.closing(Member(folder, number))) for number in (1, 2, 3)]
+        for member in self.members:
+            member.format(self.members)
+            member.spawn()
+        for member in self.members:
+            wait_for("a registry", lambda member=member: member.call("/subjects")[0] == 200)
+        self.acknowledged: list[tuple[int, str]] = []
+        self.is_over = threading.Event()
+
+    def register(self, client: int) -> None:
+        for number in itertools.count():
+            if self.is_over.is_set():
+                return
+            schema = f'{{"type":"fixed","name":"F{client}","size":{number + 1}}}'
+            member = self.members[(client + number) % len(self.members)]
+            status, body = member.call(f"/subjects/s-{client}-{number}/versions", {"schema": schema})
+            if status >= 500:
+                time.sleep(0.05)
+                continue
+            self.assertEqual(status, 200, body)
+            for other in self.members:
+                status, found = other.call(f"/schemas/ids/{body['id']}")
+                self.assertTrue(status >= 500 or found.get("schema") == schema, f"{other.name}, {body}: {found}")
+            self.acknowledged.append((body["id"], schema))
+
+    def test_ids_survive_kills(self) -> None:
+        with ThreadPoolExecutor(CLIENTS) as pool:
+            clients = [pool.submit(self.register, client) for client in range(CLIENTS)]
+
+            def progress() -> None:
+                goal = len(self.acknowledged) + PROGRESS
+                wait_for("registrations", lambda: len(self.acknowledged) >= goal or any(it.done() for it in clients))
+
+            try:
+                progress()
+                for member in self.members:
+                    member.kill()
+                    progress()
+                    member.start()
+                    wait_for("full ISRs", member.is_cluster_healthy)
+                    progress()
+            finally:
+                self.is_over.set()
+        for client in clients:
+            client.result()
+        self.assertEqual(len(dict(self.acknowledged)), len(self.acknowledged), "an id was given out twice")
+        for member, (number, schema) in itertools.product(self.members, self.acknowledged):
+            self.assertEqual(member.call(f"/schemas/ids/{number}")[1]["schema"], schema, member.name)
