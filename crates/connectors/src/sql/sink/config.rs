@@ -22,38 +22,43 @@ const UNSUPPORTED: &[(&str, &[&str])] = &[
 ];
 
 pub(super) fn keys() -> Vec<Key> {
-    let own = vec![
-        Key::new("insert.mode", Text, "The statement for a record. `multi` is the same as `insert`.")
-            .one_of(&["insert", "upsert", "update", "multi"])
-            .default("insert"),
-        Key::new("pk.mode", Text, "Where the primary key comes from.")
-            .one_of(&["none", "kafka", "record_key", "record_value"])
-            .alias("primary.key.mode")
-            .default("none"),
-        Key::new("pk.fields", List, "The fields of the primary key.").alias("primary.key.fields"),
-        Key::new("delete.enabled", Boolean, "Whether tombstones and delete events delete rows or are skipped."),
-        Key::new("truncate.enabled", Boolean, "Whether truncate events delete all rows.").default("false"),
-        Key::new("auto.create", Boolean, "Whether to create missing tables.").default("false"),
-        Key::new("auto.evolve", Boolean, "Whether to add missing columns.").default("false"),
-        Key::new("schema.evolution", Text, "`basic` sets auto.create and auto.evolve.").one_of(&["none", "basic"]),
-        Key::new("table.name.format", Text, "The table, as `NAME` or `SCHEMA.NAME`, with placeholders.")
-            .alias("collection.name.format")
-            .default("${topic}"),
-        Key::new("table.name.normalize", Boolean, "Whether `_` replaces all but letters and digits in the topic."),
-        Key::new("topics.to.tables.mapping", List, "Pairs `TOPIC:NAME`. The name replaces the topic."),
-        Key::new("fields.whitelist", List, "The value's fields to write, as `FIELD` or `TOPIC:FIELD`.")
-            .alias("field.include.list"),
-        Key::new("field.exclude.list", List, "The value's fields to leave out, as `FIELD` or `TOPIC:FIELD`."),
-        Key::new(
-            "replace.null.with.default",
-            Boolean,
-            "Whether a schema's default replaces null, except in change events.",
-        )
-        .default("true"),
-        Key::new("unavailable.value.placeholder", Text, "The value that stands for an unchanged TOAST column.")
-            .default("__debezium_unavailable_value"),
-        Key::new("batch.size", Int, "The most rows in one statement.").within(0..=i32::MAX.into()).default("3000"),
-    ];
+    let own =
+        vec![
+            Key::new("insert.mode", Text, "The statement for a record. `multi` is the same as `insert`.")
+                .one_of(&["insert", "upsert", "update", "multi"])
+                .default("insert"),
+            Key::new("pk.mode", Text, "Where the primary key comes from.")
+                .one_of(&["none", "kafka", "record_key", "record_value"])
+                .alias("primary.key.mode")
+                .default("none"),
+            Key::new("pk.fields", List, "The fields of the primary key.").alias("primary.key.fields"),
+            Key::new("delete.enabled", Boolean, "Whether tombstones and delete events delete rows or are skipped."),
+            Key::new("truncate.enabled", Boolean, "Whether truncate events delete all rows.").default("false"),
+            Key::new("auto.create", Boolean, "Whether to create missing tables.").default("false"),
+            Key::new("auto.evolve", Boolean, "Whether to add missing columns.").default("false"),
+            Key::new("schema.evolution", Text, "`basic` sets auto.create and auto.evolve.").one_of(&["none", "basic"]),
+            Key::new("table.name.format", Text, "The table, as `NAME` or `SCHEMA.NAME`, with placeholders.")
+                .alias("collection.name.format")
+                .default("${topic}"),
+            Key::new("table.name.normalize", Boolean, "Whether `_` replaces all but letters and digits in the topic."),
+            Key::new("topics.to.tables.mapping", List, "Pairs `TOPIC:NAME`. The name replaces the topic."),
+            Key::new("fields.whitelist", List, "The value's fields to write, as `FIELD` or `TOPIC:FIELD`.")
+                .alias("field.include.list"),
+            Key::new("field.exclude.list", List, "The value's fields to leave out, as `FIELD` or `TOPIC:FIELD`."),
+            Key::new(
+                "replace.null.with.default",
+                Boolean,
+                "Whether a schema's default replaces null, except in change events.",
+            )
+            .default("true"),
+            Key::new("unavailable.value.placeholder", Text, "The value that stands for an unchanged TOAST column.")
+                .default("__debezium_unavailable_value"),
+            Key::new("integer.time.unit", Text, "The unit of integers without a logical type in time columns.")
+                .one_of(&["seconds", "milliseconds", "microseconds", "nanoseconds", "guess"]),
+            Key::new("string.decimal.format", Text, "What strings without a schema contain in numeric columns.")
+                .one_of(&["number", "base64"]),
+            Key::new("batch.size", Int, "The most rows in one statement.").within(0..=i32::MAX.into()).default("3000"),
+        ];
     [crate::sql::connection_keys(), own].concat()
 }
 
@@ -88,7 +93,25 @@ pub(super) enum Deletes {
     Reject,
 }
 
+/// The unit of an integer that has no logical type and is written to a time column.
+#[derive(Clone, Copy)]
+pub(super) enum TimeUnit {
+    Unknown,
+    Guess,
+    Nanos(i128),
+}
+
+/// The content of a string that has no schema and is written to a numeric column.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum DecimalFormat {
+    Unknown,
+    Number,
+    Base64,
+}
+
 pub(super) struct Settings {
+    pub time_unit: TimeUnit,
+    pub decimal_format: DecimalFormat,
     pub dialect: Dialect,
     pub zone: TimeZone,
     pub action: Action,
@@ -122,6 +145,19 @@ impl Settings {
         let list = |key| config.list(key).into_iter().map(Into::into).collect();
         let evolves = config.text("schema.evolution") == "basic";
         let mut settings = Settings {
+            time_unit: match config.text("integer.time.unit") {
+                "seconds" => TimeUnit::Nanos(1_000_000_000),
+                "milliseconds" => TimeUnit::Nanos(1_000_000),
+                "microseconds" => TimeUnit::Nanos(1000),
+                "nanoseconds" => TimeUnit::Nanos(1),
+                "guess" => TimeUnit::Guess,
+                _ => TimeUnit::Unknown,
+            },
+            decimal_format: match config.text("string.decimal.format") {
+                "number" => DecimalFormat::Number,
+                "base64" => DecimalFormat::Base64,
+                _ => DecimalFormat::Unknown,
+            },
             dialect,
             zone: crate::sql::time_zone(config, dialect)?,
             action: match config.text("insert.mode") {

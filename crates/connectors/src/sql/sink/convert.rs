@@ -6,7 +6,7 @@ use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 
-use super::config::Settings;
+use super::config::{DecimalFormat, Settings, TimeUnit};
 use crate::sql::database::Kind;
 use crate::sql::dialect::Dialect;
 
@@ -14,6 +14,8 @@ const MICRO: i128 = 1000;
 const MILLI: i128 = 1_000_000;
 const DAY: i128 = 86_400_000 * MILLI;
 const EPOCH: DateTime = Date::constant(1970, 1, 1).at(0, 0, 0, 0);
+/// A larger number in a date column is a timestamp.
+const MAX_DAYS: u64 = 10_000_000;
 /// The milliseconds of the year 2286. Microseconds are larger, except within months of 1970.
 const MAX_USUAL_MS: u64 = 10_000_000_000_000;
 /// A little more than the milliseconds of the year 9999.
@@ -111,7 +113,7 @@ impl Converter<'_> {
         if let Some(number) = number.filter(|number| is_temporal && is_postgres && number.unsigned_abs() > INFINITE) {
             return Ok(if number > 0 { "infinity" } else { "-infinity" }.into());
         }
-        if let Some(temporal) = self.temporal(schema, value, kind) {
+        if let Some(temporal) = self.temporal(schema, value, kind)? {
             let formatted = self.format(temporal, value, kind);
             return formatted.ok_or_else(|| Error::data("the time is outside the years that are supported"));
         }
@@ -124,8 +126,10 @@ impl Converter<'_> {
                 Value::Bytes(base64(text).ok_or_else(|| Error::data("the text for a binary column is not base64"))?)
             }
             (Kind::Bytes, Value::String(text)) => Value::Bytes(text.clone().into_bytes()),
-            (Kind::Decimal(Some((_, scale))), Value::String(text)) if schema.is_none() && self.is_event => {
-                unscaled_decimal(text, *scale).map_or_else(|| value.clone(), |decimal| decimal.to_string().into())
+            (Kind::Decimal(_) | Kind::Integer(_) | Kind::Float | Kind::Double, Value::String(text))
+                if schema.is_none() =>
+            {
+                self.base64_decimal(text, kind)?.map_or_else(|| value.clone(), |decimal| decimal.to_string().into())
             }
             (Kind::Decimal(_) | Kind::Double | Kind::Text, Value::Struct(_) | Value::Map(_))
                 if let Some(decimal) = variable_decimal(value) =>
@@ -140,7 +144,11 @@ impl Converter<'_> {
                 format!("({x},{y})").into()
             }
             (Kind::Hstore, _) if let Some(text) = hstore(value) => text.into(),
-            (Kind::Interval, _) if let Some(micros) = value.as_i64() => format!("{micros} microseconds").into(),
+            (Kind::Interval, _) if let Some(number) = value.as_i64() => {
+                let is_micros = self.is_event || schema.and_then(debezium_type).is_some();
+                let unit = if is_micros { MICRO } else { self.unit(number, kind)? };
+                format!("{} microseconds", i128::from(number) * unit / MICRO).into()
+            }
             (Kind::Integer(_), Value::Float32(_) | Value::Float64(_) | Value::Decimal(_)) => {
                 let whole = value.to_string().parse::<Decimal>().and_then(|number| number.with_scale(0));
                 whole.map_err(|_| Error::data("the number is not an integer"))?.to_string().into()
@@ -156,6 +164,26 @@ impl Converter<'_> {
             (_, Value::Array(_) | Value::Map(_) | Value::Struct(_)) => to_json(schema, value)?,
             _ => value.as_i64().map_or_else(|| value.clone(), Value::Int64),
         })
+    }
+
+    /// A decimal that JSON without a schema has as base64, or `None` for other text. The JSON has lost its scale.
+    fn base64_decimal(&self, text: &str, kind: &Kind) -> Result<Option<Decimal>> {
+        let format = self.settings.decimal_format;
+        if format == DecimalFormat::Number || text.is_empty() || text == "Infinity" {
+            return Ok(None);
+        }
+        let Some(unscaled) = base64(text) else { return Ok(None) };
+        // Some text, such as `1234`, is both a number and base64. Plain JSON means the number.
+        let is_plain = || !self.is_event && (!matches!(kind, Kind::Decimal(_)) || text.parse::<Decimal>().is_ok());
+        match (format, kind) {
+            (DecimalFormat::Base64, Kind::Decimal(Some((_, scale)))) => Decimal::from_bytes(unscaled, *scale).map(Some),
+            (DecimalFormat::Unknown, _) if is_plain() => Ok(None),
+            _ => Err(Error::data(
+                "the text may be a decimal in base64, whose scale is unknown; enable schemas, or set \
+                 string.decimal.format to `number` if the source writes digits, or to `base64` if the column is a \
+                 decimal with the source's scale",
+            )),
+        }
     }
 
     /// The bytes of Debezium's `Bits`, which start with the lowest.
@@ -178,38 +206,49 @@ impl Converter<'_> {
         }
     }
 
-    fn temporal(&self, schema: Option<&Schema>, value: &Value, kind: &Kind) -> Option<Temporal> {
+    fn temporal(&self, schema: Option<&Schema>, value: &Value, kind: &Kind) -> Result<Option<Temporal>> {
         let number = match value {
-            Value::Date(days) => return Some(Temporal::Date(i128::from(*days) * DAY)),
-            Value::Time(ms) => return Some(Temporal::Time(i128::from(*ms) * MILLI)),
-            Value::Timestamp(ms) => return Some(Temporal::Instant(i128::from(*ms) * MILLI)),
-            Value::String(text) if matches!(kind, Kind::Timestamp { .. }) => return self.parse(schema, text),
-            _ => value.as_i64()?,
+            Value::Date(days) => return Ok(Some(Temporal::Date(i128::from(*days) * DAY))),
+            Value::Time(ms) => return Ok(Some(Temporal::Time(i128::from(*ms) * MILLI))),
+            Value::Timestamp(ms) => return Ok(Some(Temporal::Instant(i128::from(*ms) * MILLI))),
+            Value::String(text) if matches!(kind, Kind::Timestamp { .. }) => return Ok(self.parse(schema, text)),
+            _ if let Some(number) = value.as_i64() => number,
+            _ => return Ok(None),
         };
         let scaled = |unit: i128| i128::from(number) * unit;
-        let size = number.unsigned_abs();
-        Some(match (schema.and_then(debezium_type), kind) {
-            (_, Kind::Integer(_) | Kind::Decimal(_)) => return None,
+        let is_days = number.unsigned_abs() < MAX_DAYS || self.is_event && i32::try_from(number).is_ok();
+        Ok(Some(match (schema.and_then(debezium_type), kind) {
+            (_, Kind::Integer(_) | Kind::Decimal(_)) => return Ok(None),
             (Some((Kind::Date, unit)), _) => Temporal::Date(scaled(unit)),
             (Some((Kind::Time(_), unit)), _) => Temporal::Time(scaled(unit)),
             (Some((Kind::Timestamp { .. }, unit)), _) => Temporal::Civil(scaled(unit)),
-            // Without a logical type, the size of the number and the column's precision decide the unit.
-            (_, Kind::Date) if size < 10_000_000 => Temporal::Date(scaled(DAY)),
-            (_, Kind::Time(digits)) if size > 86_400_000 || self.is_event && *digits > 3 => {
-                Temporal::Time(scaled(MICRO))
-            }
-            (_, Kind::Time(_)) => Temporal::Time(scaled(MILLI)),
+            (_, Kind::Date) if is_days => Temporal::Date(scaled(DAY)),
+            (_, Kind::Time(_)) => Temporal::Time(scaled(self.unit(number, kind)?)),
             (_, Kind::Date | Kind::Timestamp { .. }) => {
-                let is_fine = self.is_event && matches!(kind, Kind::Timestamp { digits: 4.., .. });
-                let nanos = match size {
-                    ..MAX_USUAL_MS => scaled(MILLI),
-                    MAX_USUAL_MS..MAX_MS if !is_fine => scaled(MILLI),
-                    _ if size < MAX_MS * 1000 => scaled(MICRO),
-                    _ => scaled(1),
-                };
+                let nanos = scaled(self.unit(number, kind)?);
                 if self.is_event { Temporal::Civil(nanos) } else { Temporal::Instant(nanos) }
             }
-            _ => return None,
+            _ => return Ok(None),
+        }))
+    }
+
+    /// The nanoseconds in a unit of a number without a logical type. A guess uses its size and the column's precision.
+    fn unit(&self, number: i64, kind: &Kind) -> Result<i128> {
+        let size = number.unsigned_abs();
+        let is_fine = self.is_event && matches!(kind, Kind::Time(4..) | Kind::Timestamp { digits: 4.., .. });
+        Ok(match (self.settings.time_unit, kind) {
+            (TimeUnit::Nanos(unit), _) => unit,
+            (TimeUnit::Unknown, _) if number != 0 => {
+                return Err(Error::data(
+                    "the number has no unit of time; enable schemas, or set integer.time.unit to `seconds`, \
+                     `milliseconds`, `microseconds`, `nanoseconds` or `guess`",
+                ));
+            }
+            (_, Kind::Interval) => MICRO,
+            (_, Kind::Time(_)) if size > 86_400_000 || is_fine => MICRO,
+            _ if size < MAX_USUAL_MS || size < MAX_MS && !is_fine => MILLI,
+            _ if size < MAX_MS * 1000 => MICRO,
+            _ => 1,
         })
     }
 
@@ -313,15 +352,6 @@ fn to_json(schema: Option<&Schema>, value: &Value) -> Result<Value> {
 
 fn base64(text: &str) -> Option<Bytes> {
     BASE64_STANDARD.decode(text).ok().map(Into::into)
-}
-
-/// A decimal that JSON without a schema has as base64. It has lost its scale, so that of the column applies.
-fn unscaled_decimal(text: &str, scale: i32) -> Option<Decimal> {
-    // With `decimal.handling.mode=string`, only a column without a fraction has numbers that are valid base64 too.
-    if text.bytes().all(|byte| byte.is_ascii_digit()) && scale == 0 || text == "Infinity" {
-        return None;
-    }
-    Decimal::from_bytes(base64(text)?, scale).ok()
 }
 
 /// Debezium's `VariableScaleDecimal`, with or without its schema.

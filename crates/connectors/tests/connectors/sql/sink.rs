@@ -81,7 +81,11 @@ async fn deferred_constraint_rejects_only_its_row() {
 async fn change_events_leave_toast_placeholders_alone() {
     for mut database in Database::each().await {
         database.execute("CREATE TABLE t (id INT PRIMARY KEY, body TEXT NOT NULL, price DECIMAL(8,2), day DATE)").await;
-        let own = [("table.name.format", "${source.table}"), ("truncate.enabled", "true")];
+        let own = [
+            ("table.name.format", "${source.table}"),
+            ("truncate.enabled", "true"),
+            ("string.decimal.format", "base64"),
+        ];
         let (host, mut task) = start(&database, &[&UPSERT[..], &own].concat()).await;
         let changes = [
             (r#"{"id":9}"#, &*event("r", r#"{"id":9,"body":"old"}"#)),
@@ -144,7 +148,12 @@ async fn plain_json_is_converted_by_the_columns_type() {
     database.execute(table).await;
     let value = r#"{"u":"00000000-0000-0000-0000-00000000000a","j":{"k":[1]},"s":"word","a":"2024-01-01T00:00:00Z",
         "b":1704067200000,"m":"ok","l":[[1,2],[3,4]],"TEXT":true}"#;
-    start(&database, &[("db.timezone", "Asia/Tokyo")]).await.1.put(&records("t", [plain(value)])).await.unwrap();
+    start(&database, &[("db.timezone", "Asia/Tokyo"), ("integer.time.unit", "milliseconds")])
+        .await
+        .1
+        .put(&records("t", [plain(value)]))
+        .await
+        .unwrap();
     let expected = r#"00000000-0000-0000-0000-00000000000a|{"k": [1]}|"word"|2024-01-01 09:00:00|2024-01-01 09:00:00|ok|{{1,2},{3,4}}|true"#;
     assert_eq!(database.rows("SELECT * FROM t").await, [expected]);
 }
@@ -199,5 +208,47 @@ async fn lost_connection_is_retriable_and_a_missing_table_is_not() {
         assert_eq!(task.put(&batch).await.unwrap_err().kind, ErrorKind::Retriable);
         task.put(&batch).await.unwrap();
         assert_eq!(database.rows("SELECT count(*) FROM t").await, ["10000"]);
+    }
+}
+
+#[tokio::test]
+async fn base64_decimal_is_rejected_unless_its_format_is_configured() {
+    let cases: [(&str, &[i64], &[&str]); 3] = [
+        ("", &[0, 1, 2], &["3|1234", "4|1.5"]),
+        ("base64", &[], &["0|1.234", "1|-2658.824", "2|1.234", "3|-2658.824", "4|1.5"]),
+        ("number", &[], &["0|BNI=", "1|1234", "2|BNI=", "3|1234", "4|1.5"]),
+    ];
+    for (format, invalid, rows) in cases {
+        let mut database = Database::sqlite();
+        database.execute("CREATE TABLE t (id INT, price DECIMAL(12,3))").await;
+        let own = [("string.decimal.format", format)];
+        let (host, mut task) = start(&database, if format.is_empty() { &[] } else { &own }).await;
+        let row = |id, price| format!(r#"{{"id":{id},"price":"{price}"}}"#);
+        let change = |id, price| event("c", &row(id, price));
+        let values = [change(0, "BNI="), change(1, "1234"), row(2, "BNI="), row(3, "1234"), change(4, "1.5")];
+        task.put(&records("t", values.iter().map(|value| plain(value)))).await.unwrap();
+        assert_eq!(rejected(&host), invalid);
+        assert!(host.stored().rejected.iter().all(|(_, error)| error.message.contains("string.decimal.format")));
+        assert_eq!(database.rows("SELECT * FROM t").await, rows);
+    }
+}
+
+#[tokio::test]
+async fn integer_time_is_rejected_unless_its_unit_is_configured() {
+    let cases: [(&str, &[&str]); 4] = [
+        ("", &[]),
+        ("seconds", &["2024-01-01 00:00:00|01:00:00|1970-01-03"]),
+        ("microseconds", &["1970-01-01 00:28:24.0672|00:00:00.0036|1970-01-03"]),
+        ("guess", &["1970-01-20 17:21:07.2|00:00:00.0036|1970-01-03"]),
+    ];
+    for (unit, rows) in cases {
+        let mut database = Database::sqlite();
+        database.execute("CREATE TABLE t (at TIMESTAMP, clock TIME, day DATE)").await;
+        let own = [("integer.time.unit", unit)];
+        let (host, mut task) = start(&database, if unit.is_empty() { &[] } else { &own }).await;
+        task.put(&records("t", [plain(&event("c", r#"{"at":1704067200,"clock":3600,"day":2}"#))])).await.unwrap();
+        assert_eq!(database.rows("SELECT * FROM t").await, rows);
+        let has_remedy = host.stored().rejected.iter().any(|(_, error)| error.message.contains("integer.time.unit"));
+        assert_eq!(has_remedy, unit.is_empty());
     }
 }
