@@ -130,6 +130,7 @@ impl Settings {
             return Err(ConfigError::new("timestamp.column.name", "the mode needs this key"));
         }
         check_query(config)?;
+        check_suffix(config)?;
         Ok(Settings {
             dialect: address.dialect,
             zone: crate::sql::time_zone(config, address.dialect)?,
@@ -164,4 +165,15 @@ fn check_query(config: &Config) -> Result<(), ConfigError> {
         }
         _ => Ok(()),
     }
+}
+
+/// The next query starts after the last timestamp, so it would skip the rows of that time that a limit has cut off.
+fn check_suffix(config: &Config) -> Result<(), ConfigError> {
+    let mut words = config.text("query.suffix").split(|letter: char| !letter.is_ascii_alphabetic());
+    let has_limit = words.any(|word| word.eq_ignore_ascii_case("limit") || word.eq_ignore_ascii_case("only"));
+    if has_limit && config.text("mode") == "timestamp" {
+        let message = "a limit loses rows that share a timestamp; remove it, or use the mode timestamp+incrementing";
+        return Err(ConfigError::new("query.suffix", message));
+    }
+    Ok(())
 }

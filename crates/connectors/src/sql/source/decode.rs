@@ -2,7 +2,7 @@
 
 use connect_api::{Data, Decimal, Error, Field, Logical, Result, Schema, Struct, Type, Value};
 use jiff::Timestamp;
-use jiff::tz::TimeZone;
+use jiff::tz::{Offset, TimeZone};
 
 use super::config::{NumericMapping, Settings};
 use crate::sql::database::{Column, Kind, Row};
@@ -125,12 +125,12 @@ fn convert(cell: &Value, kind: &Kind, zone: &TimeZone) -> Option<Value> {
         (Kind::Bytes, _) => Value::Bytes(text.and_then(hex).unwrap_or_else(|| cell.to_string().into()).into()),
         (Kind::Date | Kind::Timestamp { .. }, Value::String(text)) if text.starts_with("0000-00-00") => Value::Null,
         (Kind::Date, _) => {
-            let ms = infinity().or_else(|| timestamp(cell, true, zone).map(milliseconds))?;
+            let ms = infinity().or_else(|| epoch_ms(cell, true, zone))?;
             Value::Date(ms.div_euclid(DAY_MS).clamp(i32::MIN.into(), i32::MAX.into()) as i32)
         }
         (Kind::Time(_), _) => Value::Time(cell.as_i64().or_else(|| time_ms(text?))?.try_into().ok()?),
         (Kind::Timestamp { has_zone, .. }, _) => {
-            Value::Timestamp(infinity().or_else(|| timestamp(cell, *has_zone, zone).map(milliseconds))?)
+            Value::Timestamp(infinity().or_else(|| epoch_ms(cell, *has_zone, zone))?)
         }
         (_, Value::String(_)) => cell.clone(),
         _ => cell.to_string().into(),
@@ -152,6 +152,17 @@ pub(super) fn timestamp(cell: &Value, has_zone: bool, zone: &TimeZone) -> Option
         None => zone.to_timestamp(civil),
     };
     time.ok()
+}
+
+/// Like [`timestamp`], in milliseconds. It also reads 9999-12-31, a common end date that is past `Timestamp::MAX`.
+fn epoch_ms(cell: &Value, has_zone: bool, zone: &TimeZone) -> Option<i64> {
+    timestamp(cell, has_zone, zone).map(milliseconds).or_else(|| {
+        let pieces = jiff::fmt::temporal::Pieces::parse(cell.as_str()?).ok()?;
+        let civil = pieces.date().to_datetime(pieces.time().unwrap_or_default());
+        let implied = if has_zone { Offset::UTC } else { zone.to_offset(Timestamp::MAX) };
+        let offset_ms = i64::from(pieces.to_numeric_offset().unwrap_or(implied).seconds()) * 1000;
+        Some(civil.duration_since(Offset::UTC.to_datetime(Timestamp::UNIX_EPOCH)).as_millis() as i64 - offset_ms)
+    })
 }
 
 /// Milliseconds since 1970, rounded down.

@@ -220,3 +220,25 @@ async fn validation_names_the_wrong_key() {
         assert!(error.message.starts_with(&format!("`{}`", case.0)), "{error}");
     }
 }
+
+#[tokio::test]
+async fn last_day_of_the_calendar_is_read() {
+    for mut database in Database::each().await {
+        let timestamp = if matches!(database, Database::Postgres(_)) { "TIMESTAMP" } else { "DATETIME" };
+        let row = "INSERT INTO t VALUES ('9999-12-31', '9999-12-31 23:59:59')";
+        database.execute(&format!("CREATE TABLE t (day DATE, at {timestamp}); {row}")).await;
+        let mut source = Source::start(&database, &Arc::default(), &[("mode", "bulk")]).await;
+        assert_eq!(source.json().await, r#"{"day":2932896,"at":253402300799000}"#);
+    }
+}
+
+#[tokio::test]
+async fn limit_is_rejected_where_it_would_lose_rows() {
+    let mut database = Database::sqlite();
+    database.execute(EVENTS).await;
+    let own = |mode| [("mode", mode), ("timestamp.column.name", "at"), ("query.suffix", "limit 2")];
+    let error = database.start(&Arc::default(), "sql-source", &own("timestamp")).await.err().unwrap();
+    assert!(error.message.starts_with("`query.suffix`"), "{error}");
+    let mut source = Source::start(&database, &Arc::default(), &own("timestamp+incrementing")).await;
+    assert_eq!([source.ids().await, source.ids().await], [[4, 1], [2, 3]]);
+}
