@@ -13,6 +13,10 @@ use super::types::{self, Codec, SqlType};
 
 /// The longest name of a topic.
 const MAX_TOPIC_CHARS: usize = 249;
+const UNFIT: &str = "does not fit its schema, as with NaN in a decimal or an array of several dimensions; change the \
+    type's handling mode, or exclude the column";
+const UNAVAILABLE: &str = "is an unchanged TOAST value, and its type has no placeholder; set REPLICA IDENTITY FULL on \
+    the table, or exclude the column";
 
 /// How a column becomes a field.
 struct Conversion {
@@ -25,8 +29,8 @@ struct Conversion {
     length: usize,
     /// The value of a null, which a required column has in an old row.
     absent: Value,
-    /// The value of an unchanged TOAST value.
-    placeholder: Value,
+    /// The value of an unchanged TOAST value, if the schema can hold one.
+    placeholder: Option<Value>,
     has_warned: AtomicBool,
 }
 
@@ -124,15 +128,18 @@ impl Table {
             let value = match cells.get(conversion.index) {
                 Some(Cell::Text(text)) => match conversion.codec.decode(text, schema) {
                     Some(value) => value,
-                    None => self.unrepresentable(conversion, is_strict)?,
+                    None => self.report(conversion, UNFIT, is_strict).map(|()| Value::Null)?,
                 },
                 Some(Cell::Null) => conversion.absent.clone(),
-                // A sink must still recognize the placeholder, so it is not truncated or hashed.
-                Some(Cell::Unchanged) if !matches!(conversion.mask, Some(Mask::Replace(_))) => {
-                    values.push(conversion.placeholder.clone());
-                    continue;
-                }
-                Some(Cell::Unchanged) => conversion.placeholder.clone(),
+                Some(Cell::Unchanged) => match &conversion.placeholder {
+                    Some(placeholder) if matches!(conversion.mask, Some(Mask::Replace(_))) => placeholder.clone(),
+                    // A sink must still recognize the placeholder, so it is not truncated or hashed.
+                    Some(placeholder) => {
+                        values.push(placeholder.clone());
+                        continue;
+                    }
+                    None => self.report(conversion, UNAVAILABLE, is_strict).map(|()| conversion.absent.clone())?,
+                },
                 None => return Err(Error::failed(format!("a row of {} has fewer columns than the table", self.id))),
             };
             values.push(match &conversion.mask {
@@ -143,20 +150,17 @@ impl Table {
         Ok(Struct::new(fields.schema.clone(), values).into())
     }
 
+    /// Fails, or warns once for each column, because a value cannot be written as it is.
     #[cold]
-    fn unrepresentable(&self, conversion: &Conversion, is_strict: bool) -> Result<Value> {
-        let message = format!(
-            "a value of {}.{} does not fit its schema, as with NaN in a decimal or an array of several dimensions; \
-             change the type's handling mode, or exclude the column",
-            self.id, conversion.field.name
-        );
+    fn report(&self, conversion: &Conversion, problem: &str, is_strict: bool) -> Result<()> {
+        let message = format!("a value of {}.{} {problem}", self.id, conversion.field.name);
         if is_strict {
             return Err(Error::fatal(message));
         }
         if !conversion.has_warned.swap(true, Ordering::Relaxed) {
-            tracing::warn!("{message}. Such values are written as null");
+            tracing::warn!("{message}. Such values are written as null, or as the default of a required column");
         }
-        Ok(Value::Null)
+        Ok(())
     }
 }
 
@@ -192,7 +196,7 @@ impl Conversion {
             parts.default = default.clone();
         });
         let absent = if column.is_optional { Value::Null } else { default.unwrap_or_else(|| codec.zero(&schema)) };
-        let placeholder = codec.placeholder(&schema, &settings.modes).unwrap_or_else(|| absent.clone());
+        let placeholder = codec.placeholder(&schema, &settings.modes);
         let is_avro = settings.config.text("field.name.adjustment.mode") == "avro";
         let field = Field::new(if is_avro { avro_name(&column.name, "_") } else { column.name.clone() }, schema);
         Some(Conversion { index, field, codec, mask, length, absent, placeholder, has_warned: AtomicBool::new(false) })

@@ -137,3 +137,15 @@ async fn heartbeat_runs_the_action_query() {
     );
     assert_eq!(lines(&records[1..]), ["c {id=1} null {id=1}"]);
 }
+
+#[tokio::test]
+async fn unchanged_toast_value_without_a_placeholder_is_a_conversion_failure() {
+    let sql = "CREATE TABLE t (id int PRIMARY KEY, n int, big float8[]); ALTER TABLE t ALTER big SET STORAGE EXTERNAL";
+    let Some(mut fixture) = Fixture::new(sql, &[("event.converting.failure.handling.mode", "fail")]).await else {
+        return;
+    };
+    fixture.stream().await;
+    fixture.db.execute("INSERT INTO t VALUES (1, 0, array_fill(0.5, ARRAY[2000])); UPDATE t SET n = 1").await;
+    let error = fixture.failure().await;
+    assert!(error.message.contains("public.t.big is an unchanged TOAST value"), "{error}");
+}
