@@ -73,6 +73,7 @@ pub struct Key {
     pub aliases: Vec<String>,
     /// How prominently a form shows it.
     pub importance: Importance,
+    is_trimmed: bool,
 }
 
 impl Key {
@@ -88,6 +89,7 @@ impl Key {
             range: None,
             aliases: Vec::new(),
             importance: Importance::Medium,
+            is_trimmed: true,
         }
     }
 
@@ -115,6 +117,12 @@ impl Key {
         Key { range: Some(range), ..self }
     }
 
+    /// Keeps the white space around the value, as a separator needs.
+    #[must_use]
+    pub fn untrimmed(self) -> Key {
+        Key { is_trimmed: false, ..self }
+    }
+
     /// Adds an older name.
     #[must_use]
     pub fn alias(mut self, name: &str) -> Key {
@@ -130,7 +138,7 @@ impl Key {
 
     /// Checks a value, and returns it trimmed and spelled as the matching choice.
     fn check(&self, value: &str) -> Result<String, String> {
-        let value = if self.kind == KeyType::Password { value } else { value.trim() };
+        let value = if self.kind == KeyType::Password || !self.is_trimmed { value } else { value.trim() };
         let integers = match self.kind {
             KeyType::Short => i16::MIN.into()..=i16::MAX.into(),
             KeyType::Int => i32::MIN.into()..=i32::MAX.into(),

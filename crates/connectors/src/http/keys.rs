@@ -5,6 +5,14 @@ use connect_api::{Key, KeyType};
 /// The records in a request if batching is on and no size is set.
 pub(super) const BATCH_SIZE: i64 = 500;
 
+/// Keys of the originals that would change the requests or their route, with the values that are supported.
+pub(super) const UNSUPPORTED: &[(&str, &[&str])] = &[
+    ("batch.key.pattern", &[]),
+    ("http.proxy.host", &[]),
+    ("oauth2.grant.type", &["client_credentials"]),
+    ("regex.patterns", &[]),
+];
+
 pub(super) fn keys() -> Vec<Key> {
     let text = |name, doc| Key::new(name, KeyType::String, doc);
     let secret = |name, doc| Key::new(name, KeyType::Password, doc);
@@ -42,9 +50,9 @@ pub(super) fn keys() -> Vec<Key> {
         secret("https.ssl.keystore.password", "The password of the key store.").alias("https.ssl.key.password"),
         Key::new("batching.enabled", KeyType::Boolean, "Whether a request has several records."),
         number("batch.max.size", "The most records in a request. With batching, the default is 500.", 1..=1_000_000),
-        text("batch.prefix", "The text before the first record of a batch."),
-        text("batch.separator", "The text between the records of a batch.").default("\\n"),
-        text("batch.suffix", "The text after the last record of a batch.").default("\\n"),
+        text("batch.prefix", "The text before the first record of a batch.").untrimmed(),
+        text("batch.separator", "The text between the records of a batch.").default("\\n").untrimmed(),
+        text("batch.suffix", "The text after the last record of a batch.").default("\\n").untrimmed(),
         Key::new("batch.json.as.array", KeyType::Boolean, "Whether a batch is a JSON array.").default("false"),
         number("http.max.in.flight.requests", "Concurrent requests of a task. Each key keeps its order.", 1..=256)
             .default("1"),

@@ -30,7 +30,9 @@ impl Connector for HttpSink {
     }
 
     async fn validate(&self, context: &ConnectorContext) -> Vec<ConfigError> {
-        Endpoint::new(context).await.err().into_iter().collect()
+        let mut errors = crate::features::unsupported_keys(&context.config, keys::UNSUPPORTED);
+        errors.extend(Endpoint::new(context).await.err());
+        errors
     }
 
     async fn start(&self, context: TaskContext) -> Result<Task> {

@@ -109,3 +109,20 @@ async fn a_rejected_token_is_renewed_once() {
     assert_eq!(*seen.lock().unwrap(), [token, "/ Bearer old v", token, "/ Bearer new v"]);
     assert_eq!(task.put(&[record("k", "v")]).await.unwrap_err().kind, ErrorKind::Failed);
 }
+
+#[tokio::test]
+async fn line_break_as_separator_is_kept() {
+    let (url, seen) = server(|_, _| (200, "")).await;
+    let config = [("http.url", &*url), ("batching.enabled", "true"), ("batch.separator", "\n"), ("batch.suffix", "\n")];
+    start(&Arc::default(), &config).await.unwrap().put(&[record("a", "1"), record("b", "2")]).await.unwrap();
+    assert_eq!(*seen.lock().unwrap(), ["/ - 1\n2\n"]);
+}
+
+#[tokio::test]
+async fn keys_that_would_change_the_requests_are_rejected() {
+    let (url, _) = server(|_, _| (200, "")).await;
+    for key in ["regex.patterns", "http.proxy.host"] {
+        let error = start(&Arc::default(), &[("http.url", &url), (key, "localhost")]).await.err().unwrap();
+        assert!(error.message.starts_with(&format!("`{key}`")), "{error}");
+    }
+}
