@@ -7,6 +7,7 @@ use super::format::Format;
 use super::partitioner::Partitioner;
 
 const AVRO_FORMAT: &str = "io.confluent.connect.s3.format.avro.AvroFormat";
+const ENHANCED_AVRO: &str = "enhanced.avro.schema.support";
 /// The schedule of a configuration without any rotation key.
 const DEFAULT_SCHEDULE_MS: i64 = 60_000;
 /// S3 accepts up to 5 GiB in one request, and a file is never larger than the budget.
@@ -14,7 +15,7 @@ const MAX_BUDGET_BYTES: i64 = 4 << 30;
 
 /// Keys of Confluent's sink that would change the results, with the values that are supported.
 const UNSUPPORTED: &[(&str, &[&str])] = &[
-    ("enhanced.avro.schema.support", &["false"]),
+    (ENHANCED_AVRO, &["false"]),
     ("hive.integration", &["false"]),
     ("s3.acl.canned", &["private"]),
     ("s3.object.tagging.key.value.pairs", &[]),
@@ -25,7 +26,11 @@ const UNSUPPORTED: &[(&str, &[&str])] = &[
         "s3.credentials.provider.class",
         &[
             "com.amazonaws.auth.DefaultAWSCredentialsProviderChain",
+            "com.amazonaws.auth.EnvironmentVariableCredentialsProvider",
+            "com.amazonaws.auth.WebIdentityTokenCredentialsProvider",
             "software.amazon.awssdk.auth.credentials.DefaultCredentialsProvider",
+            "software.amazon.awssdk.auth.credentials.EnvironmentVariableCredentialsProvider",
+            "software.amazon.awssdk.auth.credentials.WebIdentityTokenFileCredentialsProvider",
         ],
     ),
 ];
@@ -82,7 +87,8 @@ fn format_keys() -> Vec<Key> {
             Text,
             "The text after each ByteArray record, with escapes such as `\\n`.",
         )
-        .default("\\n"),
+        .default("\\n")
+        .untrimmed(),
         Key::new("schema.compatibility", Text, "Which versions of a schema share an object.")
             .one_of(&["NONE", "BACKWARD", "FORWARD", "FULL"])
             .default("NONE"),
@@ -141,7 +147,11 @@ fn rotation_keys() -> Vec<Key> {
 }
 
 pub(super) fn unsupported(config: &Config) -> Vec<ConfigError> {
-    crate::features::unsupported_keys(config, UNSUPPORTED)
+    let mut errors = crate::features::unsupported_keys(config, UNSUPPORTED);
+    if Settings::new(config).is_ok_and(|settings| !settings.outputs.iter().any(|(_, format)| format.is_typed())) {
+        errors.retain(|error| error.key != ENHANCED_AVRO);
+    }
+    errors
 }
 
 /// The part of a record that an object contains.

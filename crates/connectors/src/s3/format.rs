@@ -74,7 +74,7 @@ impl Format {
         }
     }
 
-    fn is_typed(&self) -> bool {
+    pub(super) fn is_typed(&self) -> bool {
         matches!(self, Format::Avro(_) | Format::Parquet(_))
     }
 
@@ -107,10 +107,12 @@ impl Format {
     }
 }
 
-/// The separator, with the escapes of a JSON string. Reading the key would otherwise trim a line break.
+/// The separator, which may have the escapes of a JSON string.
 fn separator(config: &Config) -> Result<Vec<u8>, ConfigError> {
     let key = "format.bytearray.separator";
     let text = config.get(key).unwrap_or("\\n").replace('"', "\\\"");
+    let escape = |letter: char| if letter < ' ' { format!("\\u{:04x}", u32::from(letter)) } else { letter.into() };
+    let text: String = text.chars().map(escape).collect();
     let parsed = serde_json::from_str::<String>(&format!("\"{text}\""));
     parsed.map(String::into_bytes).map_err(|_| ConfigError::new(key, "use only the escapes of JSON, such as \\n"))
 }

@@ -50,6 +50,8 @@ pub(super) struct S3Task {
     partitions: BTreeMap<TopicPartition, Partition>,
     writer: Writer,
     budget: Account,
+    /// The last `put` failed, so the worker passes its records again.
+    is_repeating: bool,
 }
 
 /// What all partitions of a task share.
@@ -68,7 +70,7 @@ impl S3Task {
     pub(super) fn new(settings: Settings, store: Store, budget: Account, host: Arc<dyn TaskHost>) -> S3Task {
         let (encoder, directory) = Default::default();
         let writer = Writer { settings, store, host, encoder, directory, unreported: 0 };
-        S3Task { partitions: BTreeMap::new(), writer, budget }
+        S3Task { partitions: BTreeMap::new(), writer, budget, is_repeating: false }
     }
 
     async fn upload_due(&mut self, now_ms: i64) -> Result<()> {
@@ -191,6 +193,15 @@ impl Writer {
     }
 }
 
+/// Skipping such a record would lose it, and writing it could overwrite an object with other records.
+fn rewound(record: &SinkRecord, expected: i64) -> Error {
+    let (name, offset) = (&record.origin.partition, record.origin.offset);
+    Error::fatal(format!(
+        "{name} went back from offset {expected} to {offset}, so it was truncated or created again; set another \
+         topics.dir, or restart the task to let new objects overwrite those with the same names"
+    ))
+}
+
 fn now_ms() -> i64 {
     jiff::Timestamp::now().as_millisecond()
 }
@@ -206,19 +217,23 @@ impl SinkTask for S3Task {
     }
 
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
-        let now_ms = now_ms();
+        let (now_ms, is_repeating) = (now_ms(), std::mem::replace(&mut self.is_repeating, true));
         self.upload_due(now_ms).await?;
         for record in records {
             let partition = self.partitions.entry(record.origin.partition.clone()).or_default();
             if record.origin.offset >= partition.next_offset {
                 self.writer.write(record, partition, now_ms).await?;
+            } else if !is_repeating {
+                return Err(rewound(record, partition.next_offset));
             }
             if self.writer.unreported > self.budget.report_interval() {
                 self.keep_budget().await?;
             }
         }
         self.upload_due(now_ms).await?;
-        self.keep_budget().await
+        self.keep_budget().await?;
+        self.is_repeating = false;
+        Ok(())
     }
 
     async fn flush(&mut self, mut consumed: SinkOffsets) -> Result<SinkOffsets> {

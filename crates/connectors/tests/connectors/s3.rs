@@ -306,3 +306,28 @@ async fn validation_names_the_wrong_key() {
         assert!(error.message.starts_with(&format!("`{}`", case.0)), "{error}");
     }
 }
+
+#[tokio::test]
+async fn partition_that_goes_back_fails_the_task() {
+    let Some(bucket) = Bucket::create().await else { return };
+    let (_, mut task) = start(&bucket, &[("flush.size", "2")]).await;
+    task.put(&numbers(2)).await.unwrap();
+    let error = task.put(&numbers(1)).await.unwrap_err();
+    assert!(error.message.contains("went back from offset 2 to 0"), "{error}");
+}
+
+#[tokio::test]
+async fn separator_keeps_its_blanks_and_harmless_keys_are_accepted() {
+    let Some(bucket) = Bucket::create().await else { return };
+    let own = [
+        ("format.class", "bytearray"),
+        ("format.bytearray.separator", "\r\n"),
+        ("flush.size", "1"),
+        ("enhanced.avro.schema.support", "true"),
+        ("s3.credentials.provider.class", "com.amazonaws.auth.EnvironmentVariableCredentialsProvider"),
+    ];
+    start(&bucket, &own).await.1.put(&records("t", [Data::schemaless("a")])).await.unwrap();
+    assert_eq!(texts(&bucket).await, ["topics/t/partition=0/t+0+0000000000.bin: a\r\n"]);
+    let avro = config(&bucket, &[own[3], ("format.class", "avro")]);
+    assert!(sinks::start(&Arc::default(), "s3-sink", &avro).await.is_err());
+}
