@@ -118,7 +118,8 @@ impl Connection {
         }
         // Kafka can get a message twice after a failure anyway, so QoS 2 would add only round trips.
         let qos = if config.count("mqtt.qos") == 0 { QoS::AtMostOnce } else { QoS::AtLeastOnce };
-        let filters = config.list("mqtt.topics").into_iter().map(|path| SubscribeFilter::new(path.to_owned(), qos));
+        let paths = config.list("mqtt.topics").into_iter().map(|path| if is_trial { unshared(path) } else { path });
+        let filters = paths.map(|path| SubscribeFilter::new(path.to_owned(), qos));
         connection.send([Packet::Subscribe(Subscribe { pkid: 1, filters: filters.collect() })]).await?;
         Ok(connection)
     }
@@ -197,6 +198,12 @@ impl Connection {
         self.stream.write_all(&output).await.map_err(lost)?;
         self.stream.flush().await.map_err(lost)
     }
+}
+
+/// The filter of a shared subscription. A trial that joined the group would take messages from its other members.
+fn unshared(path: &str) -> &str {
+    let shared = path.strip_prefix("$share/").and_then(|rest| Some(rest.split_once('/')?.1));
+    shared.or(path.strip_prefix("$queue/")).unwrap_or(path)
 }
 
 fn lost(cause: impl std::fmt::Display) -> Error {

@@ -2,9 +2,10 @@
 
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
+use std::time::Duration;
 
 use connect_api::testing::TestHost;
-use connect_api::{SourceTask, Task};
+use connect_api::{Config, ConnectorContext, SourceTask, Task, TaskContext};
 
 /// Mosquitto without a configuration file listens on loopback only.
 struct Mosquitto(Child, String);
@@ -78,4 +79,21 @@ async fn only_messages_that_kafka_has_are_acknowledged() {
     assert_eq!(until(&mut *task, "retained", true).await, ["sensors/b in flight", "sensors/c while down"]);
     drop(server);
     assert!(task.poll().await.unwrap_err().message.contains("connection to the MQTT server"));
+}
+
+#[tokio::test]
+async fn trial_does_not_join_a_shared_subscription() {
+    let Some(server) = Mosquitto::start().await else { return };
+    assert!(server.publish(&["-t", "sensors/r", "-r", "-m", "retained"]));
+    let (connector, host) = (crate::connector("mqtt-source"), Arc::new(TestHost::default()));
+    let uri = format!("tcp://127.0.0.1:{}", server.1);
+    let pairs = [("mqtt.server.uri", &*uri), ("mqtt.topics", "$share/group/sensors/#")];
+    let properties = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+    let config = Config::parse(&connector.description().keys, &properties).unwrap();
+    let mut context = TaskContext::new(ConnectorContext::new("trial", config, host.clone()), 0, host);
+    context.is_trial = true;
+    let Task::Source(mut task) = connector.start(context).await.unwrap() else { panic!("a sink") };
+    // A shared subscription gets no retained messages.
+    let batch = tokio::time::timeout(Duration::from_secs(60), task.poll()).await.unwrap().unwrap();
+    assert_eq!(batch.records[0].key.value.to_string(), "sensors/r");
 }
