@@ -10,6 +10,13 @@ const DEFAULT_POLICY: &str = "org.apache.kafka.connect.mirror.DefaultReplication
 const IDENTITY_POLICY: &str = "org.apache.kafka.connect.mirror.IdentityReplicationPolicy";
 const EXCLUDED_TOPICS: &str = r"mm2.*\.internal,.*\.replica,__.*";
 
+/// Filters that are Java classes. Ignoring one would copy what it leaves out.
+const UNSUPPORTED: &[(&str, &[&str])] = &[
+    ("topic.filter.class", &["org.apache.kafka.connect.mirror.DefaultTopicFilter"]),
+    ("group.filter.class", &["org.apache.kafka.connect.mirror.DefaultGroupFilter"]),
+    ("config.property.filter.class", &["org.apache.kafka.connect.mirror.DefaultConfigPropertyFilter"]),
+];
+
 /// The keys of all three connectors, and `own`.
 pub(super) fn keys(own: impl IntoIterator<Item = Key>) -> Vec<Key> {
     let text = |name, doc| Key::new(name, KeyType::String, doc);
@@ -104,6 +111,9 @@ pub(super) struct Flow {
 impl Flow {
     pub(super) fn new(context: &ConnectorContext) -> Result<Flow, ConfigError> {
         let config = &context.config;
+        if let Some(error) = crate::features::unsupported_keys(config, UNSUPPORTED).pop() {
+            return Err(error);
+        }
         Ok(Flow {
             context: context.clone(),
             source: config.text("source.cluster.alias").to_owned(),
@@ -245,6 +255,14 @@ mod tests {
             [("source.cluster.alias", "A"), ("target.cluster.alias", "B"), ("replication.policy.class", policy)];
         let config = Config::parse(&keys([]), &pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).into());
         Flow::new(&ConnectorContext::new("m", config.unwrap(), Arc::new(TestHost::default()))).unwrap()
+    }
+
+    #[test]
+    fn custom_filter_class_is_rejected() {
+        let properties = [("topic.filter.class".to_owned(), "com.example.Filter".to_owned())].into();
+        let config = Config::parse(&keys([]), &properties).unwrap();
+        let errors = Flow::validate(&ConnectorContext::new("m", config, Arc::new(TestHost::default())));
+        assert_eq!(errors[0].key, "topic.filter.class");
     }
 
     #[test]
