@@ -23,7 +23,7 @@ const DEFAULT_MODES: &[Case] = &[
     ("varbit", "'0000000001'", "bytes data.Bits length=2147483647", "AQ=="),
     ("numeric(10,2)", "-12.5", "bytes Decimal scale=2 connect.decimal.precision=10", "-12.50"),
     ("numeric(10,2)", "'NaN'", "bytes Decimal scale=2 connect.decimal.precision=10", "null"),
-    ("numeric(3,-2)", "1200", "bytes Decimal scale=-2 connect.decimal.precision=3", "1200"),
+    ("numeric(3,-2)", "1200", "bytes Decimal scale=-2 connect.decimal.precision=3", "1.2E+3"),
     ("numeric", "1.2800", "struct data.VariableScaleDecimal", "Struct{scale=2,value=AIA=}"),
     ("money", "-1234.5", "bytes Decimal scale=2", "-1234.50"),
     ("price", "1.5", "bytes Decimal scale=3 connect.decimal.precision=6", "1.500"),
