@@ -13,6 +13,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::error::{Code, Result};
 
 const MAX_RULE_NAME_CHARS: usize = 64;
+/// The metadata property that holds the number of its version.
+pub(crate) const VERSION_PROPERTY: &str = "confluent:version";
 
 /// Reads `null` as the type's default.
 pub(crate) fn nullable<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(
@@ -303,8 +305,9 @@ pub(crate) struct SchemaRequest {
     pub(crate) references: Vec<Reference>,
     pub(crate) metadata: Option<Box<Metadata>>,
     pub(crate) rule_set: Option<Box<RuleSet>>,
-    /// Clients send 0 or -1 for none, here and in `version`.
+    /// Clients send 0 or -1 for none.
     pub(crate) id: Option<i32>,
+    /// 0 means none. -1 means the latest version if it has this schema, and otherwise a new one.
     pub(crate) version: Option<i32>,
 }
 
@@ -315,9 +318,13 @@ pub(crate) struct Config {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) alias: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    alias_for_deks: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) normalize: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     validate_fields: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) validate_new_schemas: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     validate_rules: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -341,8 +348,10 @@ impl Config {
     pub(crate) fn or(self, older: Config) -> Config {
         Config {
             alias: self.alias.or(older.alias),
+            alias_for_deks: self.alias_for_deks.or(older.alias_for_deks),
             normalize: self.normalize.or(older.normalize),
             validate_fields: self.validate_fields.or(older.validate_fields),
+            validate_new_schemas: self.validate_new_schemas.or(older.validate_new_schemas),
             validate_rules: self.validate_rules.or(older.validate_rules),
             compatibility_level: self.compatibility_level.or(older.compatibility_level),
             compatibility_policy: self.compatibility_policy.or(older.compatibility_policy),

@@ -11,12 +11,12 @@ use formats::schema::{Direction, Policy, ResolvedReference, Schema, SchemaType};
 use vltava_http::HttpError;
 
 use crate::error::{Code, Result};
-use crate::model::{Config, Definition, Level, Metadata, Reference, RuleSet, SchemaRequest};
+use crate::model::{Config, Definition, Level, Metadata, Reference, RuleSet, SchemaRequest, VERSION_PROPERTY};
 use crate::state::{Selector, State, Version};
 use crate::subject::{self, context_of};
 
-/// The newest versions of a subject that are compared with a Protobuf descriptor.
-const MAX_DESCRIPTOR_CANDIDATES: usize = 100;
+/// The newest versions of a subject that are parsed to find another form of a schema.
+const MAX_EQUIVALENT_CANDIDATES: usize = 100;
 
 fn invalid(reason: impl Display) -> HttpError {
     Code::InvalidSchema.with(format!("Invalid schema: {reason}"))
@@ -68,27 +68,56 @@ pub(crate) fn canonicalize(
     Ok(schema)
 }
 
-/// The live version that has the same Protobuf file as a request with a descriptor. A descriptor loses how the file was
-/// written, such as relative type names, so the normalized texts are compared.
-pub(crate) fn find_by_descriptor<'a>(
+/// Whether a request with this definition names the version.
+pub(crate) fn matches(definition: &Definition, version: &Version) -> bool {
+    let Definition { schema_type, references, rule_set, schema, .. } = &*version.definition;
+    (schema, schema_type, references, rule_set)
+        == (&definition.schema, &definition.schema_type, &definition.references, &definition.rule_set)
+        && metadata_matches(definition, version)
+}
+
+/// Either side may lack [`VERSION_PROPERTY`].
+fn metadata_matches(definition: &Definition, version: &Version) -> bool {
+    let stored = &*version.definition;
+    let without_number = |definition: &Definition| {
+        let mut metadata = definition.metadata.clone().unwrap_or_default();
+        metadata.properties.remove(VERSION_PROPERTY);
+        metadata
+    };
+    match (definition.property(VERSION_PROPERTY), stored.property(VERSION_PROPERTY)) {
+        (None, None) | (Some(_), Some(_)) => definition.metadata == stored.metadata,
+        (Some(number), None) if number.parse() != Ok(version.number) => false,
+        _ => without_number(definition) == without_number(stored),
+    }
+}
+
+/// The live version that has the request's schema in another form. The normalized texts are compared.
+///
+/// - A Protobuf descriptor loses how the file was written, such as relative type names.
+/// - A class that Avro has generated contains the types that the registered text only refers to.
+pub(crate) fn find_equivalent<'a>(
     state: &'a State,
     subject: &str,
     request: &SchemaRequest,
     definition: &Definition,
     schema: &Schema,
 ) -> Option<&'a Version> {
-    if definition.schema_type != SchemaType::Protobuf || request.schema.contains([';', '{']) {
-        return None;
-    }
+    let is_descriptor = definition.schema_type == SchemaType::Protobuf && !request.schema.contains([';', '{']);
+    let is_inlined = definition.schema_type == SchemaType::Avro && definition.references.is_empty();
     let candidates = state.versions(subject, false).filter(|version| {
-        let Definition { schema_type, references, metadata, rule_set, .. } = &*version.definition;
-        (schema_type, references) == (&definition.schema_type, &definition.references)
-            && (definition.metadata.is_none() || *metadata == definition.metadata)
+        let Definition { schema_type, references, rule_set, .. } = &*version.definition;
+        *schema_type == definition.schema_type
+            && (is_descriptor && *references == definition.references || is_inlined && !references.is_empty())
+            && (definition.metadata.is_none() || metadata_matches(definition, version))
             && (definition.rule_set.is_none() || *rule_set == definition.rule_set)
     });
-    let (candidates, text): (Vec<&Version>, _) = (candidates.collect(), schema.stored_text(true));
-    let is_equal = |it: &&Version| parse(state, subject, &it.definition).is_ok_and(|old| old.stored_text(true) == text);
-    candidates.into_iter().rev().take(MAX_DESCRIPTOR_CANDIDATES).find(is_equal)
+    let candidates: Vec<&Version> = candidates.collect();
+    let text = (!candidates.is_empty()).then(|| schema.stored_text(true))?;
+    let text_of = |version: &Version| match parse(state, subject, &version.definition).ok()? {
+        Schema::Avro(old) => old.inlined_text(),
+        old => Some(old.stored_text(true)),
+    };
+    candidates.into_iter().rev().take(MAX_EQUIVALENT_CANDIDATES).find(|it| text_of(it).as_ref() == Some(&text))
 }
 
 /// The definition with the metadata and rules of the latest version, unless it has its own, between the configured
@@ -106,11 +135,26 @@ pub(crate) fn with_inherited(state: &State, subject: &str, config: &Config, defi
     }
 }
 
-/// Parses a definition whose references are relative to the context of `subject`.
+/// Parses a definition whose references are relative to the context of `subject`. It accepts Avro defaults of the wrong
+/// type, because older registries have stored them.
 pub(crate) fn parse(state: &State, subject: &str, definition: &Definition) -> Result<Schema> {
+    let references = resolve(state, subject, definition)?;
+    Schema::parse_stored(definition.schema_type, &definition.schema, &references).map_err(invalid)
+}
+
+/// Rejects what [`parse`] accepts, but a new version must not have.
+pub(crate) fn validate_new(state: &State, subject: &str, config: &Config, request: &SchemaRequest) -> Result<()> {
+    let definition = as_sent(state, subject, request)?;
+    if definition.schema_type == SchemaType::Avro && config.validate_new_schemas != Some(false) {
+        Schema::parse(SchemaType::Avro, &definition.schema, &resolve(state, subject, &definition)?).map_err(invalid)?;
+    }
+    Ok(())
+}
+
+fn resolve(state: &State, subject: &str, definition: &Definition) -> Result<Vec<ResolvedReference>> {
     let mut resolver = Resolver { state, resolved: Vec::new(), seen: HashSet::new(), path: Vec::new(), bytes: 0 };
     resolver.visit(subject, &definition.references)?;
-    Schema::parse(definition.schema_type, &definition.schema, &resolver.resolved).map_err(invalid)
+    Ok(resolver.resolved)
 }
 
 pub(crate) fn missing(reference: &Reference) -> HttpError {
@@ -171,10 +215,9 @@ pub(crate) fn incompatibilities(
     let Some(level) = config.compatibility_level.filter(|level| *level != Level::None) else { return Ok(Vec::new()) };
     let is_lenient = config.compatibility_policy.as_deref() == Some("LENIENT");
     let policy = if is_lenient { Policy::Lenient } else { Policy::Strict };
-    if let Some(group) = &config.compatibility_group
-        && let Some(value) = definition.property(group)
-    {
-        versions.retain(|version| version.definition.property(group) == Some(value));
+    // The versions without the property are a group too.
+    if let Some(group) = &config.compatibility_group {
+        versions.retain(|version| version.definition.property(group) == definition.property(group));
     }
     for version in versions.iter().rev().take(if level.is_transitive() { usize::MAX } else { 1 }) {
         let number = version.number;

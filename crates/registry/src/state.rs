@@ -74,18 +74,19 @@ pub(crate) struct State {
 impl State {
     /// Applies a record. It makes none of the API's checks, because compaction may have removed any earlier record.
     pub(crate) fn apply(&mut self, record: Record, timestamp_ms: i64) {
+        if let Some(owner) = self.other_owner_of_id(&record) {
+            let (id, key, owner) = (owner.id, &record.key, &*owner.subject);
+            tracing::warn!(id, ?key, owner, "skipped a schema whose id belongs to another schema");
+            return;
+        }
         self.track_spelling(&record);
         match (record.key, record.change) {
             (Key::Schema(subject, number), Change::Schema { id, definition, is_deleted }) => {
-                self.insert(Version {
-                    subject,
-                    number,
-                    id,
-                    guid: definition.guid(),
-                    definition,
-                    is_deleted,
-                    timestamp_ms,
-                });
+                // The versions of an id share their definition, which is hashed once.
+                let twin = self.uses(context_of(&subject), id).next().filter(|twin| twin.definition == definition);
+                let (guid, definition) =
+                    twin.map_or_else(|| (definition.guid(), definition), |twin| (twin.guid, twin.definition.clone()));
+                self.insert(Version { subject, number, id, guid, definition, is_deleted, timestamp_ms });
             }
             (Key::Schema(subject, number), _) => self.remove(&subject, number),
             (Key::DeleteSubject(subject), Change::DeleteUpTo(last)) => {
@@ -110,6 +111,17 @@ impl State {
             }
             (Key::DeleteSubject(_) | Key::ClearSubject(_) | Key::HighestId(_) | Key::Noop, _) => {}
         }
+    }
+
+    /// A version that has the record's id with another text. Two unfenced writers leave such records, and Confluent's
+    /// registry keeps the first.
+    fn other_owner_of_id(&self, record: &Record) -> Option<&Version> {
+        let (Key::Schema(subject, number), Change::Schema { id, definition, .. }) = (&record.key, &record.change)
+        else {
+            return None;
+        };
+        let other = self.uses(context_of(subject), *id).find(|it| (&it.subject, it.number) != (subject, *number));
+        other.filter(|it| it.definition.schema != definition.schema)
     }
 
     /// Keeps the id of a record that cannot be decoded from being used again.
@@ -147,14 +159,17 @@ impl State {
     }
 
     fn insert(&mut self, mut version: Version) {
-        self.remove(&version.subject, version.number);
-        // Versions share the name of their subject and the definition of their id.
-        if let Some((name, _)) = self.subjects.get_key_value(&version.subject) {
+        // Searching the subjects dominates loading, so a new subject is searched for only once.
+        let known = self.subjects.get_key_value(&version.subject);
+        let is_known = known.is_some();
+        if let Some((name, versions)) = known {
+            // Versions share the name of their subject.
             version.subject = name.clone();
-        }
-        let twin = self.uses(context_of(&version.subject), version.id).next();
-        if let Some(twin) = twin.filter(|twin| twin.definition == version.definition) {
-            version.definition = twin.definition.clone();
+            // A soft deletion keeps all keys of the version, so the insertions below replace it.
+            let has_other_keys = |old: &Arc<Version>| old.id != version.id || old.definition != version.definition;
+            if versions.get(&version.number).is_some_and(has_other_keys) {
+                self.remove(&version.subject, version.number);
+            }
         }
         let (key, version) = ((version.subject.clone(), version.number), Arc::new(version));
         for target in version.targets() {
@@ -165,7 +180,7 @@ impl State {
             context.uses.insert((version.id, Some(key.clone())), version.clone());
             context.ids.insert((version.guid, version.id), ());
         });
-        match self.subjects.get_mut(&key.0) {
+        match is_known.then(|| self.subjects.get_mut(&key.0)).flatten() {
             Some(versions) => drop(versions.insert(key.1, version)),
             None => drop(self.subjects.insert(key.0, [(key.1, version)].into_iter().collect())),
         }
@@ -230,7 +245,8 @@ impl State {
 
     /// The versions that have an id, ordered by subject and number, including soft-deleted ones.
     pub(crate) fn uses<'a>(&'a self, context: &str, id: i32) -> impl Iterator<Item = &'a Version> + use<'a> {
-        let from = self.contexts.get(context).into_iter().flat_map(move |it| it.uses.iter_from(&(id, None)));
+        let context = self.contexts.get(context).filter(|it| id <= it.highest_id);
+        let from = context.into_iter().flat_map(move |it| it.uses.iter_from(&(id, None)));
         from.map(|(_, version)| version.as_ref()).take_while(move |version| version.id == id)
     }
 

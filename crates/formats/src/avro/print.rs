@@ -3,18 +3,39 @@
 use std::collections::HashMap;
 
 use super::schema::{AvroSchema, Field, Kind, Name, Node, NodeId};
+use crate::schema::limits::MAX_JSON_NESTING;
 use crate::tree::{Members, Numbers, Tree, Value, java_double, quote};
 
 impl AvroSchema {
     pub(crate) fn print(&self, normalize: bool) -> String {
-        let is_defined = (0..self.nodes.len()).map(|index| index < self.first_own).collect();
+        self.run_printer(normalize, self.first_own).out
+    }
+
+    /// The normalized text, with each referenced type defined at its first use, as in a generated Java class. `None` if
+    /// its definitions nest deeper than [`MAX_JSON_NESTING`].
+    pub fn inlined_text(&self) -> Option<String> {
+        let printer = self.run_printer(true, 0);
+        (!printer.is_too_deep).then_some(printer.out)
+    }
+
+    /// The nodes before `first_printed` appear only by name.
+    fn run_printer(&self, normalize: bool, first_printed: usize) -> Printer<'_> {
+        let is_defined = (0..self.nodes.len()).map(|index| index < first_printed).collect();
         let mut short_names = HashMap::new();
         for name in self.nodes.iter().filter_map(Node::name) {
             *short_names.entry(name.short()).or_default() += 1;
         }
-        let mut printer = Printer { schema: self, normalize, is_defined, short_names, out: String::new() };
+        let mut printer = Printer {
+            schema: self,
+            normalize,
+            is_defined,
+            short_names,
+            depth: 0,
+            is_too_deep: false,
+            out: String::new(),
+        };
         printer.node(self.root, "");
-        printer.out
+        printer
     }
 }
 
@@ -25,6 +46,9 @@ struct Printer<'a> {
     is_defined: Vec<bool>,
     /// The number of types with each short name.
     short_names: HashMap<&'a str, usize>,
+    /// The open definitions. Only inlined references can exceed the parser's limit.
+    depth: usize,
+    is_too_deep: bool,
     out: String,
 }
 
@@ -63,6 +87,11 @@ impl Printer<'_> {
     }
 
     fn definition(&mut self, id: NodeId, namespace: &str) {
+        if self.depth == MAX_JSON_NESTING {
+            self.is_too_deep = true;
+            return;
+        }
+        self.depth += 1;
         let node = self.schema.node(id);
         self.is_defined[id.0] = true;
         self.out.push_str("{\"type\":");
@@ -103,6 +132,7 @@ impl Printer<'_> {
         let own = node.name().map_or("", Name::namespace);
         self.aliases(&aliases.into_iter().map(|alias| relative(alias, own)).collect::<Vec<_>>());
         self.out.push('}');
+        self.depth -= 1;
     }
 
     fn field(&mut self, field: &Field, namespace: &str) {

@@ -21,8 +21,8 @@ fn forbidden(call: &Call) -> HttpError {
 
 /// A version with the id in the path that the caller may read. The one under `?subject=` is preferred.
 ///
-/// That parameter also names the context. If it has no context and the default context lacks the id, the other contexts
-/// are searched for the id under a subject of that name.
+/// That parameter also names the context. If it has no context and the subject lacks the id, the subjects of that name
+/// in other contexts come next. Each context counts ids from 1, so the default context may have another schema under it.
 fn find<'a>(call: &Call, state: &'a State) -> Result<&'a Version> {
     let text = call.path.parameter(0);
     let not_found = || Code::SchemaNotFound.with(format!("Schema {text} not found"));
@@ -32,11 +32,11 @@ fn find<'a>(call: &Call, state: &'a State) -> Result<&'a Version> {
     let (context, name) = subject::split(&subject);
     let under = |subject: &str| state.versions(subject, true).filter(|version| version.id == id).last();
     let mut preferred = under(&subject);
-    if state.uses(context, id).next().is_none() {
-        let searches = context == DEFAULT_CONTEXT && !name.is_empty() && !requested.starts_with(":.");
-        let mut others = state.contexts().filter(|_| searches);
-        preferred = Some(others.find_map(|other| under(&subject::join(other, name))).ok_or_else(not_found)?);
+    if preferred.is_none() && context == DEFAULT_CONTEXT && !name.is_empty() && !requested.starts_with(":.") {
+        preferred = state.contexts().find_map(|other| under(&subject::join(other, name)));
     }
+    let context = preferred.map_or(context, |version| context_of(&version.subject));
+    state.uses(context, id).next().ok_or_else(not_found)?;
     let live = state.uses(context, id).filter(|version| !version.is_deleted);
     let mut candidates = preferred.into_iter().chain(live).chain(state.uses(context, id));
     candidates.find(|version| may_read(&call.caller, state, version)).ok_or_else(|| forbidden(call))

@@ -76,7 +76,7 @@ pub(super) fn look_up(call: &Call, state: &State) -> Result<Vec<u8>> {
     let config = state.config(&subject);
     let normalize = call.query.flag("normalize") || config.normalize == Some(true);
     let find = |definition: &Definition| {
-        let equal = state.versions(&subject, call.wants_deleted()).filter(|it| *it.definition == *definition);
+        let equal = state.versions(&subject, call.wants_deleted()).filter(|it| parse::matches(definition, it));
         equal.max_by_key(|it| (!it.is_deleted, it.number))
     };
     let mut definition = parse::as_sent(state, &subject, &request)?;
@@ -84,7 +84,7 @@ pub(super) fn look_up(call: &Call, state: &State) -> Result<Vec<u8>> {
     if found.is_none() {
         let schema = parse::canonicalize(state, &subject, &mut definition, normalize)?;
         found = find(&definition).or_else(|| find(&parse::with_inherited(state, &subject, &config, &definition)));
-        found = found.or_else(|| parse::find_by_descriptor(state, &subject, &request, &definition, &schema));
+        found = found.or_else(|| parse::find_equivalent(state, &subject, &request, &definition, &schema));
     }
     Ok(to_json(&call.entry(state, found.ok_or_else(schema_not_found)?)?))
 }
@@ -106,6 +106,7 @@ pub(super) fn check(call: &Call, state: &State) -> Result<Vec<u8>> {
     let config = state.config(&subject).or_level(call.config.defaults.level);
     let definition = parse::with_inherited(state, &subject, &config, &parse::as_sent(state, &subject, &request)?);
     let schema = parse::parse(state, &subject, &definition)?;
+    parse::validate_new(state, &subject, &config, &request)?;
     let messages = parse::incompatibilities(state, &config, &definition, &schema, versions)?;
     let mut response = json!({"is_compatible": messages.is_empty()});
     if call.query.flag("verbose") {

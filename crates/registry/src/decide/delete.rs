@@ -63,7 +63,7 @@ pub(super) fn subject(state: &State, subject: &str, permanent: bool) -> Result<D
 }
 
 /// A live referrer prevents any deletion, and a soft-deleted one prevents a permanent deletion.
-fn require_unreferenced<'a>(
+pub(super) fn require_unreferenced<'a>(
     version: &Version,
     mut referrers: impl Iterator<Item = &'a Version>,
     permanent: bool,

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{Decision, Defaults, require_writable};
 use crate::error::{Code, Result};
-use crate::model::{Definition, SchemaRequest};
+use crate::model::{Definition, SchemaRequest, VERSION_PROPERTY};
 use crate::parse;
 use crate::records::{Change, Key, Record};
 use crate::state::{State, Version};
@@ -24,10 +24,14 @@ pub(super) fn register(
     let normalize = normalize || config.normalize == Some(true);
     let (id, number) = (request.id.filter(|id| *id > 0), request.version.filter(|number| *number > 0));
     let imports = state.mode(subject).imports();
+    let wanted = match request.version {
+        Some(-1) => state.versions(subject, false).last().map(|latest| latest.number),
+        _ => number,
+    };
     let existing = |definition: &Definition| {
-        let fits = |it: &Version| id.is_none_or(|id| id == it.id) && number.is_none_or(|number| number == it.number);
-        let version = state.versions(subject, false).filter(|it| fits(it) && *it.definition == *definition).last()?;
-        Some(Decision { records: Vec::new(), response: response(version.id, version.number, definition) })
+        let fits = |it: &&Version| id.is_none_or(|id| id == it.id) && wanted.is_none_or(|number| number == it.number);
+        let version = state.versions(subject, false).filter(fits).filter(|it| parse::matches(definition, it)).last()?;
+        Some(Decision { records: Vec::new(), response: response(version.id, version.number, &version.definition) })
     };
 
     // Serializers register their schema at every start. If they send the stored text, it need not be parsed.
@@ -44,7 +48,7 @@ pub(super) fn register(
         if let Some(decision) = existing(&definition) {
             return Ok(decision);
         }
-        let twin = parse::find_by_descriptor(state, subject, request, &definition, &schema);
+        let twin = parse::find_equivalent(state, subject, request, &definition, &schema);
         if let Some(decision) = twin.and_then(|version| existing(&version.definition)) {
             return Ok(decision);
         }
@@ -59,6 +63,11 @@ pub(super) fn register(
         return Ok(new_version(state, subject, id, number, definition));
     }
     require_live_references(state, subject, &definition)?;
+    parse::validate_new(state, subject, &config, request)?;
+    if request.version.is_some_and(|number| number != 0) || definition.property(VERSION_PROPERTY).is_some() {
+        let next = next_version(state, subject)?.to_string();
+        definition.metadata.get_or_insert_default().properties.insert(VERSION_PROPERTY.to_owned(), next);
+    }
     let (id, number) = assigned_numbers(state, subject, &definition, id, number)?;
     let messages =
         parse::incompatibilities(state, &config, &definition, &schema, state.versions(subject, false).collect())?;

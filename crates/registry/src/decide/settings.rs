@@ -2,6 +2,7 @@
 
 use serde_json::json;
 
+use super::delete::require_unreferenced;
 use super::{Decision, Defaults, require_writable};
 use crate::error::{Code, Result, subject_not_found};
 use crate::model::{Config, Mode};
@@ -52,6 +53,10 @@ pub(super) fn set_mode(state: &State, defaults: Defaults, scope: &str, mode: Mod
             return Err(
                 Code::NotPermitted.with("Cannot import since found existing subjects; delete them or use force=true")
             );
+        }
+        for version in state.versions_in(scope) {
+            let outside = state.referrers(version).filter(|it| !subject::is_in_scope(&it.subject, scope));
+            require_unreferenced(version, outside, true)?;
         }
         // CLEAR_SUBJECT alone would leave the records of the soft-deleted versions in the topic.
         records.extend(state.versions_in(scope).flat_map(|version| state.tombstones(version.key())));

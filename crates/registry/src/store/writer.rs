@@ -151,7 +151,11 @@ impl Store {
         if slot.is_none() {
             return Err(Failure::Fenced);
         }
-        let state = self.reader.latest().await?.state;
+        let Snapshot { state, has_topic, .. } = self.reader.latest().await?;
+        // A broker with stale metadata can report that the topic is missing. The empty state would give out id 1 again.
+        if !has_topic {
+            return Err(Failure::Fenced);
+        }
         let decision = match earlier {
             Some((earlier_state, decision)) if Arc::ptr_eq(&earlier_state, &state) => decision,
             _ => self.decide(&state, command).await?,

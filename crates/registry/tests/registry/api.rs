@@ -185,3 +185,80 @@ async fn contexts_aliases_and_metadata() {
     assert_eq!(api.get("/subjects/m/metadata?key=owner&value=shop").await["version"], 3);
     assert_eq!(api.register("m", json!({"schema": "\"long\""})).await, 4);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lookup_by_id_prefers_the_subject_in_another_context_to_another_subject() {
+    let (_broker, _registry, api) = running().await;
+    assert_eq!(api.register("other", json!({"schema": "\"int\""})).await, 1);
+    assert_eq!(api.register(":.prod:s", json!({"schema": "\"long\""})).await, 1);
+    assert_eq!(api.get("/schemas/ids/1/schema?subject=s").await, "long");
+    assert_eq!(api.get("/schemas/ids/1/schema?subject=unknown").await, "int");
+}
+
+/// An Avro record whose one field has the type `inner`.
+fn wrapper(name: &str, inner: serde_json::Value) -> serde_json::Value {
+    json!({"type": "record", "name": name, "fields": [{"name": "f", "type": inner}]})
+}
+
+/// A request with a schema that refers to version 1 of the subject `inner`.
+fn referring(schema: serde_json::Value) -> serde_json::Value {
+    json!({"schema": schema.to_string(), "references": [{"name": "Inner", "subject": "inner", "version": 1}]})
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_avro_schema_with_inlined_references_finds_its_version() {
+    let (_broker, _registry, api) = running().await;
+    let inner = wrapper("Inner", json!("int"));
+    api.register("inner", json!({"schema": inner.to_string()})).await;
+    assert_eq!(api.register("s", referring(wrapper("Outer", json!("Inner")))).await, 2);
+    let inlined = json!({"schema": wrapper("Outer", inner).to_string()});
+    assert_eq!(api.ok("POST /subjects/s", inlined.clone()).await["id"], 2);
+    assert_eq!(api.register("s", inlined).await, 2);
+    let other = json!({"schema": wrapper("Outer", wrapper("Inner", json!("long"))).to_string()});
+    api.fails("POST /subjects/s", other, 40403).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_chain_of_referenced_types_is_not_inlined() {
+    let (_broker, _registry, api) = running().await;
+    let link = |n: u32| wrapper(&format!("T{n}"), if n == 0 { json!("int") } else { json!(format!("T{}", n - 1)) });
+    let chain: serde_json::Value = (0..=5000).map(link).collect();
+    api.register("inner", json!({"schema": chain.to_string()})).await;
+    api.register("s", referring(wrapper("Outer", json!("T5000")))).await;
+    api.fails("POST /subjects/s", record(&[]), 40403).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn import_mode_does_not_delete_a_referenced_version() {
+    let (_broker, _registry, api) = running().await;
+    api.register("inner", json!({"schema": wrapper("Inner", json!("int")).to_string()})).await;
+    api.register("s", referring(wrapper("Outer", json!("Inner")))).await;
+    api.delete("/subjects/s").await;
+    api.delete("/subjects/inner").await;
+    api.fails("PUT /mode/inner", json!({"mode": "IMPORT"}), 42206).await;
+    api.ok("PUT /mode", json!({"mode": "IMPORT"})).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_version_property_follows_the_version_and_lookups_may_omit_it() {
+    let (_broker, _registry, api) = running().await;
+    api.ok("PUT /config/s", json!({"compatibility": "NONE"})).await;
+    let (int, long) = (json!({"schema": "\"int\""}), json!({"schema": "\"long\""}));
+    let as_latest = json!({"schema": "\"int\"", "version": -1});
+    for (request, version) in [(&as_latest, 1), (&as_latest, 1), (&long, 2), (&int, 1), (&as_latest, 3)] {
+        let response = api.ok("POST /subjects/s/versions", request.clone()).await;
+        assert_eq!(response["version"], version);
+        assert_eq!(response["metadata"]["properties"]["confluent:version"], version.to_string());
+    }
+    assert_eq!(api.ok("POST /subjects/s", long).await["version"], 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn versions_without_the_group_property_are_checked_against_each_other() {
+    let (_broker, _registry, api) = running().await;
+    api.ok("PUT /config/s", json!({"compatibilityGroup": "major"})).await;
+    api.register("s", json!({"schema": "\"int\""})).await;
+    api.register("s", json!({"schema": "\"string\"", "metadata": {"properties": {"major": "2"}}})).await;
+    api.fails("POST /subjects/s/versions", json!({"schema": "\"bytes\"", "metadata": {}}), 40901).await;
+    assert_eq!(api.register("s", json!({"schema": "\"long\"", "metadata": {}})).await, 3);
+}

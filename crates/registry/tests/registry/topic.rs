@@ -111,3 +111,37 @@ async fn known_schemas_are_served_while_the_cluster_is_down() {
     assert_eq!(api.get("/subjects/s/versions/latest").await["id"], 1);
     assert_eq!(api.register("s", record(&[])).await, 1);
 }
+
+fn schema_record(subject: &str, id: i32, schema: &str) -> (String, String) {
+    let key = format!(r#"{{"keytype":"SCHEMA","subject":"{subject}","version":1,"magic":1}}"#);
+    (key, json!({"subject": subject, "version": 1, "id": id, "schema": schema}).to_string())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_schema_keeps_an_id_that_the_topic_has_twice() {
+    let broker = TestBroker::in_memory().await;
+    fill_topic(&broker, compacted(), &[schema_record("b", 1, "\"int\""), schema_record("a", 1, "\"long\"")]).await;
+    let registry = start(&broker, &[]).await;
+    let api = Api::of(&registry);
+    assert_eq!(api.get("/schemas/ids/1/schema").await, "int");
+    assert_eq!(api.register("a", json!({"schema": "\"long\""})).await, 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stored_schema_with_an_invalid_default_is_found_imported_and_evolved() {
+    let stored = r#"{"type":"record","name":"R","fields":[{"name":"a","type":"int","default":null}]}"#;
+    let broker = TestBroker::in_memory().await;
+    fill_topic(&broker, compacted(), &[schema_record("s", 1, stored)]).await;
+    let registry = start(&broker, &[]).await;
+    let (api, spaced) = (Api::of(&registry), json!({"schema": stored.replace(',', ", ")}));
+    assert_eq!(api.ok("POST /subjects/s", spaced.clone()).await["id"], 1);
+    assert_eq!(api.register("s", spaced.clone()).await, 1);
+    assert_eq!(api.register("s", record(&["a"])).await, 2);
+    api.ok("PUT /mode/copy", json!({"mode": "IMPORT"})).await;
+    assert_eq!(api.register("copy", json!({"schema": stored, "id": 1})).await, 1);
+
+    api.fails("POST /compatibility/subjects/new/versions", spaced.clone(), 42201).await;
+    api.fails("POST /subjects/new/versions", spaced.clone(), 42201).await;
+    api.ok("PUT /config/new", json!({"validateNewSchemas": false})).await;
+    assert_eq!(api.register("new", spaced).await, 1);
+}
