@@ -99,8 +99,8 @@ impl Fetcher {
     }
 
     /// Asks every broker that is not busy for what is to be read from it, if anything has changed. Returns the positions that have
-    /// to be checked first.
-    pub(super) fn fetch(&mut self, readings: &mut Readings) -> Vec<Doubt> {
+    /// to be checked first. `is_revoking` means that some buffered records may never be returned.
+    pub(super) fn fetch(&mut self, readings: &mut Readings, is_revoking: bool) -> Vec<Doubt> {
         let mut doubts = Vec::new();
         if !std::mem::take(&mut self.due) {
             return doubts;
@@ -110,15 +110,21 @@ impl Fetcher {
         let mut wanted: BTreeMap<NodeId, BTreeMap<TopicPartition, Asked>> = BTreeMap::new();
         let waiting: BTreeSet<&TopicPartition> = self.ready.iter().map(|fetched| &fetched.partition).collect();
         let mut leaderless = false;
+        // The brokers of partitions with buffered records, and of other partitions that are known to have more.
+        let (mut draining, mut lagging) = (BTreeSet::new(), BTreeSet::new());
         for (partition, reading) in readings.iter_mut() {
             let Position::At { offset, .. } = reading.position else { continue };
-            if reading.paused || waiting.contains(partition) || reading.not_before.is_some_and(|at| at > now) {
+            if reading.paused || reading.not_before.is_some_and(|at| at > now) {
                 continue;
             }
             let Some((leader, leader_epoch)) = metadata.leader(&partition.topic, partition.partition) else {
                 leaderless = true;
                 continue;
             };
+            if waiting.contains(partition) {
+                draining.insert(reading.preferred.map_or(leader, |(node, _)| node));
+                continue;
+            }
             let topic_id = metadata.topic(&partition.topic).map_or(Uuid::ZERO, |topic| topic.id);
             reading.observe_topic(topic_id);
             if reading.is_ahead_of(leader_epoch) {
@@ -137,6 +143,9 @@ impl Fetcher {
             reading.preferred =
                 reading.preferred.filter(|(node, until)| *until > now && metadata.nodes.contains_key(node));
             let node = reading.preferred.map_or(leader, |(node, _)| node);
+            if reading.last_stable.or(reading.high_watermark).is_some_and(|end| end > offset) {
+                lagging.insert(node);
+            }
             let max_bytes = limit(self.config.max_partition_fetch_bytes);
             wanted
                 .entry(node)
@@ -147,7 +156,11 @@ impl Fetcher {
             self.cluster.refresh();
         }
         for (node, wanted) in wanted {
-            self.ask(node, wanted, readings);
+            // The broker would park a fetch of idle partitions for `fetch.max.wait.ms`, and the busy partitions would
+            // have to wait for it. So the fetch is sent when their buffered records are gone.
+            if is_revoking || lagging.contains(&node) || !draining.contains(&node) {
+                self.ask(node, wanted, readings);
+            }
         }
         doubts
     }
@@ -480,11 +493,11 @@ mod tests {
             let reading = Reading::new(Position::At { offset: 150, epoch: Some(3) }, 0);
             let mut readings = Readings::from([(TopicPartition::new("t", 0), reading)]);
             cluster.learn(with_topic_id(first, 2));
-            fetcher.fetch(&mut readings);
+            fetcher.fetch(&mut readings, false);
             assert!(fetcher.brokers.is_empty(), "the leader of epoch 2 is deposed");
             cluster.learn(with_topic_id(topic_id, epoch));
             fetcher.due = true;
-            fetcher.fetch(&mut readings);
+            fetcher.fetch(&mut readings, false);
             assert_eq!(fetcher.brokers.contains_key(&1), fetches, "topic {topic_id}, epoch {epoch}");
         }
     }

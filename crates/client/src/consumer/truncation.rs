@@ -32,7 +32,7 @@ pub(super) struct Doubt {
 impl Consumer {
     /// Asks for records where the position is known to be right, and otherwise whether it is.
     pub(super) fn fetch(&mut self) {
-        let doubts = self.fetcher.fetch(&mut self.readings);
+        let doubts = self.fetcher.fetch(&mut self.readings, matches!(self.phase, super::Phase::GivingUp { .. }));
         // Each leader is asked by itself: one that does not answer must not keep back what the others say.
         let mut of_leaders: BTreeMap<NodeId, Vec<Doubt>> = BTreeMap::new();
         doubts.into_iter().for_each(|doubt| of_leaders.entry(doubt.leader).or_default().push(doubt));

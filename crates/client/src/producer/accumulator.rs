@@ -233,6 +233,29 @@ impl Accumulator {
         Appended::Done { delivery, bytes: size, between_batches }
     }
 
+    /// Appends leading records to the batch of `last` under one lock, and moves `last` along. `first` is the record that
+    /// `last` belongs to. Stops at a record that does not fit, has another destination or has no valid timestamp.
+    /// Returns the number of records that it appended.
+    pub(super) fn extend(&self, first: &ProducerRecord<'_>, last: &mut Delivery, more: &[ProducerRecord<'_>]) -> usize {
+        let Some(queue) = first.partition.and_then(|number| self.topic(first.topic)?.partition(number)) else {
+            return 0;
+        };
+        let ratio = self.ratio(&queue);
+        let mut state = queue.state.lock();
+        let Some(open) = state.batches.back_mut().filter(|batch| !batch.full && last.is_in(&batch.completion)) else {
+            return 0;
+        };
+        for (index, record) in more.iter().enumerate() {
+            let is_next = record.partition == first.partition && record.topic == first.topic;
+            let timestamp_ms = record.timestamp_ms.filter(|time| is_next && *time >= types::NO_TIMESTAMP);
+            match timestamp_ms.and_then(|time| self.append_to(open, record, time, ratio)) {
+                Some((delivery, _)) => *last = delivery,
+                None => return index,
+            }
+        }
+        more.len()
+    }
+
     /// How large a byte will be when its batch is packed.
     fn ratio(&self, queue: &PartitionQueue) -> f32 {
         match self.limits.compression.codec() {

@@ -56,6 +56,15 @@ impl Completion {
         }
     }
 
+    /// The error of the batch, or of one of the parts that it was split into.
+    fn failure(&self) -> Option<SendError> {
+        match self.outcome.get()? {
+            BatchOutcome::Written { .. } => None,
+            BatchOutcome::Failed(error) => Some(error.clone()),
+            BatchOutcome::Split(parts) => parts.iter().find_map(|(_, part)| part.failure()),
+        }
+    }
+
     fn poll_outcome(&self, slot: &mut Option<usize>, context: &mut Context<'_>) -> Poll<&BatchOutcome> {
         if let Some(outcome) = self.outcome.get() {
             return Poll::Ready(outcome);
@@ -89,6 +98,29 @@ pub struct Delivery {
 impl Delivery {
     pub(super) fn new(completion: Arc<Completion>, index: i32) -> Delivery {
         Delivery { completion, index, slot: None }
+    }
+
+    pub(super) fn is_in(&self, batch: &Arc<Completion>) -> bool {
+        Arc::ptr_eq(&self.completion, batch)
+    }
+}
+
+/// The outcome of [`Producer::send_all`](super::Producer::send_all). It holds the last record of each batch.
+#[derive(Debug)]
+#[must_use = "a failed record is reported only through this value"]
+pub struct Deliveries(pub(super) Vec<Delivery>);
+
+impl Deliveries {
+    /// Waits until all records are written, and returns the position of the last one, if there is one. It fails if any
+    /// batch with one of the records fails.
+    pub async fn written(self) -> Result<Option<RecordMetadata>, SendError> {
+        let mut last = None;
+        for delivery in self.0 {
+            delivery.completion.clone().ended().await;
+            delivery.completion.failure().map_or(Ok(()), Err)?;
+            last = Some(delivery.await?);
+        }
+        Ok(last)
     }
 }
 
@@ -164,6 +196,15 @@ mod tests {
             let told = tokio::time::timeout(std::time::Duration::from_secs(1), one).await.expect("woken");
             assert_eq!(told.expect("no panic").expect("written").offset, Some(7));
         }
+    }
+
+    #[tokio::test]
+    async fn deliveries_fail_if_an_earlier_part_of_a_split_batch_fails() {
+        let [whole, first, second] = [(); 3].map(|()| Completion::new(partition()));
+        whole.complete(BatchOutcome::Split(vec![(1, first.clone()), (2, second.clone())]));
+        first.complete(BatchOutcome::Failed(SendError::Aborted));
+        second.complete(written(9));
+        assert_eq!(Deliveries(vec![Delivery::new(whole, 1)]).written().await, Err(SendError::Aborted));
     }
 
     #[tokio::test]

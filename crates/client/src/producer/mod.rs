@@ -31,7 +31,7 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 use types::{ErrorCode, TopicPartition};
 
-pub use delivery::Delivery;
+pub use delivery::{Deliveries, Delivery};
 pub use error::{SendError, TransactionError};
 pub use partitioner::{murmur2, partition_for_key};
 pub use record::{ProducerRecord, RecordMetadata};
@@ -157,6 +157,18 @@ impl Producer {
                 Err(SendError::TooLarge { size, limit: shared.config.buffer_memory, key: "buffer.memory" })
             }
         }
+    }
+
+    /// Like [`send`](Producer::send) for each record, in order. Consecutive records that name the same partition and have
+    /// a timestamp cost one lock for each batch. After an error, the records before the failed one are still sent.
+    pub async fn send_all(&self, mut records: &[ProducerRecord<'_>]) -> Result<Deliveries, SendError> {
+        let mut deliveries = Vec::new();
+        while let Some((first, more)) = records.split_first() {
+            let mut last = self.send(*first).await?;
+            records = &more[self.shared().accumulator.extend(first, &mut last, more)..];
+            deliveries.push(last);
+        }
+        Ok(Deliveries(deliveries))
     }
 
     /// The number of the transaction that takes records; none for a producer without transactions.

@@ -383,3 +383,17 @@ async fn a_partition_that_was_refused_is_asked_for_again() {
     consumer.seek(&partition, 0).expect("it is assigned");
     assert_eq!(consumer.poll(Duration::from_secs(20)).await.expect("it passes").len(), 1);
 }
+
+#[tokio::test]
+async fn an_idle_partition_does_not_delay_a_busy_one() {
+    let subject = Subject::start().await;
+    let topic = subject.topic(2).await;
+    write(&subject.servers, &topic, 0, (0..1_000).map(|number| number.to_string())).await;
+    let mut config = config(&subject).max_partition_fetch_bytes(1usize).fetch_max_wait(PATIENCE * 2);
+    config.client.request_timeout = PATIENCE * 3;
+    let mut consumer = consumer(config);
+    let partitions = [0, 1].map(|number| TopicPartition::new(topic.as_str(), number));
+    consumer.assign(partitions.clone()).expect("assigned");
+    partitions.iter().for_each(|partition| consumer.seek(partition, 0).expect("a valid offset"));
+    assert_eq!(poll_records(&mut consumer, 1_000).await.len(), 1_000);
+}

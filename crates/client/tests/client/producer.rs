@@ -318,3 +318,18 @@ async fn records_of_a_dropped_producer_fail_and_those_of_a_closed_one_do_not() {
     closed.close().await;
     assert_eq!(kept.await.expect("written").offset, Some(0));
 }
+
+#[tokio::test]
+async fn send_all_keeps_the_order_across_batches_and_partitions() {
+    let subject = Subject::start().await;
+    let topic = subject.topic(2).await;
+    let texts: Vec<String> = (0..300).map(|number| format!("value {number}")).collect();
+    let records = texts.iter().zip(0..).map(|(text, number)| {
+        ProducerRecord::to(&topic).partition(number / 200).value(text).timestamp_ms(1_700_000_000_000)
+    });
+    let producer = producer(config(&subject).batch_size(500usize));
+    let deliveries = producer.send_all(&records.collect::<Vec<_>>()).await.expect("taken");
+    assert_eq!(deliveries.written().await.expect("written").and_then(|last| last.offset), Some(99));
+    assert_eq!(values(&subject.servers, &topic, 0).await, texts[..200]);
+    assert_eq!(values(&subject.servers, &topic, 1).await, texts[200..]);
+}
