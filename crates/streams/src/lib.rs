@@ -21,6 +21,7 @@
 //! # Ok::<(), vltava_streams::BoxError>(())
 //! ```
 //!
+//! - [`Streams`] runs a topology against a cluster.
 //! - A [`Stream`] is a sequence of records. A [`Table`] holds the latest value of each key, and a [`GlobalTable`] holds
 //!   it on every instance.
 //! - An operator that reads or writes a topic or a store takes [codecs](codec), which the compiler checks.
@@ -34,11 +35,15 @@ pub mod codec;
 mod data;
 mod error;
 mod operators;
+mod runtime;
 mod store;
 mod task;
 pub mod testing;
 mod topology;
 
+pub use self::runtime::{
+    GroupProtocol, Guarantee, KeyLocation, Metrics, State, Streams, StreamsConfig, StreamsError, TaskMetrics, TaskState,
+};
 pub use data::{Data, Nullable, Windowed};
 pub use error::{BoxError, ErrorAction, ErrorHandler, Failure, FailureKind, StoreError, TaskError, TopologyError};
 pub use operators::*;
@@ -48,3 +53,5 @@ pub use store::{
 };
 pub use task::Headers;
 pub use topology::Topology;
+/// The Kafka client, whose types configure connections, consumers and producers.
+pub use vltava_client as client;

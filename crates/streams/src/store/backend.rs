@@ -30,7 +30,6 @@ pub(crate) trait Backend: Send + Sync {
     fn write(&self, batch: WriteBatch, offset: Option<(i32, i64)>) -> Result<(), StoreError>;
 
     /// Returns the saved offset of a partition.
-    #[allow(dead_code, reason = "only the runtime keeps stores across restarts")]
     fn offset(&self, partition: i32) -> Result<Option<i64>, StoreError>;
 }
 

@@ -2,7 +2,7 @@
 //!
 //! | Module | Role |
 //! |---|---|
-//! | `backend`, `memory` | Ordered bytes that hold committed state only. Other threads can read them. |
+//! | `backend`, `memory`, `disk` | Ordered bytes that hold committed state only. Other threads can read them. |
 //! | `layout` | Maps Java's changelog keys to local keys that sort by key and by time. |
 //! | `bytes` | One store of one task: uncommitted writes over a backend, and expiry. |
 //! | `rows`, `cache` | The decoded rows of a table, with a write-back cache. |
@@ -11,6 +11,7 @@
 mod backend;
 mod bytes;
 mod cache;
+mod disk;
 mod layout;
 mod materialized;
 mod memory;
@@ -23,6 +24,7 @@ use std::sync::Arc;
 
 pub(crate) use backend::{Backend, BackendProvider};
 pub(crate) use bytes::{ByteStore, TimedEntry};
+pub(crate) use disk::Disk;
 pub(crate) use layout::Layout;
 pub use materialized::Materialized;
 pub(crate) use memory::MemoryBackend;
@@ -48,7 +50,6 @@ pub(crate) struct StoreInfo {
     /// `None` for global stores and for stores whose changelog is disabled.
     pub changelog: Option<TopicId>,
     /// Whether the user asked for the in-memory backend.
-    #[allow(dead_code, reason = "the runtime chooses the backend")]
     pub in_memory: bool,
     /// Whether all tasks share one copy, which holds all partitions of a topic.
     pub is_global: bool,

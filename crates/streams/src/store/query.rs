@@ -54,6 +54,10 @@ impl Stores {
         };
     }
 
+    pub(crate) fn has(&self, store: StoreId, partition: i32) -> bool {
+        self.backends.read().contains_key(&(store, partition))
+    }
+
     /// Opens a table, a global table, an aggregate without windows, or a processor's key-value store.
     pub fn key_value<K: Data, V: Data>(&self, name: &str) -> Result<KeyValueQuery<K, V>, QueryError> {
         self.open(name, "key-value", |layout| matches!(layout, Layout::KeyValue | Layout::Versioned)).map(KeyValueQuery)

@@ -181,7 +181,6 @@ impl Task {
     }
 
     /// Sets the consumer's position, which is past the last record if transaction markers follow that record.
-    #[allow(dead_code, reason = "only the runtime reads transaction markers")]
     pub fn set_position(&mut self, input: usize, position: i64) {
         self.cx.needs_commit |= self.inputs[input].position.replace(position) != Some(position);
     }
@@ -192,7 +191,6 @@ impl Task {
     }
 
     /// The number of records in an input's buffer, and their memory.
-    #[allow(dead_code, reason = "only the runtime pauses partitions")]
     pub fn buffered(&self, input: usize) -> (usize, usize) {
         (self.inputs[input].queue.len(), self.inputs[input].queue.bytes())
     }
@@ -343,19 +341,16 @@ impl Task {
     }
 
     /// The memory of the writes that a commit would move to the backends.
-    #[allow(dead_code, reason = "only the runtime has a memory budget")]
     pub fn uncommitted_bytes(&self) -> usize {
         self.cx.stores.iter().flatten().map(ByteStore::uncommitted_bytes).sum()
     }
 
     /// The estimated memory of the caches.
-    #[allow(dead_code, reason = "only the runtime has a memory budget")]
     pub fn cache_bytes(&self) -> usize {
         self.cx.cache_bytes
     }
 
     /// Changes the limit of the caches, for example when the number of tasks changes. It cannot enable or disable them.
-    #[allow(dead_code, reason = "only the runtime has a memory budget")]
     pub fn set_cache_limit(&mut self, bytes: usize) {
         if self.cx.config.cache_bytes > 0 {
             self.cx.config.cache_bytes = bytes.max(1);
@@ -363,13 +358,11 @@ impl Task {
     }
 
     /// Whether the task may have wall-clock timers or windows that close when the input is idle.
-    #[allow(dead_code, reason = "only the runtime sleeps")]
     pub fn uses_wall_clock(&self) -> bool {
         !self.subtopology.hooks[Hook::WallClock as usize].is_empty()
     }
 
     /// The largest timestamp that the task has processed, or -1.
-    #[allow(dead_code, reason = "only the runtime has metrics")]
     pub fn stream_time(&self) -> i64 {
         self.cx.stream_time
     }

@@ -32,7 +32,6 @@ pub(crate) struct Topic {
     pub name: Arc<str>,
     pub kind: TopicKind,
     /// The configuration with which an internal topic is created.
-    #[allow(dead_code, reason = "the runtime creates the topics")]
     pub configs: BTreeMap<String, String>,
 }
 

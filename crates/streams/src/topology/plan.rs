@@ -32,10 +32,8 @@ pub(crate) struct Subtopology {
     /// The input topics, external and repartition. A task numbers its inputs in this order.
     pub sources: Vec<(TopicId, Arc<dyn Source>)>,
     /// The output topics, external and repartition, without changelogs and topics that are chosen at run time.
-    #[allow(dead_code, reason = "the runtime describes the topology to the group")]
     pub sinks: BTreeSet<TopicId>,
     /// Disjoint sets of sources that must have the same number of partitions.
-    #[allow(dead_code, reason = "the runtime describes the topology to the group")]
     pub copartition_groups: Vec<BTreeSet<TopicId>>,
     /// The stores that each task has its own copy of.
     pub stores: BTreeSet<StoreId>,

@@ -1,0 +1,178 @@
+//! Why an instance stops, and which errors it recovers from.
+
+use std::fmt::Display;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use streams_plan::PlanError;
+use vltava_client::{
+    AdminError, CommitError, ConfigError, ConsumerError, CoordinatorError, ErrorCode, SendError, TransactionError,
+};
+
+use crate::{StoreError, TaskError, TopologyError};
+
+/// Why an instance cannot start, or why it has stopped.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum StreamsError {
+    /// The topology is invalid.
+    #[error(transparent)]
+    Topology(#[from] TopologyError),
+    /// The configuration is invalid.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    /// Another instance uses the state directory.
+    #[error("state directory {} is locked by another instance; stop it, or give each its own `state.dir`", .0.display())]
+    Locked(PathBuf),
+    /// These source topics do not exist.
+    #[error("source topics {} do not exist; create them before starting the application", .0.join(", "))]
+    MissingSourceTopics(Vec<String>),
+    /// Joined topics differ in their partition counts, or an internal topic has the wrong count.
+    #[error("{0}")]
+    Partitioning(String),
+    /// A record, a codec, user code or a store failed.
+    #[error(transparent)]
+    Task(Arc<TaskError>),
+    /// The cluster rejected a request, or kept failing for `task.timeout.ms`.
+    #[error("{0}")]
+    Cluster(String),
+    /// The state directory or a thread failed.
+    #[error("{0}")]
+    System(String),
+}
+
+impl From<PlanError> for StreamsError {
+    fn from(error: PlanError) -> StreamsError {
+        match error {
+            PlanError::MissingSourceTopics(names) => StreamsError::MissingSourceTopics(names),
+            PlanError::IncorrectlyPartitioned(text) => StreamsError::Partitioning(text),
+            PlanError::InvalidTopology(text) => TopologyError(vec![text]).into(),
+        }
+    }
+}
+
+/// An error with the way to handle it.
+#[derive(Clone, Debug)]
+pub(super) enum Fault {
+    /// The thread drops its uncommitted work and starts again from the last commit.
+    Retry(String),
+    /// The instance deletes its stores and rebuilds them.
+    Corrupt(String),
+    Fatal(StreamsError),
+}
+
+impl Fault {
+    /// Classifies an error of the cluster. Codes that only an operator can fix are fatal.
+    pub fn of_cluster(code: Option<ErrorCode>, error: &dyn Display) -> Fault {
+        use ErrorCode::*;
+        match code {
+            Some(
+                ClusterAuthorizationFailed
+                | GroupAuthorizationFailed
+                | TopicAuthorizationFailed
+                | TransactionalIdAuthorizationFailed
+                | SaslAuthenticationFailed
+                | InvalidCommitOffsetSize
+                | InvalidConfig
+                | InvalidRecord
+                | InvalidReplicationFactor
+                | InvalidTimestamp
+                | InvalidTransactionTimeout
+                | MessageTooLarge
+                | OffsetMetadataTooLarge
+                | PolicyViolation
+                | RecordListTooLarge
+                | UnsupportedVersion,
+            ) => Fault::rejected(error),
+            _ => Fault::Retry(error.to_string()),
+        }
+    }
+
+    pub fn rejected(error: &dyn Display) -> Fault {
+        Fault::Fatal(StreamsError::Cluster(error.to_string()))
+    }
+
+    pub fn into_error(self) -> StreamsError {
+        match self {
+            Fault::Retry(reason) => StreamsError::Cluster(reason),
+            Fault::Corrupt(reason) => StreamsError::System(format!("rebuilding the stores did not help: {reason}")),
+            Fault::Fatal(error) => error,
+        }
+    }
+}
+
+impl From<StreamsError> for Fault {
+    fn from(error: StreamsError) -> Fault {
+        Fault::Fatal(error)
+    }
+}
+
+impl From<ConfigError> for Fault {
+    fn from(error: ConfigError) -> Fault {
+        Fault::Fatal(error.into())
+    }
+}
+
+impl From<TaskError> for Fault {
+    fn from(error: TaskError) -> Fault {
+        match error {
+            TaskError::Store(StoreError::Corrupt(_)) => Fault::Corrupt(error.to_string()),
+            error => Fault::Fatal(StreamsError::Task(Arc::new(error))),
+        }
+    }
+}
+
+impl From<StoreError> for Fault {
+    fn from(error: StoreError) -> Fault {
+        TaskError::Store(error).into()
+    }
+}
+
+impl From<SendError> for Fault {
+    fn from(error: SendError) -> Fault {
+        match error {
+            SendError::Topic { .. } | SendError::NoPartition(_) => {
+                Fault::rejected(&format_args!("{error}; check that the output topic exists and may be written"))
+            }
+            error => Fault::of_cluster(error.code(), &error),
+        }
+    }
+}
+
+impl From<ConsumerError> for Fault {
+    fn from(error: ConsumerError) -> Fault {
+        use ConsumerError::{Corrupt, NoOffset, OffsetOutOfRange, Truncated};
+        match error {
+            Corrupt { .. } | NoOffset { .. } | OffsetOutOfRange { .. } | Truncated { .. } => Fault::rejected(&error),
+            error => Fault::of_cluster(error.code(), &error),
+        }
+    }
+}
+
+impl From<CoordinatorError> for Fault {
+    fn from(error: CoordinatorError) -> Fault {
+        match &error {
+            CoordinatorError::Request(cause) if cause.is_retriable() => Fault::Retry(error.to_string()),
+            CoordinatorError::NotFound { code, .. } if code.is_retriable() => Fault::Retry(error.to_string()),
+            _ => Fault::rejected(&error),
+        }
+    }
+}
+
+impl From<TransactionError> for Fault {
+    fn from(error: TransactionError) -> Fault {
+        Fault::of_cluster(error.code(), &error)
+    }
+}
+
+impl From<CommitError> for Fault {
+    fn from(error: CommitError) -> Fault {
+        Fault::of_cluster(error.code(), &error)
+    }
+}
+
+impl From<AdminError> for Fault {
+    fn from(error: AdminError) -> Fault {
+        Fault::of_cluster(error.code(), &error)
+    }
+}

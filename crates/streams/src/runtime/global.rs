@@ -1,0 +1,160 @@
+//! Global tables: the supervisor thread loads them before the stream threads start, and then follows their topics.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::task::Waker;
+use std::time::Duration;
+
+use vltava_client::{Admin, Consumer, IsolationLevel, OffsetReset, ProducerConfig, TopicPartition};
+
+use super::error::Fault;
+use super::hosted::{Hosted, IDLE_TICK, POSITION_TICK, Wakeup, by_partition};
+use super::instance::Instance;
+use super::output::Output;
+use super::storage::Storage;
+use super::tasks::reader_config;
+use super::topics::{self, TopicInfo};
+use super::{Metrics, State, StreamsError, TaskState};
+use crate::store::{Backend, MemoryBackend};
+use crate::task::{Task, TaskConfig};
+use crate::topology::Subtopology;
+
+pub(super) struct Globals {
+    instance: Arc<Instance>,
+    consumer: Consumer,
+    /// For dead letters.
+    output: Output,
+    tasks: BTreeMap<TopicPartition, Hosted>,
+    /// The end offsets at the start.
+    ends: BTreeMap<TopicPartition, i64>,
+    wakeup: Arc<Wakeup>,
+}
+
+impl Globals {
+    /// Opens the stores, and adds their backends to `storage`.
+    pub async fn open(instance: &Arc<Instance>, admin: &Admin, storage: &mut Storage) -> Result<Globals, Fault> {
+        let config = reader_config(instance).isolation_level(IsolationLevel::ReadCommitted);
+        let mut globals = Globals {
+            instance: instance.clone(),
+            consumer: Consumer::new(config.offset_reset(OffsetReset::Earliest))?,
+            output: Output::new(ProducerConfig { transactional_id: None, ..instance.config.producer.clone() })?,
+            tasks: BTreeMap::new(),
+            ends: BTreeMap::new(),
+            wakeup: Arc::default(),
+        };
+        let plan = &instance.plan;
+        let name = |table: &Arc<Subtopology>| plan.topics[table.sources[0].0.0].name.to_string();
+        let names: BTreeSet<String> = plan.globals.iter().map(name).collect();
+        let topics = topics::look_up(admin, names.clone(), |_| true).await?;
+        let missing: Vec<String> = names.into_iter().filter(|name| !topics.contains_key(name)).collect();
+        if !missing.is_empty() {
+            return Err(StreamsError::MissingSourceTopics(missing).into());
+        }
+        for table in &plan.globals {
+            globals.open_table(table, topics[&name(table)], storage).await?;
+        }
+        Ok(globals)
+    }
+
+    async fn open_table(
+        &mut self,
+        table: &Arc<Subtopology>,
+        topic: TopicInfo,
+        storage: &mut Storage,
+    ) -> Result<(), Fault> {
+        let Instance { plan, config, clock, .. } = &*self.instance;
+        let store = &plan.stores[table.stores.first().expect("a global table has a store").0];
+        let name = &plan.topics[table.sources[0].0.0].name;
+        let partitions: Vec<_> =
+            (0..topic.partitions).map(|number| TopicPartition::new(name.clone(), number)).collect();
+        let starts = self.consumer.beginning_offsets(partitions.clone()).await?;
+        let mut ends = self.consumer.end_offsets(partitions.clone()).await?;
+        let mut backend = storage.open(store, 0, topic.id, false)?;
+        for ((partition, start), end) in starts.iter().zip(ends.values()) {
+            if backend.offset(partition.partition)?.is_some_and(|saved| !(*start..=*end).contains(&saved)) {
+                tracing::warn!(%partition, "the offset of a global table is not in its topic; rebuilding the table");
+                backend = storage.open(store, 0, topic.id, true)?;
+            }
+        }
+        self.ends.append(&mut ends);
+        self.consumer.assign(self.ends.keys().cloned())?;
+        for partition in partitions {
+            let options = TaskConfig { error_handler: config.error_handler.clone(), ..TaskConfig::default() };
+            // A task opens all global stores, but this one reads no other.
+            let task = Task::new(plan, table, partition.partition, options, &mut |info| {
+                Ok(if info.id == store.id {
+                    backend.clone()
+                } else {
+                    Arc::new(MemoryBackend::default()) as Arc<dyn Backend>
+                })
+            })?;
+            let mut hosted = Hosted::new(task, TaskState::Restoring, [Some(partition.clone())].into_iter());
+            hosted.start(clock, &Waker::from(self.wakeup.clone()))?;
+            if let Some(saved) = backend.offset(partition.partition)? {
+                self.consumer.seek(&partition, saved)?;
+            }
+            self.tasks.insert(partition, hosted);
+        }
+        storage.globals.insert(store.id, backend);
+        Ok(())
+    }
+
+    /// Reads the topics up to the offsets at which they ended at the start.
+    pub async fn load(&mut self) -> Result<(), Fault> {
+        while !self.is_loaded() {
+            self.step(State::Restoring, POSITION_TICK).await?;
+        }
+        for (_, hosted) in self.tasks.iter_mut().filter(|(partition, _)| partition.partition == 0) {
+            hosted.publish(&self.instance.stores, 0);
+        }
+        self.instance.report(self.instance.threads(), State::Running, &mut Metrics::default());
+        Ok(())
+    }
+
+    fn is_loaded(&self) -> bool {
+        let positions = self.consumer.positions();
+        self.ends.iter().all(|(partition, end)| positions.get(partition).map_or(0, |it| it.offset) >= *end)
+            && self.tasks.values().all(|hosted| hosted.task.buffered(0).0 == 0)
+    }
+
+    pub async fn follow(&mut self) -> Result<(), Fault> {
+        while !self.tasks.is_empty() {
+            self.step(State::Running, IDLE_TICK).await?;
+        }
+        std::future::pending().await
+    }
+
+    /// Applies the records of one poll to the stores.
+    async fn step(&mut self, state: State, wait: Duration) -> Result<(), Fault> {
+        match self.consumer.poll(wait).await.map_err(Fault::from) {
+            Ok(records) => {
+                for (partition, records) in by_partition(&records) {
+                    self.tasks.get_mut(partition).into_iter().for_each(|hosted| hosted.add_records(0, records));
+                }
+            }
+            Err(Fault::Retry(reason)) => {
+                tracing::warn!(reason, "cannot read a global table; retrying");
+                tokio::time::sleep(IDLE_TICK).await;
+            }
+            Err(fault) => return Err(fault),
+        }
+        let (clock, waker, mut metrics) = (&self.instance.clock, Waker::from(self.wakeup.clone()), Metrics::default());
+        for hosted in self.tasks.values_mut() {
+            while hosted.task.buffered(0).0 > 0 {
+                let wait = hosted.process(clock, &waker, &mut metrics)?;
+                if !wait.is_zero() && hosted.task.buffered(0).0 > 0 {
+                    let _ = tokio::time::timeout(wait, self.wakeup.0.notified()).await;
+                }
+            }
+            if hosted.task.needs_commit() && hosted.task.prepare_commit(clock.now_ms())?.is_some() {
+                metrics.produced += self.output.send(&mut hosted.task).await?;
+                self.output.flush().await?;
+                hosted.task.committed(&|_| None)?;
+            }
+        }
+        self.instance.report(self.instance.threads(), state, &mut metrics);
+        // The supervisor shares this thread.
+        tokio::task::yield_now().await;
+        Ok(())
+    }
+}

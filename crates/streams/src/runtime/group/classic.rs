@@ -1,0 +1,306 @@
+//! A member of a classic group, for brokers without streams groups. The leader creates the internal topics and runs the
+//! same assignor as a coordinator would. Subscriptions and assignments are JSON.
+//!
+//! Every thread commits and pauses before its member joins, but keeps its tasks open. A task that moves therefore has no
+//! uncommitted work. Members are static (KIP-345), so a restart gets its tasks back without a rebalance.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use streams_plan::{Assignment, TaskId};
+use tokio::time::Instant;
+use vltava_client::{Admin, AdminConfig, CoordinatorLink, ErrorCode, Execution, NewTopic};
+use wire::{HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, SyncGroupRequest};
+
+use super::{MAX_RETRY_BACKOFF, Member, millis, send};
+use crate::runtime::error::Fault;
+use crate::runtime::topics;
+
+const PROTOCOL_TYPE: &str = "vltava-streams";
+const PROTOCOL: &str = "sticky";
+/// The time that a response may take beyond the rebalance timeout.
+const JOIN_MARGIN: Duration = Duration::from_secs(5);
+
+/// Pairs of sub-topology and partition.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct TaskLists {
+    active: Vec<(usize, i32)>,
+    standby: Vec<(usize, i32)>,
+}
+
+impl TaskLists {
+    fn add(&mut self, tasks: &Assignment) {
+        self.active.extend(tasks.active.iter().map(|task| (task.subtopology, task.partition)));
+        self.standby.extend(tasks.standby.iter().map(|task| (task.subtopology, task.partition)));
+    }
+
+    fn to_assignment(&self) -> Assignment {
+        let ids = |list: &[(usize, i32)]| -> BTreeSet<TaskId> {
+            list.iter().map(|&(subtopology, partition)| TaskId { subtopology, partition }).collect()
+        };
+        Assignment { active: ids(&self.active), standby: ids(&self.standby) }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Subscription {
+    process_id: String,
+    endpoint: Option<String>,
+    topology: u32,
+    tasks: TaskLists,
+    /// Differs in each join, because a follower that joins with unchanged metadata starts no rebalance.
+    attempt: u64,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Assigned {
+    /// The leader's topology. A member with another one gets no tasks.
+    topology: u32,
+    task_counts: Vec<i32>,
+    tasks: TaskLists,
+    hosts: BTreeMap<String, TaskLists>,
+}
+
+struct Classic<'a> {
+    member: &'a mut Member,
+    admin: Admin,
+    member_id: String,
+    /// A hash of the topics that each sub-topology uses.
+    topology: u32,
+    attempt: u64,
+}
+
+pub(super) async fn run(member: &mut Member) -> Result<(), Fault> {
+    let admin = Admin::new(AdminConfig::new(member.instance.config.consumer.client.clone()))?;
+    let names = member.instance.subtopologies.iter().map(|it| topics::names(it).collect::<Vec<_>>().join(","));
+    let topology = vltava_client::murmur2(names.collect::<Vec<_>>().join(";").as_bytes());
+    let mut classic = Classic { member, admin, member_id: String::new(), topology, attempt: 0 };
+    let mut is_restart = true;
+    loop {
+        let Some((joined, assigned)) = classic.rebalance().await? else { continue };
+        // The first assignment of a static member may be the one from before its restart.
+        let may_be_old = std::mem::take(&mut is_restart);
+        match assigned.filter(|assigned| assigned.topology == topology) {
+            Some(assigned) if may_be_old && !classic.lists_endpoint(&assigned) => {}
+            Some(assigned) => {
+                classic.apply(joined.generation_id, &assigned);
+                classic.follow(&joined, &assigned).await?;
+            }
+            None if may_be_old => {}
+            None => {
+                let problem = "the topology differs from that of the group's leader; stop all instances of the \
+                               application before you start it with a changed topology";
+                return Err(Fault::rejected(&problem));
+            }
+        }
+    }
+}
+
+pub(super) async fn leave(member: &Member) -> Result<(), Fault> {
+    let (group, client) = (&member.instance.id, &member.instance.config.consumer.client);
+    // A pending JoinGroup would block the member's own connection.
+    let link = CoordinatorLink::new(client.clone(), group.clone())?;
+    let leaving =
+        wire::leave_group_request::Member { group_instance_id: Some((&member.id).into()), ..Default::default() };
+    let request = LeaveGroupRequest { group_id: group.into(), members: vec![leaving], ..Default::default() };
+    send(&link, &request, i16::MAX, client.request_timeout, |response| response.error_code).await.map(drop)
+}
+
+impl Classic<'_> {
+    /// Joins and syncs. Returns `None` if the member must try again, and no assignment if it cannot be read.
+    async fn rebalance(&mut self) -> Result<Option<(JoinGroupResponse, Option<Assigned>)>, Fault> {
+        let timeout = self.member.instance.config.consumer.max_poll_interval + JOIN_MARGIN;
+        let request = self.join_request();
+        let (code, joined) = send(&self.member.link, &request, i16::MAX, timeout, |it| it.error_code).await?;
+        if matches!(code, ErrorCode::None | ErrorCode::MemberIdRequired) {
+            self.member_id = joined.member_id.to_string();
+        }
+        if !self.check(code).await? {
+            return Ok(None);
+        }
+        let assignments = match self.lead(&joined).await {
+            Err(Fault::Retry(reason)) => {
+                tracing::warn!(reason, "cannot assign the tasks; joining again");
+                tokio::time::sleep(MAX_RETRY_BACKOFF).await;
+                return Ok(None);
+            }
+            result => result?,
+        };
+        let request = SyncGroupRequest {
+            group_id: request.group_id,
+            generation_id: joined.generation_id,
+            member_id: joined.member_id.clone(),
+            group_instance_id: request.group_instance_id,
+            protocol_type: Some(PROTOCOL_TYPE.into()),
+            protocol_name: Some(PROTOCOL.into()),
+            assignments,
+            ..Default::default()
+        };
+        let (code, synced) = send(&self.member.link, &request, i16::MAX, timeout, |it| it.error_code).await?;
+        Ok(self.check(code).await?.then(|| (joined, serde_json::from_slice(&synced.assignment).ok())))
+    }
+
+    fn join_request(&mut self) -> JoinGroupRequest {
+        self.attempt += 1;
+        let (instance, mut tasks) = (&self.member.instance, TaskLists::default());
+        tasks.add(&self.member.grant.borrow().tasks);
+        let (process_id, endpoint) = (instance.process_id.clone(), instance.config.application_server.clone());
+        let subscription = Subscription { process_id, endpoint, topology: self.topology, tasks, attempt: self.attempt };
+        let metadata = to_json(&subscription).into();
+        JoinGroupRequest {
+            group_id: (&instance.id).into(),
+            session_timeout_ms: millis(instance.config.consumer.session_timeout),
+            rebalance_timeout_ms: self.member.rebalance_timeout_ms(),
+            member_id: (&self.member_id).into(),
+            group_instance_id: Some((&self.member.id).into()),
+            protocol_type: PROTOCOL_TYPE.into(),
+            protocols: vec![wire::join_group_request::Protocol {
+                name: PROTOCOL.into(),
+                metadata,
+                ..Default::default()
+            }],
+            ..Default::default()
+        }
+    }
+
+    /// Returns false if the member must join again.
+    async fn check(&mut self, code: ErrorCode) -> Result<bool, Fault> {
+        let remedy = match code {
+            ErrorCode::None => return Ok(true),
+            ErrorCode::RebalanceInProgress | ErrorCode::MemberIdRequired => return Ok(false),
+            ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration | ErrorCode::FencedInstanceId => {
+                if code != ErrorCode::IllegalGeneration {
+                    self.member_id.clear();
+                }
+                self.member.lose(code).await;
+                return Ok(false);
+            }
+            ErrorCode::InconsistentGroupProtocol => "Its members use another protocol; stop them first.",
+            ErrorCode::InvalidSessionTimeout => "Set `session.timeout.ms` within the broker's limits.",
+            _ => "",
+        };
+        Err(self.member.rejected(code, remedy))
+    }
+
+    /// If the member is the leader, creates the internal topics and returns the assignments of all members.
+    async fn lead(&self, joined: &JoinGroupResponse) -> Result<Vec<wire::sync_group_request::Assignment>, Fault> {
+        if joined.leader != joined.member_id || joined.skip_assignment {
+            return Ok(Vec::new());
+        }
+        let instance = &self.member.instance;
+        let planned = topics::plan(&self.admin, &instance.subtopologies).await?;
+        self.create_topics(&planned).await?;
+        let read = |metadata: &[u8]| serde_json::from_slice::<Subscription>(metadata).ok();
+        let mut subscriptions: Vec<_> =
+            joined.members.iter().filter_map(|it| Some((&it.member_id, read(&it.metadata)?))).collect();
+        subscriptions.retain(|(_, subscription)| subscription.topology == self.topology);
+        subscriptions.sort_by_key(|(id, _)| *id);
+        let members = subscriptions.iter().map(|(_, subscription)| streams_plan::Member {
+            process_id: subscription.process_id.clone(),
+            previous: subscription.tasks.to_assignment(),
+        });
+        let replicas = instance.config.standby_replicas.unwrap_or(0);
+        let assignments = streams_plan::assign(&planned.tasks, &members.collect::<Vec<_>>(), replicas);
+        let task_counts = planned.tasks.iter().map(|tasks| tasks.count).collect();
+        let mut shared =
+            Assigned { topology: self.topology, task_counts, tasks: TaskLists::default(), hosts: BTreeMap::new() };
+        for ((_, subscription), tasks) in subscriptions.iter().zip(&assignments) {
+            if let Some(endpoint) = &subscription.endpoint {
+                shared.hosts.entry(endpoint.clone()).or_default().add(tasks);
+            }
+        }
+        let assignments = subscriptions.iter().zip(&assignments).map(|((id, _), tasks)| {
+            let mut assigned = shared.clone();
+            assigned.tasks.add(tasks);
+            let (member_id, assignment) = ((*id).clone(), to_json(&assigned).into());
+            wire::sync_group_request::Assignment { member_id, assignment, ..Default::default() }
+        });
+        Ok(assignments.collect())
+    }
+
+    async fn create_topics(&self, planned: &streams_plan::Plan) -> Result<(), Fault> {
+        let topics = planned.missing_topics.iter().map(|topic| {
+            let mut new = NewTopic::with_defaults(topic.name.clone());
+            new.partitions = Some(topic.partitions);
+            new.replication_factor = Some(topic.replication_factor).filter(|factor| *factor > 0);
+            new.configs.extend(topic.configs.iter().cloned());
+            new
+        });
+        for (name, outcome) in self.admin.create_topics(topics.collect::<Vec<_>>(), Execution::Apply).await {
+            if let Some(error) = outcome.err().filter(|error| error.code() != Some(ErrorCode::TopicAlreadyExists)) {
+                return Err(Fault::of_cluster(error.code(), &format!("cannot create topic {name}: {error}")));
+            }
+        }
+        Ok(())
+    }
+
+    fn lists_endpoint(&self, assigned: &Assigned) -> bool {
+        self.member.instance.config.application_server.as_ref().is_none_or(|it| assigned.hosts.contains_key(it))
+    }
+
+    fn apply(&self, generation: i32, assigned: &Assigned) {
+        let hosts = assigned.hosts.iter().map(|(host, tasks)| (host.clone(), tasks.to_assignment()));
+        self.member.instance.routes.lock().hosts = hosts.collect();
+        // The thread is suspended or has no tasks, so it needs no notification before the one of `assign`.
+        self.member.grant.send_if_modified(|grant| {
+            // Another member may have had the tasks in a generation that this one has missed.
+            grant.session += u64::from(generation != grant.epoch.wrapping_add(1));
+            (grant.member_id, grant.epoch) = (self.member_id.clone(), generation);
+            grant.instance_id = Some(self.member.id.clone());
+            false
+        });
+        self.member.assign(assigned.tasks.to_assignment(), true);
+    }
+
+    /// Sends heartbeats until the member must join again and its thread has committed.
+    async fn follow(&mut self, joined: &JoinGroupResponse, assigned: &Assigned) -> Result<(), Fault> {
+        let instance = self.member.instance.clone();
+        let config = &instance.config.consumer;
+        let request = HeartbeatRequest {
+            group_id: (&instance.id).into(),
+            generation_id: joined.generation_id,
+            member_id: joined.member_id.clone(),
+            group_instance_id: Some((&self.member.id).into()),
+            ..Default::default()
+        };
+        let (mut is_suspended, mut checked_at) = (false, Instant::now());
+        loop {
+            self.member.wait(config.heartbeat_interval).await;
+            if self.member.is_acknowledged() && is_suspended {
+                return Ok(());
+            }
+            // Half the session leaves time to find a new coordinator.
+            let sent = send(&self.member.link, &request, i16::MAX, config.session_timeout / 2, |it| it.error_code);
+            let (code, _) = sent.await?;
+            let mut must_join = code == ErrorCode::RebalanceInProgress;
+            if !must_join && !self.check(code).await? {
+                return Ok(());
+            }
+            if joined.leader == joined.member_id && checked_at.elapsed() >= config.client.metadata_max_age {
+                checked_at = Instant::now();
+                must_join |= self.has_outdated_topics(assigned).await;
+            }
+            if must_join && !std::mem::replace(&mut is_suspended, true) {
+                self.member.grant.send_modify(|grant| {
+                    (grant.version, grant.is_suspended, grant.is_settled) = (grant.version + 1, true, false);
+                });
+            }
+        }
+    }
+
+    /// Whether a topic has grown or is gone. The rebalance then assigns the new tasks or reports the error.
+    async fn has_outdated_topics(&self, assigned: &Assigned) -> bool {
+        match topics::plan(&self.admin, &self.member.instance.subtopologies).await {
+            Ok(planned) => {
+                !planned.missing_topics.is_empty()
+                    || !planned.tasks.iter().map(|it| &it.count).eq(&assigned.task_counts)
+            }
+            Err(fault) => !matches!(fault, Fault::Retry(_)),
+        }
+    }
+}
+
+fn to_json(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("the maps have text keys")
+}

@@ -1,0 +1,286 @@
+//! Group membership. Each stream thread is one member, whose heartbeats run in a tokio task of their own.
+//!
+//! The thread sees one interface for both protocols: the member publishes a [`Grant`], and the thread acknowledges it
+//! when it has committed and dropped the tasks that the grant lacks.
+
+mod classic;
+mod streams;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use streams_plan::Assignment;
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinHandle;
+use vltava_client::{CommittedOffset, ConsumerGroupMetadata, CoordinatorLink, ErrorCode, TopicPartition};
+use wire::offset_commit_request::{Partition, Topic};
+use wire::{OffsetCommitRequest, OffsetCommitResponse, Request};
+
+use super::error::Fault;
+use super::instance::Instance;
+use super::{GroupProtocol, StreamsError};
+
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_RETRY_BACKOFF: Duration = Duration::from_secs(1);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The last version of OffsetCommit that names topics. Streams groups need at least this one.
+const OFFSET_COMMIT_VERSION: i16 = 9;
+/// How often a commit is sent again with a newer member epoch.
+const STALE_EPOCH_RETRIES: usize = 10;
+
+/// The tasks of a member.
+#[derive(Clone, Default)]
+pub(super) struct Grant {
+    /// Rises with each change that the thread must apply.
+    pub version: u64,
+    /// Rises when other members may have had the tasks in between. Uncommitted work is then void.
+    pub session: u64,
+    pub tasks: Assignment,
+    /// A classic group is rebalancing. The thread must commit, and then do nothing until the next grant.
+    pub is_suspended: bool,
+    /// Whether the group has given the member its assignment.
+    pub is_settled: bool,
+    member_id: String,
+    instance_id: Option<String>,
+    /// The member epoch or the generation.
+    epoch: i32,
+    error: Option<StreamsError>,
+}
+
+/// The thread's side of a membership.
+pub(super) struct Membership {
+    instance: Arc<Instance>,
+    link: CoordinatorLink,
+    grants: watch::Receiver<Grant>,
+    acknowledged: watch::Sender<u64>,
+    leave: oneshot::Sender<()>,
+    task: JoinHandle<()>,
+}
+
+impl Membership {
+    /// Starts the member. One member of an instance has `configures_group` set.
+    pub fn join(instance: Arc<Instance>, id: String, configures_group: bool) -> Result<Membership, Fault> {
+        let link = CoordinatorLink::new(instance.config.consumer.client.clone(), instance.id.clone())?;
+        let ((publisher, grants), (acknowledged, acknowledgements)) =
+            (watch::channel(Grant::default()), watch::channel(0));
+        let (leave, must_leave) = oneshot::channel();
+        let member = Member {
+            id,
+            is_classic: instance.config.group_protocol == GroupProtocol::Classic,
+            configures_group,
+            instance: instance.clone(),
+            link: link.clone(),
+            grant: publisher,
+            acknowledged: acknowledgements,
+        };
+        Ok(Membership { instance, link, grants, acknowledged, leave, task: tokio::spawn(member.run(must_leave)) })
+    }
+
+    /// Returns the current grant, unless it has this version.
+    pub fn grant_after(&mut self, version: u64) -> Result<Option<Grant>, Fault> {
+        if self.task.is_finished() {
+            return Err(StreamsError::System("the group member has panicked".to_owned()).into());
+        }
+        let grant = self.grants.borrow_and_update();
+        grant.error.clone().map_or(Ok(()), Err)?;
+        Ok((grant.version != version).then(|| grant.clone()))
+    }
+
+    /// Waits for a change since the last call of [`Membership::grant_after`].
+    pub async fn changed(&mut self) {
+        // `grant_after` reports a member that has ended.
+        let _ = self.grants.changed().await;
+    }
+
+    pub fn acknowledge(&self, version: u64) {
+        self.acknowledged.send_replace(version);
+    }
+
+    pub fn heartbeat_now(&self) {
+        self.acknowledged.send_modify(|_| {});
+    }
+
+    /// Returns the id and the epoch with which work of `session` is committed.
+    pub fn identity(&self, session: u64) -> Result<ConsumerGroupMetadata, Fault> {
+        let grant = self.grants.borrow();
+        if grant.session != session {
+            return Err(Fault::Retry("the group has removed the member".to_owned()));
+        }
+        Ok(ConsumerGroupMetadata {
+            group_id: self.instance.id.clone(),
+            generation_id: grant.epoch,
+            member_id: grant.member_id.clone(),
+            group_instance_id: grant.instance_id.clone(),
+        })
+    }
+
+    /// Commits offsets outside a transaction.
+    pub async fn commit(&self, session: u64, offsets: &[(TopicPartition, CommittedOffset)]) -> Result<(), Fault> {
+        if offsets.is_empty() {
+            return Ok(());
+        }
+        let config = &self.instance.config.consumer;
+        let first_error = |response: &OffsetCommitResponse| {
+            let mut codes = response.topics.iter().flat_map(|topic| &topic.partitions).map(|it| it.error_code);
+            codes.find(|code| *code != 0).unwrap_or(0)
+        };
+        let mut retries = 0..STALE_EPOCH_RETRIES;
+        loop {
+            let request = commit_request(self.identity(session)?, offsets);
+            let sent = send(&self.link, &request, OFFSET_COMMIT_VERSION, config.client.request_timeout, first_error);
+            let sent = tokio::time::timeout(config.api_timeout, sent).await;
+            match sent.map_err(|_| Fault::Retry("the offset commit timed out".to_owned()))??.0 {
+                ErrorCode::None => return Ok(()),
+                ErrorCode::StaleMemberEpoch if retries.next().is_some() => self.heartbeat_now(),
+                code => return Err(Fault::of_cluster(Some(code), &format!("the offset commit failed with {code}"))),
+            }
+            tokio::time::sleep(RETRY_BACKOFF).await;
+        }
+    }
+
+    /// If the request fails, the session timeout removes the member.
+    pub async fn leave(self) {
+        let _ = self.leave.send(());
+        let _ = tokio::time::timeout(LEAVE_TIMEOUT, self.task).await;
+    }
+}
+
+fn commit_request(member: ConsumerGroupMetadata, offsets: &[(TopicPartition, CommittedOffset)]) -> OffsetCommitRequest {
+    let mut topics = BTreeMap::<&str, Vec<Partition>>::new();
+    for (partition, committed) in offsets {
+        topics.entry(&*partition.topic).or_default().push(Partition {
+            partition_index: partition.partition,
+            committed_offset: committed.offset,
+            committed_metadata: Some((&committed.metadata).into()),
+            ..Partition::default()
+        });
+    }
+    let topics =
+        topics.into_iter().map(|(name, partitions)| Topic { name: name.into(), partitions, ..Topic::default() });
+    OffsetCommitRequest {
+        group_id: member.group_id.into(),
+        generation_id_or_member_epoch: member.generation_id,
+        member_id: member.member_id.into(),
+        group_instance_id: member.group_instance_id.map(Into::into),
+        topics: topics.collect(),
+        ..OffsetCommitRequest::default()
+    }
+}
+
+/// Sends a request until a coordinator that is ready responds. `code` reads the error code of a response.
+async fn send<R: Request>(
+    link: &CoordinatorLink,
+    request: &R,
+    max_version: i16,
+    timeout: Duration,
+    code: fn(&R::Response) -> i16,
+) -> Result<(ErrorCode, R::Response), Fault> {
+    let mut backoff = RETRY_BACKOFF / 4;
+    loop {
+        match link.send(request, max_version, timeout).await.map_err(Fault::from) {
+            Ok(response) => match ErrorCode::from_code(code(&response)) {
+                ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable => link.forget(),
+                ErrorCode::CoordinatorLoadInProgress | ErrorCode::RequestTimedOut => {}
+                code => return Ok((code, response)),
+            },
+            Err(Fault::Retry(reason)) => tracing::debug!(reason, "cannot reach the group coordinator"),
+            Err(fault) => return Err(fault),
+        }
+        tokio::time::sleep(backoff).await;
+        backoff = MAX_RETRY_BACKOFF.min(backoff * 2);
+    }
+}
+
+/// The heartbeat task's side of a membership.
+struct Member {
+    /// The member id in a streams group, and the instance id in a classic group.
+    id: String,
+    is_classic: bool,
+    configures_group: bool,
+    instance: Arc<Instance>,
+    link: CoordinatorLink,
+    grant: watch::Sender<Grant>,
+    acknowledged: watch::Receiver<u64>,
+}
+
+impl Member {
+    async fn run(mut self, must_leave: oneshot::Receiver<()>) {
+        let serve = async {
+            if let Err(fault) = self.serve().await {
+                self.grant.send_modify(|grant| grant.error = Some(fault.into_error()));
+            }
+            std::future::pending().await
+        };
+        let leaves: bool = tokio::select! {
+            leaves = serve => leaves,
+            request = must_leave => request.is_ok(),
+        };
+        if leaves {
+            let left = if self.is_classic { classic::leave(&self).await } else { streams::leave(&self).await };
+            left.unwrap_or_else(|fault| tracing::warn!(error = %fault.into_error(), "cannot leave the group"));
+        }
+    }
+
+    async fn serve(&mut self) -> Result<(), Fault> {
+        if !self.is_classic {
+            let reason = streams::run(self).await?;
+            if self.instance.config.group_protocol == GroupProtocol::Streams {
+                return Err(Fault::rejected(&format!(
+                    "cannot join a streams group: {reason}; set `group.protocol=auto`"
+                )));
+            }
+            tracing::info!(reason, "cannot join a streams group; joining a classic group");
+            self.is_classic = true;
+        }
+        classic::run(self).await
+    }
+
+    fn assign(&self, mut tasks: Assignment, is_settled: bool) {
+        let count = self.instance.subtopologies.len();
+        tasks.active.retain(|task| task.subtopology < count && task.partition >= 0);
+        tasks.standby.retain(|task| task.subtopology < count && task.partition >= 0 && !tasks.active.contains(task));
+        self.grant.send_if_modified(|grant| {
+            let has_changed = grant.tasks != tasks || grant.is_settled != is_settled || grant.is_suspended;
+            (grant.tasks, grant.is_settled, grant.is_suspended) = (tasks, is_settled, false);
+            grant.version += u64::from(has_changed);
+            has_changed
+        });
+    }
+
+    /// Takes all tasks away without a commit, and waits until the thread has dropped them.
+    async fn lose(&mut self, code: ErrorCode) {
+        tracing::warn!(%code, "the group has removed the member; joining again");
+        self.grant.send_modify(|grant| {
+            *grant = Grant { version: grant.version + 1, session: grant.session + 1, ..Grant::default() };
+        });
+        while !self.is_acknowledged() {
+            self.wait(MAX_RETRY_BACKOFF).await;
+        }
+        tokio::time::sleep(RETRY_BACKOFF).await;
+    }
+
+    fn is_acknowledged(&mut self) -> bool {
+        *self.acknowledged.borrow_and_update() == self.grant.borrow().version
+    }
+
+    /// Sleeps until the next heartbeat is due, or until the thread acknowledges a grant.
+    async fn wait(&mut self, interval: Duration) {
+        tokio::select! {
+            Ok(()) = self.acknowledged.changed() => {}
+            () = tokio::time::sleep(interval) => {}
+        }
+    }
+
+    fn rejected(&self, code: ErrorCode, detail: &str) -> Fault {
+        Fault::rejected(&format!("group {} rejected the member with {code}. {detail}", self.instance.id).trim_end())
+    }
+
+    fn rebalance_timeout_ms(&self) -> i32 {
+        millis(self.instance.config.consumer.max_poll_interval)
+    }
+}
+
+fn millis(duration: Duration) -> i32 {
+    i32::try_from(duration.as_millis()).unwrap_or(i32::MAX)
+}

@@ -1,0 +1,259 @@
+//! A member of a streams group (KIP-1071).
+//!
+//! The member id is the same after a restart. The coordinator then continues the member, with its tasks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use streams_plan::{Assignment, Subtopology, TaskId};
+use tokio::time::Instant;
+use vltava_client::{Admin, AdminConfig, ConfigChange, ConfigResource, CoordinatorError, ErrorCode, Execution};
+use wire::streams_group_heartbeat_request as request;
+use wire::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
+
+use super::{Member, RETRY_BACKOFF, send};
+use crate::runtime::StreamsError;
+use crate::runtime::error::Fault;
+use crate::runtime::routing::Hosts;
+use crate::runtime::topics;
+
+const JOIN: i32 = 0;
+const LEAVE: i32 = -1;
+
+const MISSING_SOURCE_TOPICS: i8 = 1;
+const INCORRECTLY_PARTITIONED_TOPICS: i8 = 2;
+const MISSING_INTERNAL_TOPICS: i8 = 3;
+const SHUTDOWN_APPLICATION: i8 = 4;
+
+/// Well below the session timeout, which leaves time to find a new coordinator.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the coordinator may report missing topics before the instance stops.
+const MISSING_TOPICS_TIMEOUT: Duration = Duration::from_secs(30);
+const MIN_HEARTBEAT_INTERVAL_MS: i32 = 10;
+
+/// Runs the membership. Returns a reason if the member cannot use a streams group.
+pub(super) async fn run(member: &mut Member) -> Result<String, Fault> {
+    while let Err(error) = member.link.version::<StreamsGroupHeartbeatRequest>(0).await {
+        if matches!(&error, CoordinatorError::Request(cause) if cause.code() == Some(ErrorCode::UnsupportedVersion)) {
+            return Ok("the brokers do not support streams groups".to_owned());
+        }
+        match Fault::from(error) {
+            Fault::Retry(_) => tokio::time::sleep(RETRY_BACKOFF).await,
+            fault => return Err(fault),
+        }
+    }
+    let (mut epoch, mut endpoint_epoch, mut missing_since) = (JOIN, 0, None);
+    // The thread may have any task of a grant that it has not acknowledged.
+    let mut owned = Assignment::default();
+    loop {
+        let is_acknowledged = member.is_acknowledged();
+        let tasks = member.grant.borrow().tasks.clone();
+        if is_acknowledged {
+            owned = tasks.clone();
+        }
+        owned.active.extend(&tasks.active);
+        owned.standby.extend(&tasks.standby);
+        owned.standby.retain(|task| !owned.active.contains(task));
+        let (code, response) = heartbeat(member, &heartbeat_request(member, epoch, endpoint_epoch, &owned)).await?;
+        let message = response.error_message.as_deref().unwrap_or_default();
+        match code {
+            ErrorCode::None => {}
+            ErrorCode::UnsupportedVersion | ErrorCode::GroupIdNotFound if epoch == JOIN => {
+                return Ok(format!("{code} {message}").trim_end_matches([' ', '.']).to_owned());
+            }
+            ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId | ErrorCode::GroupIdNotFound => {
+                member.lose(code).await;
+                epoch = JOIN;
+                continue;
+            }
+            code => return Err(member.rejected(code, message)),
+        }
+        (epoch, endpoint_epoch) = (response.member_epoch, response.endpoint_information_epoch);
+        let is_settled = check_statuses(&response, &mut missing_since)?;
+        member.grant.send_if_modified(|grant| {
+            (grant.member_id, grant.epoch) = (member.id.clone(), epoch);
+            false
+        });
+        member.assign(assigned_tasks(&response).unwrap_or(tasks), is_settled);
+        update_hosts(member, &response);
+        if std::mem::take(&mut member.configures_group) {
+            configure_standbys(member)?;
+        }
+        member.wait(Duration::from_millis(response.heartbeat_interval_ms.max(MIN_HEARTBEAT_INTERVAL_MS) as u64)).await;
+    }
+}
+
+pub(super) async fn leave(member: &Member) -> Result<(), Fault> {
+    heartbeat(member, &heartbeat_request(member, LEAVE, 0, &Assignment::default())).await.map(drop)
+}
+
+async fn heartbeat(
+    member: &Member,
+    request: &StreamsGroupHeartbeatRequest,
+) -> Result<(ErrorCode, StreamsGroupHeartbeatResponse), Fault> {
+    send(&member.link, request, 0, HEARTBEAT_TIMEOUT, |response| response.error_code).await
+}
+
+/// Returns whether the group is ready and has computed its assignment.
+fn check_statuses(
+    response: &StreamsGroupHeartbeatResponse,
+    missing_since: &mut Option<Instant>,
+) -> Result<bool, Fault> {
+    let statuses = response.status.as_deref().unwrap_or_default();
+    let previously_missing = missing_since.take();
+    for status in statuses {
+        let detail = status.status_detail.to_string();
+        match status.status_code {
+            INCORRECTLY_PARTITIONED_TOPICS => return Err(StreamsError::Partitioning(detail).into()),
+            SHUTDOWN_APPLICATION => return Err(Fault::rejected(&detail)),
+            MISSING_SOURCE_TOPICS | MISSING_INTERNAL_TOPICS => {
+                let since = missing_since.insert(previously_missing.unwrap_or_else(Instant::now));
+                if since.elapsed() > MISSING_TOPICS_TIMEOUT {
+                    return Err(Fault::rejected(&format!(
+                        "{detail} Create the topics, and start the application again."
+                    )));
+                }
+            }
+            _ => {}
+        }
+    }
+    Ok(statuses.is_empty())
+}
+
+fn assigned_tasks(response: &StreamsGroupHeartbeatResponse) -> Option<Assignment> {
+    let ids = |subtopology: &str, partitions: &[i32]| task_ids(subtopology.parse().ok(), partitions);
+    let (active, standby) = (response.active_tasks.as_ref()?.iter(), response.standby_tasks.iter().flatten());
+    Some(Assignment {
+        active: active.flat_map(|tasks| ids(&tasks.subtopology_id, &tasks.partitions)).collect(),
+        standby: standby.flat_map(|tasks| ids(&tasks.subtopology_id, &tasks.partitions)).collect(),
+    })
+}
+
+fn task_ids(subtopology: Option<usize>, partitions: &[i32]) -> Vec<TaskId> {
+    partitions
+        .iter()
+        .filter_map(|partition| Some(TaskId { subtopology: subtopology?, partition: *partition }))
+        .collect()
+}
+
+fn update_hosts(member: &Member, response: &StreamsGroupHeartbeatResponse) {
+    let Some(endpoints) = &response.partitions_by_user_endpoint else { return };
+    let ids = |topic: &str, partitions: &[i32]| {
+        let reads = |subtopology: &Subtopology| topics::inputs(subtopology).any(|input| input == topic);
+        task_ids(member.instance.subtopologies.iter().position(reads), partitions)
+    };
+    let mut hosts = Hosts::new();
+    // Apache Kafka lists an endpoint once for each of its members.
+    for entry in endpoints {
+        let tasks = hosts.entry(format!("{}:{}", entry.user_endpoint.host, entry.user_endpoint.port)).or_default();
+        tasks.active.extend(entry.active_partitions.iter().flat_map(|it| ids(&it.topic, &it.partitions)));
+        tasks.standby.extend(entry.standby_partitions.iter().flat_map(|it| ids(&it.topic, &it.partitions)));
+    }
+    member.instance.routes.lock().hosts = hosts;
+}
+
+/// In a streams group, the number of standbys is a configuration of the group.
+fn configure_standbys(member: &Member) -> Result<(), Fault> {
+    let Some(replicas) = member.instance.config.standby_replicas else { return Ok(()) };
+    let admin = Admin::new(AdminConfig::new(member.instance.config.consumer.client.clone()))?;
+    let change = ConfigChange::set("streams.num.standby.replicas", replicas.to_string());
+    let changes = [(ConfigResource::group(member.instance.id.clone()), vec![change])];
+    tokio::spawn(async move {
+        for error in admin.alter_configs(changes, Execution::Apply).await.into_values().filter_map(Result::err) {
+            tracing::warn!(%error, "cannot set `streams.num.standby.replicas` of the group; set it with kafka-configs");
+        }
+    });
+    Ok(())
+}
+
+/// Builds a list of tasks in one of the generated types.
+macro_rules! task_list {
+    ($tasks:expr, $element:ident) => {
+        by_subtopology($tasks)
+            .map(|(id, partitions)| request::$element { subtopology_id: id.into(), partitions, ..Default::default() })
+            .collect()
+    };
+}
+
+fn by_subtopology(tasks: &BTreeSet<TaskId>) -> impl Iterator<Item = (String, Vec<i32>)> {
+    let mut partitions = BTreeMap::<String, Vec<i32>>::new();
+    tasks.iter().for_each(|task| partitions.entry(task.subtopology.to_string()).or_default().push(task.partition));
+    partitions.into_iter()
+}
+
+fn heartbeat_request(
+    member: &Member,
+    epoch: i32,
+    endpoint_epoch: i32,
+    owned: &Assignment,
+) -> StreamsGroupHeartbeatRequest {
+    let instance = &member.instance;
+    let mut heartbeat = StreamsGroupHeartbeatRequest {
+        group_id: (&instance.id).into(),
+        member_id: (&member.id).into(),
+        member_epoch: epoch,
+        endpoint_information_epoch: endpoint_epoch,
+        active_tasks: Some(task_list!(&owned.active, ActiveTask)),
+        standby_tasks: Some(task_list!(&owned.standby, StandbyTask)),
+        warmup_tasks: Some(Vec::new()),
+        ..Default::default()
+    };
+    if epoch == JOIN {
+        let subtopologies = instance.subtopologies.iter().map(describe).collect();
+        let endpoint =
+            |(host, port): (&str, u16)| request::UserEndpoint { host: host.into(), port, ..Default::default() };
+        heartbeat.topology = Some(request::Topology { subtopologies, ..Default::default() });
+        heartbeat.rebalance_timeout_ms = member.rebalance_timeout_ms();
+        heartbeat.process_id = Some((&instance.process_id).into());
+        heartbeat.user_endpoint = instance.config.endpoint().map(endpoint);
+        heartbeat.client_tags = Some(Vec::new());
+    }
+    heartbeat
+}
+
+/// Copies internal topics into one of the generated types.
+macro_rules! topic_list {
+    ($topics:expr, $element:ident, $config:ident) => {
+        ($topics.iter())
+            .map(|topic| request::$element {
+                name: (&topic.name).into(),
+                partitions: topic.partitions,
+                replication_factor: topic.replication_factor,
+                topic_configs: (topic.configs.iter())
+                    .map(|(key, value)| request::$config { key: key.into(), value: value.into(), ..Default::default() })
+                    .collect(),
+                ..Default::default()
+            })
+            .collect()
+    };
+}
+
+fn describe(subtopology: &Subtopology) -> request::Subtopology {
+    let Subtopology { source_topics: sources, repartition_source_topics: repartitioned, .. } = subtopology;
+    let groups = subtopology.copartition_groups.iter().map(|group| request::CopartitionGroup {
+        source_topics: (0..).zip(sources).filter(|(_, name)| group.contains(name)).map(|(index, _)| index).collect(),
+        repartition_source_topics: (0..)
+            .zip(repartitioned)
+            .filter(|(_, it)| group.contains(&it.name))
+            .map(|(index, _)| index)
+            .collect(),
+        ..Default::default()
+    });
+    request::Subtopology {
+        subtopology_id: (&subtopology.id).into(),
+        source_topics: sources.iter().map(Into::into).collect(),
+        repartition_sink_topics: subtopology.repartition_sink_topics.iter().map(Into::into).collect(),
+        state_changelog_topics: topic_list!(
+            subtopology.changelog_topics,
+            StateChangelogTopic,
+            StateChangelogTopicTopicConfig
+        ),
+        repartition_source_topics: topic_list!(
+            repartitioned,
+            RepartitionSourceTopic,
+            RepartitionSourceTopicTopicConfig
+        ),
+        copartition_groups: groups.collect(),
+        ..Default::default()
+    }
+}

@@ -1,0 +1,176 @@
+//! A task with what the runtime keeps about it: its partitions, its progress and the size of its runs.
+
+use std::sync::Arc;
+use std::task::{Poll, Wake, Waker};
+use std::time::Duration;
+
+use runtime::Clock;
+use tokio::sync::Notify;
+use vltava_client::{ConsumerRecord, ConsumerRecords, TopicPartition};
+
+use super::error::Fault;
+use super::{Metrics, TaskState};
+use crate::codec::{CodecError, Fetch};
+use crate::store::StoreId;
+use crate::task::{Counters, InputOffset, Pause, RecordRef, Task};
+use crate::{Headers, Stores, TaskError};
+
+/// A poll does not return when only a position or a lag has changed. A thread that waits for that checks this often.
+pub(super) const POSITION_TICK: Duration = Duration::from_millis(10);
+/// The resolution of wall-clock timers.
+const CLOCK_TICK: Duration = Duration::from_millis(50);
+/// The longest sleep of a thread.
+pub(super) const IDLE_TICK: Duration = Duration::from_secs(1);
+
+/// A run of records should take about this long, so that slow user code delays neither commits nor other tasks.
+const RUN_TIME: Duration = Duration::from_millis(10);
+const MAX_RUN_RECORDS: usize = 4096;
+
+/// Wakes a thread when an asynchronous call or a codec can make progress.
+#[derive(Default)]
+pub(super) struct Wakeup(pub Notify);
+
+impl Wake for Wakeup {
+    fn wake(self: Arc<Self>) {
+        self.0.notify_one();
+    }
+}
+
+pub(super) struct Input {
+    /// `None` if the topic has fewer partitions than the sub-topology has tasks.
+    pub partition: Option<TopicPartition>,
+    pub is_paused: bool,
+}
+
+pub(super) struct Changelog {
+    pub store: StoreId,
+    pub partition: TopicPartition,
+    /// The offset that the store has saved.
+    pub position: Option<i64>,
+    /// The high watermark when the task was opened.
+    pub end: i64,
+}
+
+pub(super) struct Hosted {
+    pub task: Task,
+    pub state: TaskState,
+    pub inputs: Vec<Input>,
+    pub changelogs: Vec<Changelog>,
+    /// The committed offsets at which the task starts.
+    pub start_offsets: Vec<InputOffset>,
+    pub lag: Option<i64>,
+    /// The work that a codec waits for.
+    fetch: Option<Fetch>,
+    run_records: usize,
+    /// The counters that were already added to the metrics.
+    counted: Counters,
+    /// The partition under which queries see the stores.
+    published: Option<(Stores, i32)>,
+}
+
+impl Hosted {
+    pub fn new(task: Task, state: TaskState, inputs: impl Iterator<Item = Option<TopicPartition>>) -> Hosted {
+        Hosted {
+            task,
+            state,
+            inputs: inputs.map(|partition| Input { partition, is_paused: false }).collect(),
+            changelogs: Vec::new(),
+            start_offsets: Vec::new(),
+            lag: None,
+            fetch: None,
+            run_records: 1,
+            counted: Counters::default(),
+            published: None,
+        }
+    }
+
+    /// Ends the restoration.
+    pub fn start(&mut self, clock: &Clock, waker: &Waker) -> Result<(), Fault> {
+        self.start_offsets.iter().for_each(|offset| self.task.resume(offset));
+        (self.state, self.lag) = (TaskState::Running, None);
+        Ok(self.task.start(clock.now_ms(), waker.clone())?)
+    }
+
+    /// Makes the stores available to queries until the task is dropped.
+    pub fn publish(&mut self, stores: &Stores, partition: i32) {
+        self.task.stores().for_each(|(store, backend)| stores.set(store.id, partition, Some(backend.clone())));
+        self.published = Some((stores.clone(), partition));
+    }
+
+    pub fn add_records(&mut self, input: usize, records: &[ConsumerRecord]) {
+        let mut headers = Vec::new();
+        for record in records {
+            self.task.add_record(input, record.offset, borrow(record, &mut headers));
+        }
+    }
+
+    pub fn restore(&mut self, changelog: usize, records: &[ConsumerRecord]) -> Result<(), Fault> {
+        let (store, mut headers) = (self.changelogs[changelog].store, Vec::new());
+        Ok(records.iter().try_for_each(|record| self.task.restore(store, borrow(record, &mut headers)))?)
+    }
+
+    /// Processes one run of records. Returns how long the thread may sleep if no records arrive.
+    pub fn process(&mut self, clock: &Clock, waker: &Waker, metrics: &mut Metrics) -> Result<Duration, Fault> {
+        if let Some(fetch) = &mut self.fetch {
+            let Poll::Ready(result) = fetch.as_mut().poll(&mut std::task::Context::from_waker(waker)) else {
+                return Ok(IDLE_TICK);
+            };
+            self.fetch = None;
+            result.map_err(|error| TaskError::Codec(CodecError::Invalid(error)))?;
+        }
+        let started = clock.monotonic();
+        let pause = self.task.process(clock.now_ms(), self.run_records)?;
+        self.count(metrics);
+        if clock.monotonic() - started > RUN_TIME * 2 {
+            self.run_records = self.run_records.div_ceil(4);
+        } else if matches!(pause, Pause::Limit) && clock.monotonic() - started < RUN_TIME {
+            self.run_records = MAX_RUN_RECORDS.min(self.run_records * 2);
+        }
+        Ok(match pause {
+            Pause::Limit => Duration::ZERO,
+            Pause::Codec(fetch) => {
+                self.fetch = Some(fetch);
+                Duration::ZERO
+            }
+            Pause::OtherInput => POSITION_TICK,
+            Pause::Empty | Pause::Calls if self.task.uses_wall_clock() => CLOCK_TICK,
+            Pause::Empty | Pause::Calls => IDLE_TICK,
+        })
+    }
+
+    fn count(&mut self, metrics: &mut Metrics) {
+        let now = self.task.counters();
+        let before = std::mem::replace(&mut self.counted, now);
+        metrics.processed += now.processed - before.processed;
+        metrics.dropped += now.dropped - before.dropped;
+        metrics.late += now.late - before.late;
+        metrics.failed += now.failed - before.failed;
+    }
+}
+
+impl Drop for Hosted {
+    fn drop(&mut self) {
+        if let Some((stores, partition)) = &self.published {
+            self.task.stores().for_each(|(store, _)| stores.set(store.id, *partition, None));
+        }
+    }
+}
+
+/// Splits the records of a poll into runs of one partition.
+pub(super) fn by_partition(records: &ConsumerRecords) -> impl Iterator<Item = (&TopicPartition, &[ConsumerRecord])> {
+    let is_same = |a: &ConsumerRecord, b: &ConsumerRecord| {
+        a.partition.partition == b.partition.partition && Arc::ptr_eq(&a.partition.topic, &b.partition.topic)
+    };
+    records.iter().as_slice().chunk_by(is_same).map(|run| (&run[0].partition, run))
+}
+
+#[inline]
+fn borrow<'a>(record: &'a ConsumerRecord, headers: &'a mut Vec<u8>) -> RecordRef<'a> {
+    headers.clear();
+    for header in &record.headers {
+        // The producer takes keys as text, and Java's consumer replaces invalid bytes in the same way.
+        Headers::append(headers, String::from_utf8_lossy(&header.key).as_bytes(), header.value.as_deref());
+    }
+    let (key, value) = (record.key.as_deref(), record.value.as_deref());
+    RecordRef { key, value, timestamp: record.timestamp_ms, headers: Headers(headers) }
+}

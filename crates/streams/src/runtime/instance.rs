@@ -1,0 +1,275 @@
+//! What the threads of an instance share, and the supervisor thread that starts and stops them.
+
+use std::collections::BTreeSet;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use runtime::Clock;
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+use vltava_client::{Admin, AdminConfig};
+
+use super::error::Fault;
+use super::global::Globals;
+use super::routing::Routes;
+use super::storage::{StateDirectory, Storage};
+use super::worker::Worker;
+use super::{Metrics, State, StreamsConfig, StreamsError, topics};
+use crate::codec::CodecError;
+use crate::store::Disk;
+use crate::topology::Plan;
+use crate::{Stores, TaskError, Topology};
+
+/// How long the threads may take to commit and leave.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the end of the runtime waits for blocking work.
+const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
+/// Corruption this soon after a rebuild stops the instance.
+const MIN_REBUILD_INTERVAL: Duration = Duration::from_hours(1);
+const MIN_CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Signal {
+    Run,
+    Close,
+    Abort,
+}
+
+#[derive(Clone)]
+pub(super) struct Status {
+    pub state: State,
+    /// Whether the checks of the start have passed.
+    pub has_started: bool,
+    pub error: Option<StreamsError>,
+}
+
+pub(super) struct Instance {
+    /// The application id.
+    pub id: String,
+    pub process_id: String,
+    pub config: StreamsConfig,
+    pub plan: Arc<Plan>,
+    pub subtopologies: Vec<streams_plan::Subtopology>,
+    pub clock: Clock,
+    pub stores: Stores,
+    pub routes: Mutex<Routes>,
+    pub status: watch::Sender<Status>,
+    signal: watch::Sender<Signal>,
+    /// The state and the metrics of each stream thread, and last those of the global tables.
+    reports: Mutex<Vec<(State, Metrics)>>,
+}
+
+impl Instance {
+    pub fn start(topology: &Topology, config: StreamsConfig) -> Result<Arc<Instance>, StreamsError> {
+        let (id, plan) = (topology.application_id(), topology.plan()?);
+        config.check(&id)?;
+        let directory = StateDirectory::lock(config.state_dir.join(&id))?;
+        let threads = if plan.subtopologies.is_empty() { 0 } else { config.threads };
+        let instance = Arc::new(Instance {
+            id,
+            process_id: directory.process_id.clone(),
+            subtopologies: topics::describe(&plan, &config),
+            clock: Clock::system(),
+            stores: Stores::new(&plan.stores),
+            routes: Mutex::default(),
+            status: watch::Sender::new(Status { state: State::Rebalancing, has_started: false, error: None }),
+            signal: watch::Sender::new(Signal::Run),
+            reports: Mutex::new(vec![(State::Rebalancing, Metrics::default()); threads + 1]),
+            config,
+            plan,
+        });
+        let supervised = instance.clone();
+        spawn("streams-main", move || {
+            let error = supervise(&supervised, directory).err().map(Fault::into_error);
+            supervised.finish(error);
+        })?;
+        Ok(instance)
+    }
+
+    /// The number of stream threads.
+    pub fn threads(&self) -> usize {
+        self.reports.lock().len() - 1
+    }
+
+    pub fn signal(&self, signal: Signal) {
+        self.signal.send_modify(|current| *current = signal.max(*current));
+    }
+
+    /// Waits until `holds` is true or the instance has stopped.
+    pub async fn wait_for(&self, holds: fn(&Status) -> bool) -> Status {
+        let is_done = |status: &Status| holds(status) || matches!(status.state, State::Stopped | State::Failed);
+        let mut status = self.status.subscribe();
+        status.wait_for(is_done).await.expect("the instance has the sender").clone()
+    }
+
+    /// Publishes a thread's state and tasks, and moves the counters of `added` into its totals.
+    pub fn report(&self, thread: usize, state: State, added: &mut Metrics) {
+        let mut reports = self.reports.lock();
+        reports[thread].1.tasks.clear();
+        reports[thread].1.add(&std::mem::take(added));
+        if std::mem::replace(&mut reports[thread].0, state) != state {
+            let mut states = [State::Restoring, State::Rebalancing].into_iter();
+            let state = states.find(|state| reports.iter().any(|(it, _)| it == state)).unwrap_or(State::Running);
+            self.status.send_if_modified(|status| std::mem::replace(&mut status.state, state) != state);
+        }
+    }
+
+    pub fn metrics(&self) -> Metrics {
+        let mut sum = Metrics::default();
+        self.reports.lock().iter().for_each(|(_, metrics)| sum.add(metrics));
+        sum.tasks.sort_by_key(|task| (task.subtopology, task.partition));
+        sum
+    }
+
+    fn finish(&self, error: Option<StreamsError>) {
+        if let Some(error) = &error {
+            tracing::error!(application = self.id, %error, "the instance has failed");
+        }
+        let state = if error.is_some() { State::Failed } else { State::Stopped };
+        self.status.send_modify(|status| (status.state, status.error) = (state, error));
+    }
+}
+
+fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, StreamsError> {
+    runtime::spawn_thread(name, work).map_err(|error| StreamsError::System(format!("cannot start a thread: {error}")))
+}
+
+/// Tasks catch the panics of user code. This catches all others, so that the instance does not hang.
+fn catch_panic(work: impl FnOnce() -> Result<(), Fault>) -> Result<(), Fault> {
+    catch_unwind(AssertUnwindSafe(work))
+        .unwrap_or_else(|_| Err(StreamsError::System("a thread has panicked; see its message above".to_owned()).into()))
+}
+
+/// Runs the instance, and runs it again with an empty database after corruption.
+fn supervise(instance: &Arc<Instance>, directory: StateDirectory) -> Result<(), Fault> {
+    let mut rebuilt_at: Option<Instant> = None;
+    loop {
+        match catch_panic(|| run(instance, &directory)) {
+            Err(Fault::Corrupt(cause)) if rebuilt_at.is_none_or(|at| at.elapsed() > MIN_REBUILD_INTERVAL) => {
+                tracing::warn!(cause, "a store is corrupt; rebuilding all stores from their changelogs");
+                directory.delete_database()?;
+                rebuilt_at = Some(Instant::now());
+            }
+            result => return result,
+        }
+    }
+}
+
+fn run(instance: &Arc<Instance>, directory: &StateDirectory) -> Result<(), Fault> {
+    let needs_disk = instance.plan.stores.iter().any(|store| !store.in_memory);
+    let disk = needs_disk.then(|| directory.open_database(instance.config.disk_memory_bytes)).transpose()?;
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    builder.worker_threads(instance.config.threads.div_ceil(2)).thread_name("streams-io").enable_all();
+    let io = builder.build().map_err(|error| StreamsError::System(format!("cannot start the I/O threads: {error}")))?;
+    let stop = watch::Sender::new(Signal::Run);
+    let mut supervisor = Supervisor { instance, disk, stop, threads: Vec::new() };
+    let result = io.block_on(supervisor.run());
+    for thread in supervisor.threads {
+        // The threads catch their panics.
+        let _ = thread.join();
+    }
+    io.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
+    (0..=instance.threads()).for_each(|thread| instance.report(thread, State::Rebalancing, &mut Metrics::default()));
+    result
+}
+
+type Ended = mpsc::UnboundedSender<Result<(), Fault>>;
+
+struct Supervisor<'a> {
+    instance: &'a Arc<Instance>,
+    disk: Option<Arc<Disk>>,
+    /// The signal for the stream threads.
+    stop: watch::Sender<Signal>,
+    threads: Vec<JoinHandle<()>>,
+}
+
+impl Supervisor<'_> {
+    /// Runs until a signal or the first error, and then stops all stream threads.
+    async fn run(&mut self) -> Result<(), Fault> {
+        let (ended, mut endings) = mpsc::unbounded_channel();
+        let mut signal = self.instance.signal.subscribe();
+        let mut result = tokio::select! {
+            result = self.serve(ended) => result,
+            Some(result) = endings.recv() => result,
+            _ = signal.wait_for(|signal| *signal != Signal::Run) => Ok(()),
+        };
+        if let Some(cause) = self.disk.as_ref().and_then(|disk| disk.corruption()) {
+            result = Err(Fault::Corrupt(cause.clone()));
+        }
+        if !matches!(result, Err(Fault::Corrupt(_))) && *signal.borrow() != Signal::Abort {
+            self.stop.send_replace(Signal::Close);
+            let deadline = Instant::now() + CLOSE_TIMEOUT;
+            loop {
+                tokio::select! {
+                    ending = endings.recv() => match ending {
+                        Some(ending) => result = result.and(ending),
+                        None => break,
+                    },
+                    _ = signal.wait_for(|signal| *signal == Signal::Abort) => break,
+                    () = tokio::time::sleep_until(deadline) => {
+                        result = result.and(Err(Fault::rejected(&"the last commit timed out while closing")));
+                        break;
+                    }
+                }
+            }
+        }
+        self.stop.send_replace(Signal::Abort);
+        result
+    }
+
+    /// Checks the topics, loads the global tables, starts the stream threads, and then follows the global tables.
+    async fn serve(&mut self, ended: Ended) -> Result<(), Fault> {
+        let instance = self.instance;
+        let admin = Admin::new(AdminConfig::new(instance.config.consumer.client.clone()))?;
+        let planned = topics::plan(&admin, &instance.subtopologies).await?;
+        instance.routes.lock().task_counts = planned.tasks.iter().map(|tasks| tasks.count).collect();
+        for preparation in instance.plan.prepare_codecs() {
+            preparation.await.map_err(|error| TaskError::Codec(CodecError::Invalid(error)))?;
+        }
+        let mut storage = Storage::new(self.disk.clone());
+        let mut globals = Globals::open(instance, &admin, &mut storage).await?;
+        drop(admin);
+        instance.status.send_modify(|status| status.has_started = true);
+        globals.load().await?;
+        let storage = Arc::new(storage);
+        for thread in 0..instance.threads() {
+            self.start_thread(thread, storage.clone(), ended.clone())?;
+        }
+        tokio::try_join!(globals.follow(), self.delete_unused_state()).map(drop)
+    }
+
+    fn start_thread(&mut self, thread: usize, storage: Arc<Storage>, ended: Ended) -> Result<(), Fault> {
+        let (instance, mut stop, io) =
+            (self.instance.clone(), self.stop.subscribe(), tokio::runtime::Handle::current());
+        let signal = stop.clone();
+        self.threads.push(spawn(&format!("streams-{}", thread + 1), move || {
+            let work = async {
+                tokio::select! {
+                    biased;
+                    _ = stop.wait_for(|signal| *signal == Signal::Abort) => Ok(()),
+                    result = Worker::run(instance, storage, thread, signal) => result,
+                }
+            };
+            // The supervisor does not wait for the results of an abort.
+            let _ = ended.send(catch_panic(|| io.block_on(work)));
+        })?);
+        Ok(())
+    }
+
+    /// Deletes the state of tasks that have moved to other instances.
+    async fn delete_unused_state(&self) -> Result<(), Fault> {
+        let Some(disk) = &self.disk else { return Ok(()) };
+        let mut unused = BTreeSet::new();
+        loop {
+            tokio::time::sleep(self.instance.config.state_cleanup_delay.max(MIN_CLEANUP_INTERVAL)).await;
+            if self.instance.status.borrow().state == State::Running {
+                let disk = disk.clone();
+                let deleted = tokio::task::spawn_blocking(move || disk.delete_unused(&unused)).await;
+                unused = deleted.map_err(|error| StreamsError::System(error.to_string()))??;
+            }
+        }
+    }
+}

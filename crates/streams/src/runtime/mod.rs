@@ -1,0 +1,143 @@
+//! Runs a topology against a cluster.
+//!
+//! ```text
+//! Streams ──▶ supervisor thread: state directory, database, global tables        instance.rs, global.rs
+//!               ├─▶ stream threads: process, produce, commit                     worker.rs, output.rs
+//!               │     └─ tasks with a main consumer and a restore consumer       tasks.rs, hosted.rs
+//!               └─▶ tokio runtime: connections, and one group member per thread  group/
+//! ```
+//!
+//! A stream thread is a plain thread that blocks on one future, so user code never delays heartbeats or network I/O. It
+//! reads the clock, takes locks and calls the clients once for each run of records.
+//!
+//! There is one way to recover from a failed commit, a lost membership or a crash: drop the tasks, fence the old
+//! producer, read the committed offsets, and replay the changelogs from the offsets that the stores have saved.
+
+mod config;
+mod error;
+mod global;
+mod group;
+mod hosted;
+mod instance;
+mod metrics;
+mod output;
+mod properties;
+mod routing;
+mod storage;
+mod tasks;
+#[cfg(test)]
+mod tests;
+mod topics;
+mod worker;
+
+use std::sync::Arc;
+
+pub use config::{GroupProtocol, Guarantee, StreamsConfig};
+pub use error::StreamsError;
+use instance::{Instance, Signal};
+pub use metrics::{Metrics, TaskMetrics, TaskState};
+pub use routing::KeyLocation;
+
+use crate::{Stores, Topology};
+
+/// What an instance is doing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum State {
+    /// A thread waits for its assignment.
+    Rebalancing,
+    /// A global table or an active task is loading its state. Other tasks may be running.
+    Restoring,
+    /// All assigned tasks are running.
+    Running,
+    /// The instance was closed or aborted.
+    Stopped,
+    /// The instance stopped with the error that [`Streams::stopped`] returns.
+    Failed,
+}
+
+/// One running instance of an application (Java's `KafkaStreams`). Instances with the same application id share the work.
+///
+/// It has its own threads and works with any async runtime. Dropping it has the effect of [`abort`](Streams::abort),
+/// so call [`close`](Streams::close) first.
+///
+/// ```no_run
+/// # async fn run(topology: vltava_streams::Topology) -> Result<(), vltava_streams::StreamsError> {
+/// use vltava_streams::{Streams, StreamsConfig};
+///
+/// let streams = Streams::start(topology, StreamsConfig::new("localhost:9092").exactly_once()).await?;
+/// streams.run_until(tokio::signal::ctrl_c()).await
+/// # }
+/// ```
+pub struct Streams {
+    instance: Arc<Instance>,
+}
+
+impl Streams {
+    /// Locks the state directory, checks the source topics and starts the threads. It does not wait for an assignment.
+    pub async fn start(topology: Topology, config: StreamsConfig) -> Result<Streams, StreamsError> {
+        let streams = Streams { instance: Instance::start(&topology, config)? };
+        match streams.instance.wait_for(|status| status.has_started).await {
+            status if status.has_started => Ok(streams),
+            status => status.error.map_or(Ok(streams), Err),
+        }
+    }
+
+    /// Returns what the instance is doing.
+    pub fn state(&self) -> State {
+        self.instance.status.borrow().state
+    }
+
+    /// Waits until the state is [`State::Running`], or until the instance has stopped.
+    pub async fn running(&self) -> Result<(), StreamsError> {
+        self.instance.wait_for(|status| status.state == State::Running).await.error.map_or(Ok(()), Err)
+    }
+
+    /// Waits until the instance has stopped, and returns the error that stopped it.
+    pub async fn stopped(&self) -> Result<(), StreamsError> {
+        self.instance.wait_for(|_| false).await.error.map_or(Ok(()), Err)
+    }
+
+    /// Runs until `shutdown` finishes or the instance fails, and then closes it.
+    pub async fn run_until(&self, shutdown: impl Future) -> Result<(), StreamsError> {
+        tokio::select! {
+            result = self.stopped() => result,
+            _ = shutdown => self.close().await,
+        }
+    }
+
+    /// Commits, leaves the group and unlocks the state directory. Returns the error of an instance that has failed.
+    pub async fn close(&self) -> Result<(), StreamsError> {
+        self.instance.signal(Signal::Close);
+        self.stopped().await
+    }
+
+    /// Stops without committing or leaving the group, as a crash does. A restart with the same state directory gets the
+    /// tasks back at once; other instances get them after the session timeout.
+    pub async fn abort(&self) {
+        self.instance.signal(Signal::Abort);
+        self.instance.wait_for(|_| false).await;
+    }
+
+    /// Returns the committed state of the running tasks and the global tables of this instance.
+    pub fn stores(&self) -> &Stores {
+        &self.instance.stores
+    }
+
+    /// Returns the counters of the instance and the progress of its tasks.
+    pub fn metrics(&self) -> Metrics {
+        self.instance.metrics()
+    }
+}
+
+impl Drop for Streams {
+    fn drop(&mut self) {
+        self.instance.signal(Signal::Abort);
+    }
+}
+
+impl std::fmt::Debug for Streams {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Streams").field("application_id", &self.instance.id).field("state", &self.state()).finish()
+    }
+}

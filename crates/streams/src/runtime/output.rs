@@ -1,0 +1,201 @@
+//! A thread's producer: sends the output of tasks, tracks the acknowledgements, and runs the transactions.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use foldhash::HashMap;
+use vltava_client::{
+    CommittedOffset, ConsumerGroupMetadata, Producer, ProducerConfig, ProducerRecord, RecordMetadata, SendError,
+    TopicPartition,
+};
+
+use super::error::Fault;
+use crate::task::Task;
+use crate::topology::TopicId;
+
+const ABORT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The maximum number of sends that wait for their acknowledgements.
+const MAX_PENDING_SENDS: usize = 65_536;
+
+type Written = Pin<Box<dyn Future<Output = Result<Option<RecordMetadata>, SendError>>>>;
+
+/// The offset after the last acknowledged record of each partition that was written since the last commit.
+pub(super) type EndOffsets = BTreeMap<(TopicId, i32), i64>;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Transaction {
+    Disabled,
+    Uninitialized,
+    Ready,
+    Open,
+}
+
+pub(super) struct Output {
+    config: ProducerConfig,
+    producer: Producer,
+    transaction: Transaction,
+    pending: VecDeque<((TopicId, i32), Written)>,
+    ends: EndOffsets,
+    /// Partition counts, which are looked up again after each commit.
+    partition_counts: HashMap<Arc<str>, i32>,
+    /// Chooses the partition of the records without a key. It changes with each run.
+    turn: u32,
+}
+
+impl Output {
+    pub fn new(config: ProducerConfig) -> Result<Output, Fault> {
+        Ok(Output {
+            producer: Producer::new(config.clone())?,
+            transaction: if config.transactional_id.is_some() {
+                Transaction::Uninitialized
+            } else {
+                Transaction::Disabled
+            },
+            config,
+            pending: VecDeque::new(),
+            ends: EndOffsets::new(),
+            partition_counts: HashMap::default(),
+            turn: 0,
+        })
+    }
+
+    /// Drops the producer with all that it has not sent. [`Output::init`] then ends its transaction.
+    pub fn reset(&mut self) -> Result<(), Fault> {
+        *self = Output::new(self.config.clone())?;
+        Ok(())
+    }
+
+    /// Fences earlier producers of this thread, also those from before a crash, and ends their transactions.
+    pub async fn init(&mut self) -> Result<(), Fault> {
+        if self.transaction == Transaction::Uninitialized {
+            self.producer.init_transactions().await?;
+            self.transaction = Transaction::Ready;
+        }
+        Ok(())
+    }
+
+    fn begin(&mut self) -> Result<(), Fault> {
+        if self.transaction == Transaction::Ready {
+            self.producer.begin_transaction()?;
+            self.transaction = Transaction::Open;
+        }
+        Ok(())
+    }
+
+    /// Moves a task's output into the producer's batches. Returns the number of records.
+    pub async fn send(&mut self, task: &mut Task) -> Result<u64, Fault> {
+        if task.output().next().is_none() {
+            return Ok(0);
+        }
+        self.begin()?;
+        let count = self.send_records(task).await?;
+        task.clear_output();
+        self.settle(MAX_PENDING_SENDS).await?;
+        Ok(count)
+    }
+
+    async fn send_records(&mut self, task: &Task) -> Result<u64, Fault> {
+        let headers = task.output().flat_map(|(_, record)| record.headers);
+        let headers: Vec<_> = headers.map(|(key, value)| (str::from_utf8(key).unwrap_or("\u{fffd}"), value)).collect();
+        let mut unused_headers = &headers[..];
+        let (mut counts, mut runs) = (Vec::new(), HashMap::<(TopicId, i32), Vec<ProducerRecord<'_>>>::default());
+        self.turn = self.turn.wrapping_add(1);
+        for (destination, record) in task.output() {
+            let (id, topic) = (destination.topic, task.topic_name(destination.topic));
+            if counts.get(id.0).is_none_or(|count| *count == 0) {
+                counts.resize(counts.len().max(id.0 + 1), 0);
+                counts[id.0] = self.partition_count(topic).await?;
+            }
+            let any = || (self.turn % counts[id.0].cast_unsigned()).cast_signed();
+            let partition = destination.route.partition(counts[id.0]).unwrap_or_else(any);
+            let (headers, rest) = unused_headers.split_at(record.headers.count());
+            unused_headers = rest;
+            runs.entry((id, partition)).or_default().push(ProducerRecord {
+                topic,
+                partition: Some(partition),
+                timestamp_ms: Some(record.timestamp),
+                key: record.key,
+                value: record.value,
+                headers,
+            });
+        }
+        for (partition, records) in &runs {
+            let deliveries = self.producer.send_all(records).await?;
+            self.pending.push_back((*partition, Box::pin(deliveries.written())));
+        }
+        Ok(runs.values().map(|records| records.len() as u64).sum())
+    }
+
+    async fn partition_count(&mut self, topic: &Arc<str>) -> Result<i32, Fault> {
+        if let Some(count) = self.partition_counts.get(topic) {
+            return Ok(*count);
+        }
+        let count = self.producer.partitions_for(topic).await?.max(1) as i32;
+        self.partition_counts.insert(topic.clone(), count);
+        Ok(count)
+    }
+
+    /// Checks the sends that have finished, and waits until at most `limit` are pending.
+    async fn settle(&mut self, limit: usize) -> Result<(), Fault> {
+        while let Some((partition, mut written)) = self.pending.pop_front() {
+            let last = match poll_now(&mut written) {
+                Poll::Ready(result) => result?,
+                Poll::Pending if self.pending.len() >= limit => written.await?,
+                Poll::Pending => {
+                    self.pending.push_front((partition, written));
+                    break;
+                }
+            };
+            // A duplicate may have no offset. The store then saves an earlier one, and replays a little more.
+            self.ends.extend(last.and_then(|last| last.offset).map(|offset| (partition, offset + 1)));
+        }
+        Ok(())
+    }
+
+    /// Waits until everything that was sent is written.
+    pub async fn flush(&mut self) -> Result<EndOffsets, Fault> {
+        self.producer.flush().await;
+        self.settle(0).await?;
+        self.partition_counts.clear();
+        Ok(std::mem::take(&mut self.ends))
+    }
+
+    /// Commits everything that was sent, together with the offsets. The coordinator rejects a member that was fenced.
+    pub async fn commit_transaction(
+        &mut self,
+        offsets: &[(TopicPartition, CommittedOffset)],
+        member: &ConsumerGroupMetadata,
+    ) -> Result<EndOffsets, Fault> {
+        self.begin()?;
+        let producer = self.producer.clone();
+        let (ends, added) = tokio::join!(self.flush(), producer.send_offsets_to_transaction(offsets.to_vec(), member));
+        let ends = ends?;
+        added?;
+        producer.commit_transaction().await?;
+        self.transaction = Transaction::Ready;
+        Ok(ends)
+    }
+
+    /// Returns the error of a batch that no retry can write. Such a batch also fails the later sends of a transaction,
+    /// with an error that looks retriable.
+    pub fn fatal_error(&mut self) -> Option<Fault> {
+        self.pending.drain(..).find_map(|(_, mut written)| match poll_now(&mut written) {
+            Poll::Ready(Err(error)) => Some(Fault::from(error)).filter(|fault| matches!(fault, Fault::Fatal(_))),
+            _ => None,
+        })
+    }
+
+    /// Aborts an open transaction, so that readers need not wait for its timeout.
+    pub async fn abort(&mut self) {
+        if self.transaction == Transaction::Open {
+            let _ = tokio::time::timeout(ABORT_TIMEOUT, self.producer.abort_transaction()).await;
+        }
+    }
+}
+
+fn poll_now(written: &mut Written) -> Poll<Result<Option<RecordMetadata>, SendError>> {
+    written.as_mut().poll(&mut Context::from_waker(Waker::noop()))
+}

@@ -1,0 +1,188 @@
+//! Reads a configuration from Kafka Streams' keys.
+
+use std::str::FromStr;
+use std::time::Duration;
+
+use vltava_client::{ConfigError, ConsumerConfig, KeyWarning, ProducerConfig};
+
+use super::config::{CONSUMER_DEFAULTS, PRODUCER_DEFAULTS, invalid};
+use super::{GroupProtocol, Guarantee, StreamsConfig};
+use crate::{ErrorAction, ErrorHandler, FailureKind};
+
+/// Keys of Kafka Streams that have no meaning here.
+const WITHOUT_EFFECT: [&str; 10] = [
+    "acceptable.recovery.lag",
+    "buffered.records.per.partition",
+    "default.key.serde",
+    "default.timestamp.extractor",
+    "default.value.serde",
+    "max.warmup.replicas",
+    "poll.ms",
+    "probing.rebalance.interval.ms",
+    "rocksdb.config.setter",
+    "topology.optimization",
+];
+
+/// The keys that make up the error handler. `Some(true)` continues, and `Some(false)` stops.
+#[derive(Default)]
+struct ErrorKeys {
+    decode: Option<bool>,
+    process: Option<bool>,
+    encode: Option<bool>,
+    dead_letter_topic: Option<String>,
+}
+
+impl ErrorKeys {
+    fn into_handler(self) -> ErrorHandler {
+        ErrorHandler::new(move |failure| {
+            let continues = match failure.kind {
+                FailureKind::Decode => self.decode,
+                FailureKind::Encode => self.encode,
+                _ => self.process,
+            };
+            match (continues, &self.dead_letter_topic) {
+                (Some(false), _) | (None, None) => ErrorAction::Stop,
+                (_, Some(topic)) => ErrorAction::DeadLetter(topic.clone()),
+                (Some(true), None) => ErrorAction::Skip,
+            }
+        })
+    }
+}
+
+impl StreamsConfig {
+    /// Reads Kafka Streams' keys, and returns a warning for each key that is unknown or has no effect.
+    ///
+    /// A key of the clients applies to all that have it. With the prefix `consumer.`, `main.consumer.` or `producer.`,
+    /// it applies to that client only, and takes precedence.
+    pub fn from_properties<K: AsRef<str>, V: AsRef<str>>(
+        pairs: impl IntoIterator<Item = (K, V)>,
+    ) -> Result<(StreamsConfig, Vec<KeyWarning>), ConfigError> {
+        let pairs: Vec<(K, V)> = pairs.into_iter().collect();
+        read(pairs.iter().map(|(key, value)| (key.as_ref(), value.as_ref().trim())).collect())
+    }
+
+    /// Returns false if the key is not one of Streams.
+    fn set(&mut self, errors: &mut ErrorKeys, key: &str, value: &str) -> Result<bool, ConfigError> {
+        let millis = || number(key, value).map(|millis: u32| Duration::from_millis(millis.into()));
+        let text = || Some(value.to_owned()).filter(|text| !text.is_empty());
+        let continues = || match value.rsplit('.').next().unwrap_or(value) {
+            class if class == "continue" || class.starts_with("LogAndContinue") => Ok(Some(true)),
+            class if class == "fail" || class.starts_with("LogAndFail") => Ok(Some(false)),
+            "DefaultProductionExceptionHandler" => Ok(None),
+            _ => Err(invalid(key, value, "continue, fail, or one of Java's LogAndContinue and LogAndFail classes")),
+        };
+        match (key, value) {
+            ("application.id", _) => self.application_id = text(),
+            ("application.server", _) => self.application_server = text(),
+            ("commit.interval.ms", _) => self.commit_interval = Some(millis()?),
+            ("group.protocol", "auto") => self.group_protocol = GroupProtocol::Auto,
+            ("group.protocol", "streams") => self.group_protocol = GroupProtocol::Streams,
+            ("group.protocol", "classic") => self.group_protocol = GroupProtocol::Classic,
+            ("group.protocol", _) => return Err(invalid(key, value, "auto, streams or classic")),
+            ("max.task.idle.ms", "-1") => self.max_task_idle = None,
+            ("max.task.idle.ms", _) => self.max_task_idle = Some(millis()?),
+            ("num.standby.replicas", _) => self.standby_replicas = Some(number(key, value)?),
+            ("num.stream.threads", _) => self.threads = number(key, value)?,
+            ("processing.guarantee", "at_least_once") => self.guarantee = Guarantee::AtLeastOnce,
+            ("processing.guarantee", "exactly_once_v2") => self.guarantee = Guarantee::ExactlyOnce,
+            ("processing.guarantee", _) => return Err(invalid(key, value, "at_least_once or exactly_once_v2")),
+            ("repartition.purge.interval.ms", _) => self.purge_interval = millis()?,
+            ("replication.factor", "-1") => self.replication_factor = None,
+            ("replication.factor", _) => self.replication_factor = Some(number(key, value)?),
+            ("state.cleanup.delay.ms", _) => self.state_cleanup_delay = millis()?,
+            ("state.dir", _) => self.state_dir = value.into(),
+            ("statestore.cache.max.bytes" | "cache.max.bytes.buffering", _) => self.cache_bytes = number(key, value)?,
+            ("statestore.disk.memory.bytes", _) => self.disk_memory_bytes = number(key, value)?,
+            ("statestore.uncommitted.max.bytes", _) => self.uncommitted_bytes = number(key, value)?,
+            ("task.timeout.ms", _) => self.task_timeout = millis()?,
+            ("errors.dead.letter.queue.topic.name", _) => errors.dead_letter_topic = text(),
+            _ => match key.strip_prefix("default.").unwrap_or(key) {
+                "deserialization.exception.handler" => errors.decode = continues()?,
+                "processing.exception.handler" => errors.process = continues()?,
+                "production.exception.handler" => errors.encode = continues()?,
+                _ => return Ok(false),
+            },
+        }
+        Ok(true)
+    }
+}
+
+fn read(pairs: Vec<(&str, &str)>) -> Result<(StreamsConfig, Vec<KeyWarning>), ConfigError> {
+    let (mut config, mut errors, mut warnings) = (StreamsConfig::new(""), ErrorKeys::default(), Vec::new());
+    let (mut shared, mut of_consumer, mut of_producer) = (Vec::new(), Vec::new(), Vec::new());
+    for (key, value) in pairs {
+        if let Some(key) = key.strip_prefix("consumer.").or(key.strip_prefix("main.consumer.")) {
+            of_consumer.push((key, value));
+        } else if let Some(key) = key.strip_prefix("producer.") {
+            of_producer.push((key, value));
+        } else if let Some(key) = key.strip_prefix("topic.") {
+            config.topic_configs.insert(key.to_owned(), value.to_owned());
+        } else if WITHOUT_EFFECT.contains(&key) {
+            warnings.push(KeyWarning::WithoutEffect(key.to_owned()));
+        } else if !config.set(&mut errors, key, value)? {
+            shared.push((key, value));
+        }
+    }
+    let (consumer, consumer_warnings) =
+        ConsumerConfig::from_properties([&CONSUMER_DEFAULTS[..], &shared[..], &of_consumer[..]].concat())?;
+    let (producer, producer_warnings) =
+        ProducerConfig::from_properties([&PRODUCER_DEFAULTS[..], &shared[..], &of_producer[..]].concat())?;
+    // A key without a prefix is ignored only if both clients ignore it.
+    let has = |pairs: &[(&str, &str)], warning: &KeyWarning| pairs.iter().any(|(key, _)| *key == key_of(warning));
+    let ignored_by_producer = |warning: &KeyWarning| producer_warnings.iter().any(|it| key_of(it) == key_of(warning));
+    warnings.extend(consumer_warnings.into_iter().filter(|it| has(&of_consumer, it) || ignored_by_producer(it)));
+    warnings.extend(producer_warnings.into_iter().filter(|it| has(&of_producer, it)));
+    Ok((StreamsConfig { consumer, producer, error_handler: errors.into_handler(), ..config }, warnings))
+}
+
+fn key_of(warning: &KeyWarning) -> &str {
+    match warning {
+        KeyWarning::Unknown { key, .. } | KeyWarning::WithoutEffect(key) => key,
+    }
+}
+
+fn number<T: FromStr>(key: &str, value: &str) -> Result<T, ConfigError> {
+    value.parse().map_err(|_| invalid(key, value, "a whole number that is not negative"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_reach_streams_and_its_clients() {
+        let (config, warnings) = StreamsConfig::from_properties([
+            ("application.id", "shop"),
+            ("bootstrap.servers", "127.0.0.1:1"),
+            ("processing.guarantee", "exactly_once_v2"),
+            ("producer.linger.ms", "7"),
+            ("linger.ms", "3"),
+            ("max.poll.records", "9"),
+            ("topic.min.insync.replicas", "2"),
+            ("poll.ms", "1"),
+            ("num.stream.treads", "2"),
+        ])
+        .unwrap();
+        assert_eq!((config.producer.linger.as_millis(), config.consumer.max_poll_records), (7, 9));
+        assert_eq!(config.effective_commit_interval(), Duration::from_millis(100));
+        assert_eq!(config.topic_configs["min.insync.replicas"], "2");
+        assert_eq!(warnings.iter().map(key_of).collect::<Vec<_>>(), ["poll.ms", "num.stream.treads"]);
+        assert_eq!(config.check("shop"), Ok(()));
+        assert!(config.check("other").unwrap_err().to_string().contains("application.id"));
+    }
+
+    #[test]
+    fn invalid_values_name_their_key() {
+        for (key, value) in [
+            ("num.stream.threads", "0"),
+            ("commit.interval.ms", "-1"),
+            ("application.server", "localhost"),
+            ("processing.guarantee", "exactly_once"),
+            ("deserialization.exception.handler", "com.example.Handler"),
+        ] {
+            let config = StreamsConfig::from_properties([("bootstrap.servers", "127.0.0.1:1"), (key, value)]);
+            let error = config.and_then(|(config, _)| config.check("shop")).unwrap_err();
+            assert!(error.to_string().contains(key), "{error}");
+        }
+    }
+}

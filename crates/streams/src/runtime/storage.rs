@@ -1,0 +1,165 @@
+//! The state directory, and the choice of a backend for each store.
+//!
+//! ```text
+//! <state.dir>/<application id>/process-id   identifies the instance across restarts; locked while it runs
+//! <state.dir>/<application id>/stores/      the database
+//! ```
+#![allow(clippy::disallowed_methods, reason = "the state directory is on the application's own file system")]
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{DirBuilder, File, TryLockError};
+use std::io::{self, Read, Seek, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use streams_plan::TaskId;
+use vltava_client::Uuid;
+
+use super::StreamsError;
+use super::error::Fault;
+use crate::StoreError;
+use crate::store::{Backend, Disk, MemoryBackend, StoreId, StoreInfo};
+
+const MAX_PROCESS_ID_BYTES: u64 = 64;
+
+pub(super) struct StateDirectory {
+    path: PathBuf,
+    pub process_id: String,
+    /// Holds the lock. The operating system releases it when the process dies.
+    _file: File,
+}
+
+impl StateDirectory {
+    pub fn lock(path: PathBuf) -> Result<StateDirectory, StreamsError> {
+        let mut builder = DirBuilder::new();
+        #[cfg(unix)]
+        std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+        builder.recursive(true).create(&path).map_err(|error| unusable(&path, &error))?;
+        let file = File::options().read(true).write(true).create(true).truncate(false).open(path.join("process-id"));
+        let mut file = file.map_err(|error| unusable(&path, &error))?;
+        match file.try_lock() {
+            Ok(()) => {}
+            Err(TryLockError::WouldBlock) => return Err(StreamsError::Locked(path)),
+            Err(TryLockError::Error(error)) => return Err(unusable(&path, &error)),
+        }
+        let process_id = read_or_create_id(&mut file).map_err(|error| unusable(&path, &error))?.to_string();
+        Ok(StateDirectory { path, process_id, _file: file })
+    }
+
+    pub fn open_database(&self, memory_bytes: usize) -> Result<Arc<Disk>, Fault> {
+        let path = self.path.join("stores");
+        let disk = Disk::open(&path, memory_bytes)?;
+        disk.ok_or_else(|| Fault::Corrupt(format!("the files in {} are corrupt", path.display())))
+    }
+
+    /// Renames the database first, so that a crash cannot leave a part of it in use.
+    pub fn delete_database(&self) -> Result<(), StreamsError> {
+        let (stores, deleted) = (self.path.join("stores"), self.path.join("stores.deleted"));
+        let check = |result: io::Result<()>| match result {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(unusable(&self.path, &error)),
+            _ => Ok(()),
+        };
+        check(std::fs::remove_dir_all(&deleted))?;
+        check(std::fs::rename(stores, &deleted))?;
+        check(std::fs::remove_dir_all(&deleted))
+    }
+}
+
+fn unusable(path: &Path, error: &io::Error) -> StreamsError {
+    StreamsError::System(format!("cannot use state directory {}: {error}; check `state.dir`", path.display()))
+}
+
+/// A lost id is harmless: the old members and transactions time out. So the file needs no fsync.
+fn read_or_create_id(file: &mut File) -> io::Result<Uuid> {
+    let mut bytes = Vec::new();
+    (&*file).take(MAX_PROCESS_ID_BYTES).read_to_end(&mut bytes)?;
+    if let Ok(id) = String::from_utf8_lossy(&bytes).trim().parse() {
+        return Ok(id);
+    }
+    let id = Uuid::from_random(runtime::random_bytes());
+    file.set_len(0)?;
+    file.rewind()?;
+    writeln!(file, "{id}")?;
+    Ok(id)
+}
+
+/// The stores of an instance.
+pub(super) struct Storage {
+    /// `None` if the topology keeps all stores in memory.
+    pub disk: Option<Arc<Disk>>,
+    /// The backends of the global tables.
+    pub globals: BTreeMap<StoreId, Arc<dyn Backend>>,
+    claimed: Arc<Mutex<BTreeSet<TaskId>>>,
+}
+
+impl Storage {
+    pub fn new(disk: Option<Arc<Disk>>) -> Storage {
+        Storage { disk, globals: BTreeMap::new(), claimed: Arc::default() }
+    }
+
+    /// Opens a partition of a store. See [`Disk::store`].
+    pub fn open(
+        &self,
+        store: &StoreInfo,
+        partition: i32,
+        origin: [u8; 16],
+        must_reset: bool,
+    ) -> Result<Arc<dyn Backend>, StoreError> {
+        match self.disk.as_ref().filter(|_| !store.in_memory) {
+            Some(disk) => disk.store(&store.name, partition, origin, must_reset),
+            None => Ok(Arc::new(MemoryBackend::default())),
+        }
+    }
+
+    /// Fails if a read or a write has found corruption.
+    pub fn check(&self) -> Result<(), Fault> {
+        self.disk.as_ref().and_then(|disk| disk.corruption()).map_or(Ok(()), |cause| Err(Fault::Corrupt(cause.clone())))
+    }
+
+    /// Reserves a task's stores for one thread. Returns `None` while another thread still has them.
+    pub fn claim(&self, task: TaskId) -> Option<Claim> {
+        let is_free = self.claimed.lock().insert(task);
+        is_free.then(|| Claim {
+            task,
+            backends: BTreeMap::new(),
+            stale: BTreeSet::new(),
+            claimed: self.claimed.clone(),
+        })
+    }
+}
+
+/// A thread's exclusive use of a task's stores. It outlives the task, so a store in memory survives a recovery and the
+/// promotion of a standby.
+pub(super) struct Claim {
+    task: TaskId,
+    backends: BTreeMap<StoreId, ([u8; 16], Arc<dyn Backend>)>,
+    /// The stores whose saved offsets are no longer in their changelogs.
+    pub stale: BTreeSet<StoreId>,
+    claimed: Arc<Mutex<BTreeSet<TaskId>>>,
+}
+
+impl Claim {
+    /// Returns the backend of a store. `origin` is the id of its changelog.
+    pub fn backend(
+        &mut self,
+        storage: &Storage,
+        store: &StoreInfo,
+        origin: [u8; 16],
+    ) -> Result<Arc<dyn Backend>, StoreError> {
+        let is_stale = self.stale.remove(&store.id);
+        let known = self.backends.get(&store.id).filter(|(known, _)| *known == origin && !is_stale);
+        if let Some(backend) = storage.globals.get(&store.id).or(known.map(|(_, backend)| backend)) {
+            return Ok(backend.clone());
+        }
+        let backend = storage.open(store, self.task.partition, origin, is_stale)?;
+        self.backends.insert(store.id, (origin, backend.clone()));
+        Ok(backend)
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        self.claimed.lock().remove(&self.task);
+    }
+}

@@ -1,0 +1,343 @@
+//! The tasks of one thread, with the consumers of their inputs and their changelogs.
+//!
+//! An active task is opened in this order, which exactly-once processing depends on:
+//!
+//! 1. Fetch the committed offsets. This waits until the previous owner's pending transaction has ended.
+//! 2. Fetch the changelogs' high watermarks. They are now past everything that the previous owner has committed.
+//! 3. Read the changelogs up to there with `read_committed`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::task::Waker;
+use std::time::Duration;
+
+use streams_plan::{Assignment, TaskId};
+use vltava_client::{
+    Consumer, ConsumerConfig, ConsumerError, ConsumerRecords, IsolationLevel, OffsetReset, OffsetSpec, TopicPartition,
+};
+
+use super::error::Fault;
+use super::hosted::{Changelog, Hosted, IDLE_TICK, by_partition};
+use super::instance::Instance;
+use super::storage::{Claim, Storage};
+use super::topics::{self, Topics};
+use super::{Metrics, TaskState};
+use crate::task::{InputOffset, Task, TaskConfig};
+use crate::topology::TopicId;
+
+/// An input is paused when its task cannot process and has buffered this much of it.
+const MAX_BUFFERED_RECORDS: usize = 10_000;
+const MAX_BUFFERED_BYTES: usize = 1 << 20;
+
+/// The task of each partition, with the index of the input or the changelog.
+type Readers = BTreeMap<TopicPartition, (TaskId, usize)>;
+
+pub(super) enum Polled {
+    Inputs(Result<ConsumerRecords, ConsumerError>),
+    Changelogs(Result<ConsumerRecords, ConsumerError>),
+}
+
+pub(super) struct Tasks {
+    /// Declared before `claims`, so that the tasks are dropped before another thread can open their stores.
+    pub hosted: BTreeMap<TaskId, Hosted>,
+    claims: BTreeMap<TaskId, Claim>,
+    assigned: Assignment,
+    pub consumer: Consumer,
+    restorer: Consumer,
+    inputs: Readers,
+    changelogs: Readers,
+    instance: Arc<Instance>,
+    storage: Arc<Storage>,
+    waker: Waker,
+}
+
+/// The configuration of a consumer that reads assigned partitions and commits nothing.
+pub(super) fn reader_config(instance: &Instance) -> ConsumerConfig {
+    let base = instance.config.consumer.clone();
+    ConsumerConfig { group_id: None, auto_commit: false, allow_auto_create_topics: false, ..base }
+}
+
+impl Tasks {
+    pub fn new(instance: Arc<Instance>, storage: Arc<Storage>, waker: Waker) -> Result<Tasks, Fault> {
+        let committed = reader_config(&instance).isolation_level(IsolationLevel::ReadCommitted);
+        let main = if instance.config.is_exactly_once() { committed.clone() } else { reader_config(&instance) };
+        let consumer = Consumer::new(main.in_group(instance.id.clone()))?;
+        let restorer = Consumer::new(committed.offset_reset(OffsetReset::None))?;
+        let (hosted, claims, assigned, inputs, changelogs) = Default::default();
+        Ok(Tasks { hosted, claims, assigned, consumer, restorer, inputs, changelogs, instance, storage, waker })
+    }
+
+    pub fn running(&mut self) -> impl Iterator<Item = (&TaskId, &mut Hosted)> {
+        self.hosted.iter_mut().filter(|(_, hosted)| hosted.state == TaskState::Running)
+    }
+
+    pub fn is_restoring(&self) -> bool {
+        self.hosted.values().any(|hosted| hosted.state == TaskState::Restoring)
+    }
+
+    /// Whether an assigned task is not open.
+    pub fn is_incomplete(&self) -> bool {
+        self.hosted.len() < self.assigned.active.len() + self.assigned.standby.len()
+    }
+
+    /// Drops the tasks that are revoked or have changed their role. They must have committed.
+    pub fn assign(&mut self, assigned: &Assignment) -> Result<(), Fault> {
+        let Assignment { active, standby } = assigned;
+        self.hosted.retain(|id, hosted| if hosted.state == TaskState::Standby { standby } else { active }.contains(id));
+        self.claims.retain(|id, _| active.contains(id) || standby.contains(id));
+        self.assigned = assigned.clone();
+        self.assign_partitions()
+    }
+
+    /// Drops all tasks with their uncommitted work. They stay assigned, so [`Tasks::open`] opens them again.
+    pub fn drop_all(&mut self) -> Result<(), Fault> {
+        self.hosted.clear();
+        self.assign_partitions()
+    }
+
+    fn assign_partitions(&mut self) -> Result<(), Fault> {
+        (self.inputs, self.changelogs) = Default::default();
+        for (id, hosted) in &self.hosted {
+            if hosted.state == TaskState::Running {
+                let inputs = hosted.inputs.iter().enumerate();
+                self.inputs.extend(inputs.filter_map(|(index, input)| Some((input.partition.clone()?, (*id, index)))));
+            } else {
+                let changelogs = hosted.changelogs.iter().enumerate();
+                self.changelogs
+                    .extend(changelogs.map(|(index, changelog)| (changelog.partition.clone(), (*id, index))));
+            }
+        }
+        let config = &self.instance.config;
+        let stateful = self.hosted.values().filter(|it| it.state == TaskState::Running && it.task.stores().count() > 0);
+        let cache_bytes = config.cache_bytes / config.threads / stateful.count().max(1);
+        self.running().for_each(|(_, hosted)| hosted.task.set_cache_limit(cache_bytes));
+        self.consumer.assign(self.inputs.keys().cloned())?;
+        Ok(self.restorer.assign(self.changelogs.keys().cloned())?)
+    }
+
+    /// Opens the assigned tasks that no other thread still has.
+    pub async fn open(&mut self) -> Result<(), Fault> {
+        let mut ids = Vec::new();
+        for id in self.assigned.active.union(&self.assigned.standby).filter(|id| !self.hosted.contains_key(id)) {
+            if let Some(claim) = self.claims.remove(id).or_else(|| self.storage.claim(*id)) {
+                self.claims.insert(*id, claim);
+                ids.push(*id);
+            }
+        }
+        if ids.is_empty() {
+            return Ok(());
+        }
+        let names: BTreeSet<_> =
+            ids.iter().flat_map(|id| topics::names(&self.instance.subtopologies[id.subtopology])).collect();
+        let topics = topics::look_up(self.consumer.admin(), names.clone(), |_| true).await?;
+        if let Some(missing) = names.iter().find(|name| !topics.contains_key(*name)) {
+            return Err(Fault::Retry(format!("topic {missing} does not exist")));
+        }
+        let mut opened = Vec::new();
+        for id in &ids {
+            opened.push(self.create(*id, &topics)?);
+        }
+        self.fetch_start_offsets(&mut opened).await?;
+        self.fetch_changelog_ends(&mut opened).await?;
+        self.hosted.extend(ids.iter().copied().zip(opened));
+        self.assign_partitions()?;
+        let mut stale = Vec::new();
+        for Changelog { partition, position, end, .. } in ids.iter().flat_map(|id| &self.hosted[id].changelogs) {
+            match *position {
+                Some(position) if position > *end => stale.push(partition.clone()),
+                Some(position) => self.restorer.seek(partition, position)?,
+                None => self.restorer.seek_to_beginning(std::slice::from_ref(partition))?,
+            }
+        }
+        stale.iter().try_for_each(|partition| self.discard_store(partition))?;
+        self.start_restored()
+    }
+
+    fn create(&mut self, id: TaskId, topics: &Topics) -> Result<Hosted, Fault> {
+        let Instance { plan, config, .. } = &*self.instance;
+        let subtopology = &plan.subtopologies[id.subtopology];
+        let info = |topic: TopicId| topics.get(&*plan.topics[topic.0].name);
+        let partition = |topic: TopicId| TopicPartition::new(plan.topics[topic.0].name.clone(), id.partition);
+        let max_idle_ms = config.max_task_idle.map_or(-1, crate::data::millis);
+        let options =
+            TaskConfig { cache_bytes: config.cache_bytes, max_idle_ms, error_handler: config.error_handler.clone() };
+        let (claim, storage) = (self.claims.get_mut(&id).expect("the task is claimed"), &self.storage);
+        let task = Task::new(plan, subtopology, id.partition, options, &mut |store| {
+            claim.backend(storage, store, store.changelog.and_then(info).map_or([0; 16], |topic| topic.id))
+        })?;
+        let mut changelogs = Vec::new();
+        for (store, backend) in task.stores() {
+            let Some(topic) = store.changelog else { continue };
+            let position = backend.offset(id.partition)?;
+            changelogs.push(Changelog { store: store.id, partition: partition(topic), position, end: 0 });
+        }
+        let has_partition = |topic| info(topic).is_some_and(|topic| id.partition < topic.partitions);
+        let inputs = subtopology.sources.iter().map(|(topic, _)| has_partition(*topic).then(|| partition(*topic)));
+        let state = if self.assigned.active.contains(&id) { TaskState::Restoring } else { TaskState::Standby };
+        let mut hosted = Hosted::new(task, state, inputs);
+        hosted.changelogs = changelogs;
+        Ok(hosted)
+    }
+
+    async fn fetch_start_offsets(&self, opened: &mut [Hosted]) -> Result<(), Fault> {
+        let active = opened.iter().filter(|hosted| hosted.state == TaskState::Restoring);
+        let partitions: Vec<_> =
+            active.flat_map(|hosted| &hosted.inputs).filter_map(|it| it.partition.clone()).collect();
+        if partitions.is_empty() {
+            return Ok(());
+        }
+        let mut committed = self.consumer.committed(&partitions).await?;
+        for hosted in opened {
+            for (input, partition) in hosted.inputs.iter().map(|input| input.partition.as_ref()).enumerate() {
+                if let Some(found) = partition.and_then(|partition| committed.remove(partition)) {
+                    hosted.start_offsets.push(InputOffset { input, offset: found.offset, metadata: found.metadata });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn fetch_changelog_ends(&self, opened: &mut [Hosted]) -> Result<(), Fault> {
+        let changelogs: Vec<_> = opened.iter_mut().flat_map(|hosted| &mut hosted.changelogs).collect();
+        let requests = changelogs.iter().map(|changelog| (changelog.partition.clone(), OffsetSpec::Latest));
+        let mut ends = self.consumer.admin().list_offsets(requests, IsolationLevel::ReadUncommitted).await;
+        for changelog in changelogs {
+            let end = ends.remove(&changelog.partition).transpose()?.and_then(|end| end.offset);
+            changelog.end = end.ok_or_else(|| Fault::Retry(format!("{} has no end offset", changelog.partition)))?;
+        }
+        Ok(())
+    }
+
+    /// Drops the task of a changelog that lacks the store's offset. The task opens again with that store empty.
+    fn discard_store(&mut self, changelog: &TopicPartition) -> Result<(), Fault> {
+        let Some((id, index)) = self.changelogs.get(changelog) else { return Ok(()) };
+        tracing::warn!(%changelog, "the store's offset is not in the changelog; rebuilding the store");
+        if let (Some(hosted), Some(claim)) = (self.hosted.remove(id), self.claims.get_mut(id)) {
+            claim.stale.insert(hosted.changelogs[*index].store);
+        }
+        self.assign_partitions()
+    }
+
+    /// Starts the active tasks that have reached the ends of their changelogs.
+    fn start_restored(&mut self) -> Result<(), Fault> {
+        let mut started = Vec::new();
+        for (id, hosted) in self.hosted.iter_mut().filter(|(_, hosted)| hosted.state == TaskState::Restoring) {
+            hosted.lag = Some(hosted.changelogs.iter().map(|it| (it.end - it.position.unwrap_or(0)).max(0)).sum());
+            if hosted.lag == Some(0) {
+                tracing::info!(subtopology = id.subtopology, partition = id.partition, "the task is running");
+                hosted.start(&self.instance.clock, &self.waker)?;
+                hosted.publish(&self.instance.stores, id.partition);
+                let partition =
+                    |offset: &InputOffset| Some((hosted.inputs[offset.input].partition.clone()?, offset.offset));
+                started.push(hosted.start_offsets.iter().filter_map(partition).collect::<Vec<_>>());
+            }
+        }
+        if !started.is_empty() {
+            self.assign_partitions()?;
+        }
+        Ok(started.iter().flatten().try_for_each(|(partition, offset)| self.consumer.seek(partition, *offset))?)
+    }
+
+    /// Pauses the inputs whose buffers are full, and resumes the others.
+    pub fn limit_buffers(&mut self) -> Result<(), Fault> {
+        for Hosted { task, inputs, .. } in self.hosted.values_mut() {
+            for (index, input) in inputs.iter_mut().enumerate() {
+                let (records, bytes) = task.buffered(index);
+                let is_full = records >= MAX_BUFFERED_RECORDS || bytes >= MAX_BUFFERED_BYTES;
+                match (std::mem::replace(&mut input.is_paused, is_full), is_full) {
+                    (false, true) => self.consumer.pause(input.partition.as_slice())?,
+                    (true, false) => self.consumer.resume(input.partition.as_slice())?,
+                    _ => {}
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits for records of either consumer. Cancelling it loses nothing.
+    pub async fn poll(&mut self) -> Polled {
+        tokio::select! {
+            polled = self.consumer.poll(IDLE_TICK), if !self.inputs.is_empty() => Polled::Inputs(polled),
+            polled = self.restorer.poll(IDLE_TICK), if !self.changelogs.is_empty() => Polled::Changelogs(polled),
+            else => std::future::pending().await,
+        }
+    }
+
+    /// Gives the tasks what a poll has returned, and then the consumers' positions.
+    pub fn receive(&mut self, polled: Option<Polled>, metrics: &mut Metrics) -> Result<(), Fault> {
+        match polled {
+            Some(Polled::Inputs(records)) => {
+                for (partition, records) in by_partition(&records?) {
+                    if let Some((hosted, input)) = reader(&self.inputs, &mut self.hosted, partition) {
+                        hosted.add_records(input, records);
+                    }
+                }
+            }
+            Some(Polled::Changelogs(Err(
+                ConsumerError::OffsetOutOfRange { partition, .. } | ConsumerError::Truncated { partition, .. },
+            ))) => self.discard_store(&partition)?,
+            Some(Polled::Changelogs(records)) => {
+                for (partition, records) in by_partition(&records?) {
+                    if let Some((hosted, changelog)) = reader(&self.changelogs, &mut self.hosted, partition) {
+                        hosted.restore(changelog, records)?;
+                        metrics.restored += records.len() as u64;
+                    }
+                }
+            }
+            None => {}
+        }
+        self.save_restored()?;
+        self.update_inputs();
+        Ok(())
+    }
+
+    fn save_restored(&mut self) -> Result<(), Fault> {
+        for (partition, position) in self.restorer.positions() {
+            let Some((hosted, index)) = reader(&self.changelogs, &mut self.hosted, &partition) else { continue };
+            let changelog = &mut hosted.changelogs[index];
+            if changelog.position.replace(position.offset) != Some(position.offset) {
+                hosted.task.restored(changelog.store, position.offset)?;
+            }
+        }
+        for hosted in self.hosted.values_mut().filter(|hosted| hosted.state == TaskState::Standby) {
+            hosted.lag = hosted.changelogs.iter().map(|it| self.restorer.current_lag(&it.partition)).sum();
+        }
+        self.start_restored()
+    }
+
+    fn update_inputs(&mut self) {
+        let positions = self.consumer.positions();
+        for hosted in self.hosted.values_mut().filter(|hosted| hosted.state == TaskState::Running) {
+            hosted.lag = Some(0);
+            for (index, input) in hosted.inputs.iter().enumerate() {
+                let lag = input.partition.as_ref().map_or(Some(0), |partition| self.consumer.current_lag(partition));
+                hosted.task.set_lag(index, lag);
+                hosted.lag = hosted.lag.zip(lag).map(|(sum, lag)| sum + lag);
+                if let Some(position) = input.partition.as_ref().and_then(|partition| positions.get(partition)) {
+                    hosted.task.set_position(index, position.offset);
+                }
+            }
+        }
+    }
+
+    /// Deletes the records before these offsets in the background. The next purge covers a failure.
+    pub fn purge(&self, before: BTreeMap<TopicPartition, i64>, timeout: Duration) {
+        let admin = self.consumer.admin().clone();
+        tokio::spawn(tokio::time::timeout(timeout, async move {
+            for (partition, outcome) in admin.delete_records(before).await {
+                if let Err(error) = outcome {
+                    tracing::warn!(%partition, %error, "cannot purge the repartition topic");
+                }
+            }
+        }));
+    }
+}
+
+fn reader<'a>(
+    readers: &Readers,
+    hosted: &'a mut BTreeMap<TaskId, Hosted>,
+    partition: &TopicPartition,
+) -> Option<(&'a mut Hosted, usize)> {
+    let (id, index) = readers.get(partition)?;
+    Some((hosted.get_mut(id)?, *index))
+}

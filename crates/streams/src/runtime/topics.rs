@@ -1,0 +1,101 @@
+//! Describes the topology's topics to the group, and looks them up in the cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use streams_plan::{InternalTopic, Subtopology};
+use vltava_client::{Admin, ErrorCode};
+
+use super::StreamsConfig;
+use super::error::Fault;
+use crate::topology::{Plan, TopicId, TopicKind};
+
+/// A broker may learn of a new topic a little later than the coordinator does.
+const LOOKUP_ATTEMPTS: u32 = 20;
+const LOOKUP_BACKOFF: Duration = Duration::from_millis(50);
+
+#[derive(Clone, Copy)]
+pub(super) struct TopicInfo {
+    pub id: [u8; 16],
+    pub partitions: i32,
+}
+
+pub(super) type Topics = BTreeMap<String, TopicInfo>;
+
+/// Returns the sub-topologies as a group sees them. The lists are sorted, because the coordinator compares them.
+pub(super) fn describe(plan: &Plan, config: &StreamsConfig) -> Vec<Subtopology> {
+    let name = |topic: &TopicId| plan.topics[topic.0].name.to_string();
+    let is_external = |topic: &&TopicId| plan.topics[topic.0].kind == TopicKind::External;
+    let internal = |id: &TopicId| {
+        let topic = &plan.topics[id.0];
+        let mut configs = BTreeMap::from([("message.timestamp.type".to_owned(), "CreateTime".to_owned())]);
+        configs.extend(config.topic_configs.clone());
+        configs.extend(topic.configs.clone());
+        let partitions = if let TopicKind::Repartition { partitions: Some(count) } = topic.kind { count } else { 0 };
+        let replication_factor = config.replication_factor.unwrap_or(0);
+        InternalTopic { name: name(id), partitions, replication_factor, configs: configs.into_iter().collect() }
+    };
+    let sorted = |mut topics: Vec<TopicId>| {
+        topics.sort_by_key(name);
+        topics
+    };
+    let mut described = Vec::new();
+    for (index, subtopology) in plan.subtopologies.iter().enumerate() {
+        let sources = sorted(subtopology.sources.iter().map(|(topic, _)| *topic).collect());
+        let sinks = sorted(subtopology.sinks.iter().copied().collect());
+        let changelogs = sorted(subtopology.stores.iter().filter_map(|store| plan.stores[store.0].changelog).collect());
+        let groups = subtopology.copartition_groups.iter().map(|group| sorted(group.iter().copied().collect()));
+        described.push(Subtopology {
+            id: index.to_string(),
+            source_topics: sources.iter().filter(is_external).map(name).collect(),
+            repartition_sink_topics: sinks.iter().filter(|topic| !is_external(topic)).map(name).collect(),
+            repartition_source_topics: sources.iter().filter(|topic| !is_external(topic)).map(internal).collect(),
+            changelog_topics: changelogs.iter().map(internal).collect(),
+            copartition_groups: groups.map(|group| group.iter().map(name).collect()).collect(),
+        });
+    }
+    described
+}
+
+/// The source and repartition topics that a sub-topology reads.
+pub(super) fn inputs(subtopology: &Subtopology) -> impl Iterator<Item = &String> {
+    subtopology.source_topics.iter().chain(subtopology.repartition_source_topics.iter().map(|topic| &topic.name))
+}
+
+/// Its inputs and its changelogs.
+pub(super) fn names(subtopology: &Subtopology) -> impl Iterator<Item = String> {
+    inputs(subtopology).chain(subtopology.changelog_topics.iter().map(|topic| &topic.name)).cloned()
+}
+
+/// Returns those of the topics that exist. It waits a moment for the ones that `is_required` selects.
+pub(super) async fn look_up(
+    admin: &Admin,
+    names: BTreeSet<String>,
+    is_required: impl Fn(&str) -> bool,
+) -> Result<Topics, Fault> {
+    let mut topics = Topics::new();
+    for _ in 0..LOOKUP_ATTEMPTS {
+        let missing: Vec<String> = names.iter().filter(|name| !topics.contains_key(*name)).cloned().collect();
+        for (name, outcome) in admin.describe_topics(missing).await {
+            let topic = match outcome {
+                Ok(topic) => TopicInfo { id: topic.id.to_bytes(), partitions: topic.partitions.len() as i32 },
+                Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => continue,
+                Err(error) => return Err(Fault::of_cluster(error.code(), &format!("cannot describe {name}: {error}"))),
+            };
+            topics.insert(name, topic);
+        }
+        if names.iter().all(|name| topics.contains_key(name) || !is_required(name)) {
+            break;
+        }
+        tokio::time::sleep(LOOKUP_BACKOFF).await;
+    }
+    Ok(topics)
+}
+
+/// Derives the tasks and the missing internal topics from the topics that exist.
+pub(super) async fn plan(admin: &Admin, subtopologies: &[Subtopology]) -> Result<streams_plan::Plan, Fault> {
+    let is_source = |name: &str| subtopologies.iter().flat_map(|it| &it.source_topics).any(|source| source == name);
+    let topics = look_up(admin, subtopologies.iter().flat_map(names).collect(), is_source).await?;
+    let planned = streams_plan::plan(subtopologies, &|name| topics.get(name).map(|topic| topic.partitions));
+    planned.map_err(|error| Fault::Fatal(error.into()))
+}

@@ -1,0 +1,294 @@
+//! A stream thread: follows its assignment, processes its tasks in turn, and commits them together.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::task::Waker;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::Instant;
+use vltava_client::{CommittedOffset, ProducerConfig, TopicPartition};
+
+use super::error::Fault;
+use super::group::{Grant, Membership};
+use super::hosted::{IDLE_TICK, POSITION_TICK, Wakeup};
+use super::instance::{Instance, Signal};
+use super::output::Output;
+use super::storage::Storage;
+use super::tasks::Tasks;
+use super::{Metrics, State, TaskMetrics};
+use crate::topology::TopicKind;
+
+const MIN_RETRY_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_RETRY_BACKOFF: Duration = Duration::from_secs(5);
+const PURGE_TIMEOUT: Duration = Duration::from_secs(30);
+
+type Offsets = Vec<(TopicPartition, CommittedOffset)>;
+
+pub(super) struct Worker {
+    instance: Arc<Instance>,
+    storage: Arc<Storage>,
+    thread: usize,
+    stop: watch::Receiver<Signal>,
+    membership: Membership,
+    /// The assignment that the tasks follow.
+    grant: Grant,
+    tasks: Tasks,
+    output: Output,
+    wakeup: Arc<Wakeup>,
+    waker: Waker,
+    /// What has not been reported to the instance.
+    metrics: Metrics,
+    /// Whether a record was processed or produced since the last commit.
+    has_worked: bool,
+    next_commit: Instant,
+    /// The times of the first and the last error since work was last committed.
+    failing: Option<(Instant, Instant)>,
+    /// The committed offsets of repartition topics since the last purge.
+    purgeable: BTreeMap<TopicPartition, i64>,
+    next_purge: Instant,
+}
+
+impl Worker {
+    pub async fn run(
+        instance: Arc<Instance>,
+        storage: Arc<Storage>,
+        thread: usize,
+        stop: watch::Receiver<Signal>,
+    ) -> Result<(), Fault> {
+        let mut worker = Worker::new(instance, storage, thread, stop)?;
+        let result = worker.serve().await;
+        if *worker.stop.borrow() == Signal::Abort {
+            return result;
+        }
+        worker.output.abort().await;
+        worker.report();
+        // A rebuild restarts the thread, which then continues its membership.
+        if worker.storage.check().is_ok() && !matches!(result, Err(Fault::Corrupt(_))) {
+            drop(worker.tasks);
+            worker.membership.leave().await;
+        }
+        result
+    }
+
+    fn new(
+        instance: Arc<Instance>,
+        storage: Arc<Storage>,
+        thread: usize,
+        stop: watch::Receiver<Signal>,
+    ) -> Result<Worker, Fault> {
+        // Both ids are the same after a restart.
+        let member_id = format!("{}-{}", instance.process_id, thread + 1);
+        let transactional_id = instance.config.is_exactly_once().then(|| format!("{}-{member_id}", instance.id));
+        let output = Output::new(ProducerConfig { transactional_id, ..instance.config.producer.clone() })?;
+        let wakeup = Arc::new(Wakeup::default());
+        let waker = Waker::from(wakeup.clone());
+        let tasks = Tasks::new(instance.clone(), storage.clone(), waker.clone())?;
+        let membership = Membership::join(instance.clone(), member_id, thread == 0)?;
+        Ok(Worker {
+            grant: Grant::default(),
+            metrics: Metrics::default(),
+            has_worked: false,
+            next_commit: Instant::now(),
+            failing: None,
+            purgeable: BTreeMap::new(),
+            next_purge: Instant::now() + instance.config.purge_interval,
+            instance,
+            storage,
+            thread,
+            stop,
+            membership,
+            tasks,
+            output,
+            wakeup,
+            waker,
+        })
+    }
+
+    async fn serve(&mut self) -> Result<(), Fault> {
+        loop {
+            let signal = *self.stop.borrow_and_update();
+            let result = match signal {
+                Signal::Run => self.step().await,
+                Signal::Close => self.commit().await,
+                Signal::Abort => Ok(()),
+            };
+            match result {
+                Ok(()) if signal == Signal::Run => {}
+                Err(Fault::Retry(reason)) if signal == Signal::Run => self.recover(reason).await?,
+                result => return result,
+            }
+        }
+    }
+
+    /// Gives each task one run, commits if that is due, and waits if no task can continue.
+    async fn step(&mut self) -> Result<(), Fault> {
+        self.follow_group().await?;
+        if self.grant.is_suspended {
+            self.report();
+            tokio::select! {
+                () = self.membership.changed() => {}
+                _ = self.stop.changed() => {}
+            }
+            return Ok(());
+        }
+        self.output.init().await?;
+        if self.tasks.is_incomplete() {
+            // Opening can take longer than a transaction may stay open.
+            self.commit().await?;
+            self.tasks.open().await?;
+        }
+        let mut wait = self.process().await?;
+        if self.tasks.running().any(|(_, hosted)| hosted.task.needs_commit()) {
+            let limit = self.instance.config.uncommitted_bytes / self.instance.config.threads;
+            let uncommitted: usize = self.tasks.running().map(|(_, hosted)| hosted.task.uncommitted_bytes()).sum();
+            match self.next_commit.checked_duration_since(Instant::now()) {
+                Some(remaining) if uncommitted <= limit => wait = wait.min(remaining),
+                _ => wait = self.commit().await.map(|()| Duration::ZERO)?,
+            }
+        }
+        if !self.purgeable.is_empty() && Instant::now() >= self.next_purge {
+            self.tasks.purge(std::mem::take(&mut self.purgeable), PURGE_TIMEOUT);
+            self.next_purge = Instant::now() + self.instance.config.purge_interval;
+        }
+        self.report();
+        if wait.is_zero() { Ok(()) } else { self.fetch(wait).await }
+    }
+
+    /// Applies a new assignment. The member gives up revoked tasks only after this has committed and dropped them.
+    async fn follow_group(&mut self) -> Result<(), Fault> {
+        let Some(grant) = self.membership.grant_after(self.grant.version)? else { return Ok(()) };
+        if grant.session != self.grant.session && !self.tasks.hosted.is_empty() {
+            self.drop_uncommitted()?;
+        } else if grant.is_suspended || !self.grant.tasks.active.is_subset(&grant.tasks.active) {
+            self.commit().await?;
+        }
+        self.tasks.assign(&grant.tasks)?;
+        self.membership.acknowledge(grant.version);
+        self.grant = grant;
+        Ok(())
+    }
+
+    /// Returns how long the thread may sleep.
+    async fn process(&mut self) -> Result<Duration, Fault> {
+        let mut wait = if self.tasks.is_restoring() || self.tasks.is_incomplete() { POSITION_TICK } else { IDLE_TICK };
+        for (_, hosted) in self.tasks.running() {
+            wait = wait.min(hosted.process(&self.instance.clock, &self.waker, &mut self.metrics)?);
+            self.storage.check()?;
+            self.metrics.produced += self.output.send(&mut hosted.task).await?;
+        }
+        self.has_worked |= self.metrics.processed + self.metrics.produced + self.metrics.failed > 0;
+        Ok(wait)
+    }
+
+    async fn fetch(&mut self, wait: Duration) -> Result<(), Fault> {
+        self.tasks.limit_buffers()?;
+        let polled = tokio::select! {
+            polled = self.tasks.poll() => Some(polled),
+            () = tokio::time::sleep(wait) => None,
+            () = self.wakeup.0.notified() => None,
+            () = self.membership.changed() => None,
+            _ = self.stop.changed() => None,
+        };
+        self.tasks.receive(polled, &mut self.metrics)?;
+        self.storage.check()
+    }
+
+    /// Commits all running tasks, and only then writes their stores.
+    async fn commit(&mut self) -> Result<(), Fault> {
+        if !self.tasks.running().any(|(_, hosted)| hosted.task.needs_commit()) {
+            return Ok(());
+        }
+        let (offsets, purgeable) = loop {
+            match self.prepare_commit().await? {
+                Some(prepared) => break prepared,
+                None => self.wakeup.0.notified().await,
+            }
+        };
+        self.storage.check()?;
+        let ends = if self.instance.config.is_exactly_once() {
+            self.output.commit_transaction(&offsets, &self.membership.identity(self.grant.session)?).await?
+        } else {
+            let ends = self.output.flush().await?;
+            self.membership.commit(self.grant.session, &offsets).await?;
+            ends
+        };
+        for (id, hosted) in self.tasks.running().filter(|(_, hosted)| hosted.task.needs_commit()) {
+            hosted.task.committed(&|changelog| ends.get(&(changelog, id.partition)).copied())?;
+        }
+        self.purgeable.extend(purgeable);
+        self.metrics.commits += 1;
+        // A commit that only moves positions does not delay the next results.
+        if std::mem::take(&mut self.has_worked) {
+            self.next_commit = Instant::now() + self.instance.config.effective_commit_interval();
+            self.failing = None;
+        }
+        Ok(())
+    }
+
+    /// Flushes the caches into the producer. Returns the offsets to commit and those of them that belong to repartition
+    /// topics, or `None` while asynchronous calls are pending.
+    async fn prepare_commit(&mut self) -> Result<Option<(Offsets, Vec<(TopicPartition, i64)>)>, Fault> {
+        let (plan, now) = (&self.instance.plan, self.instance.clock.now_ms());
+        let (mut offsets, mut purgeable, mut is_ready) = (Offsets::new(), Vec::new(), true);
+        for (id, hosted) in self.tasks.running().filter(|(_, hosted)| hosted.task.needs_commit()) {
+            let prepared = hosted.task.prepare_commit(now)?;
+            self.metrics.produced += self.output.send(&mut hosted.task).await?;
+            is_ready &= prepared.is_some();
+            for offset in prepared.into_iter().flatten() {
+                let Some(partition) = hosted.inputs[offset.input].partition.clone() else { continue };
+                let (topic, _) = &plan.subtopologies[id.subtopology].sources[offset.input];
+                if plan.topics[topic.0].kind != TopicKind::External {
+                    purgeable.push((partition.clone(), offset.offset));
+                }
+                offsets.push((
+                    partition,
+                    CommittedOffset { metadata: offset.metadata, ..CommittedOffset::new(offset.offset) },
+                ));
+            }
+        }
+        Ok(is_ready.then_some((offsets, purgeable)))
+    }
+
+    fn drop_uncommitted(&mut self) -> Result<(), Fault> {
+        self.metrics.recoveries += 1;
+        self.has_worked = false;
+        self.output.reset()?;
+        self.tasks.drop_all()
+    }
+
+    /// Goes back to the last commit after an error of the cluster, or fails after `task.timeout.ms` of such errors.
+    async fn recover(&mut self, reason: String) -> Result<(), Fault> {
+        self.output.fatal_error().map_or(Ok(()), Err)?;
+        let (now, timeout) = (Instant::now(), self.instance.config.task_timeout);
+        let since = self.failing.filter(|(_, last)| now - *last <= timeout).map_or(now, |(first, _)| first);
+        if now - since >= timeout {
+            return Err(Fault::rejected(&format!("no commit has succeeded within `task.timeout.ms`: {reason}")));
+        }
+        self.failing = Some((since, now));
+        tracing::warn!(reason, "restarting the tasks from their last commit");
+        self.drop_uncommitted()?;
+        // The cause may be that the group has fenced the member.
+        self.membership.heartbeat_now();
+        self.report();
+        let backoff = ((now - since) / 4).clamp(MIN_RETRY_BACKOFF, MAX_RETRY_BACKOFF);
+        let _ = tokio::time::timeout(backoff, self.stop.changed()).await;
+        Ok(())
+    }
+
+    fn report(&mut self) {
+        let state = if self.tasks.is_restoring() {
+            State::Restoring
+        } else if self.grant.is_settled && !self.tasks.is_incomplete() {
+            State::Running
+        } else {
+            State::Rebalancing
+        };
+        self.metrics.tasks.extend(self.tasks.hosted.iter().map(|(id, hosted)| {
+            let buffered: usize = (0..hosted.inputs.len()).map(|input| hosted.task.buffered(input).0).sum();
+            let (lag, stream_time) = (hosted.lag.map(|lag| lag + buffered as i64), hosted.task.stream_time());
+            TaskMetrics { subtopology: id.subtopology, partition: id.partition, state: hosted.state, lag, stream_time }
+        }));
+        self.instance.report(self.thread, state, &mut self.metrics);
+    }
+}

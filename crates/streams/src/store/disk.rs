@@ -1,0 +1,224 @@
+//! The backend that keeps stores on disk. All stores of an instance share one fjall keyspace, so they share one memory
+//! budget, and opening a store creates no files.
+//!
+//! ```text
+//! 0x00 name             -> the id of the topic that the store was built from; empty while it is being deleted
+//! 0x01 name partition   -> the next offset to read from that partition of the topic
+//! 0x02 name key         -> value
+//! ```
+//!
+//! `name` is the store's name, a zero byte and the task's partition.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, OnceLock, Weak};
+
+use fjall::{Database, Keyspace, KeyspaceCreateOptions};
+use parking_lot::Mutex;
+
+use super::backend::{Backend, Visitor, WriteBatch};
+use crate::StoreError;
+
+const ORIGIN: u8 = 0;
+const OFFSET: u8 = 1;
+const DATA: u8 = 2;
+
+/// The longest key that fjall accepts.
+const MAX_KEY_BYTES: usize = u16::MAX as usize;
+/// fjall's smallest limit. A start replays the journal, so a small one starts fast.
+const MAX_JOURNAL_BYTES: u64 = 64 << 20;
+const DELETES_PER_BATCH: usize = 4096;
+
+/// The database of one instance.
+pub(crate) struct Disk {
+    keyspace: Keyspace,
+    database: Database,
+    corruption: OnceLock<String>,
+    opened: Mutex<BTreeMap<Vec<u8>, Weak<DiskBackend>>>,
+}
+
+impl Disk {
+    /// Opens or creates the database. Returns `None` if its files are corrupt.
+    pub fn open(path: &Path, memory_bytes: usize) -> Result<Option<Arc<Disk>>, StoreError> {
+        let memory_bytes = memory_bytes as u64;
+        let open = || {
+            let builder = Database::builder(path).cache_size(memory_bytes / 2).max_journaling_size(MAX_JOURNAL_BYTES);
+            let database = builder.open()?;
+            // Writes stall when about four memtables wait to be flushed.
+            let options = || KeyspaceCreateOptions::default().max_memtable_size(memory_bytes / 10);
+            let keyspace = database.keyspace("stores", options)?;
+            Ok::<_, fjall::Error>(Disk { keyspace, database, corruption: OnceLock::new(), opened: Mutex::default() })
+        };
+        // fjall panics on some kinds of corruption.
+        match std::panic::catch_unwind(open) {
+            Ok(Ok(disk)) => Ok(Some(Arc::new(disk))),
+            Ok(Err(error)) if !is_corruption(&error) => Err(StoreError::Backend(error.into())),
+            _ => Ok(None),
+        }
+    }
+
+    /// The first corruption that a read or a write has found. It is kept here because user code may ignore the error.
+    pub fn corruption(&self) -> Option<&String> {
+        self.corruption.get()
+    }
+
+    /// Opens one partition of a store. It is emptied if `must_reset` is set, or if it was built from another topic than
+    /// the one with the id `origin`, as after an application reset.
+    pub fn store(
+        self: &Arc<Disk>,
+        store: &str,
+        partition: i32,
+        origin: [u8; 16],
+        must_reset: bool,
+    ) -> Result<Arc<dyn Backend>, StoreError> {
+        let name = [store.as_bytes(), &[0], &partition.to_be_bytes()].concat();
+        let mut opened = self.opened.lock();
+        let found = self.check(self.keyspace.get(local_key(ORIGIN, &name, &[])?))?;
+        if must_reset || found.as_deref() != Some(&origin[..]) {
+            self.delete(&name)?;
+            self.check(self.keyspace.insert(local_key(ORIGIN, &name, &[])?, &origin[..]))?;
+        }
+        let backend = Arc::new(DiskBackend { disk: self.clone(), name: name.clone() });
+        opened.insert(name, Arc::downgrade(&backend));
+        Ok(backend)
+    }
+
+    /// Deletes the stores that are not open now, and that have not been open since the last call returned them in
+    /// `unused`. Returns the other stores that are not open.
+    pub fn delete_unused(&self, unused: &BTreeSet<Vec<u8>>) -> Result<BTreeSet<Vec<u8>>, StoreError> {
+        let keys: Result<Vec<_>, _> = self.keyspace.prefix([ORIGIN]).map(|entry| entry.key()).collect();
+        let mut closed = BTreeSet::new();
+        for key in self.check(keys)? {
+            let (name, mut opened) = (&key[1..], self.opened.lock());
+            if opened.get(name).is_some_and(|backend| backend.strong_count() > 0) {
+                continue;
+            }
+            if opened.remove(name).is_none() && unused.contains(name) {
+                self.delete(name)?;
+            } else {
+                closed.insert(name.to_vec());
+            }
+        }
+        Ok(closed)
+    }
+
+    fn delete(&self, name: &[u8]) -> Result<(), StoreError> {
+        let origin = local_key(ORIGIN, name, &[])?;
+        self.check(self.keyspace.insert(&origin[..], ""))?;
+        let mut batch = self.database.batch();
+        for kind in [OFFSET, DATA] {
+            for entry in self.keyspace.prefix(local_key(kind, name, &[])?) {
+                batch.remove(&self.keyspace, self.check(entry.key())?);
+                if batch.len() == DELETES_PER_BATCH {
+                    self.check(std::mem::replace(&mut batch, self.database.batch()).commit())?;
+                }
+            }
+        }
+        batch.remove(&self.keyspace, origin);
+        self.check(batch.commit())
+    }
+
+    fn check<T>(&self, result: fjall::Result<T>) -> Result<T, StoreError> {
+        result.map_err(|error| {
+            if is_corruption(&error) {
+                self.corruption.get_or_init(|| error.to_string());
+            }
+            StoreError::Backend(error.into())
+        })
+    }
+}
+
+/// A rebuild does not help against errors of the operating system, such as a full disk or a missing permission.
+fn is_corruption(error: &fjall::Error) -> bool {
+    let mut causes = std::iter::successors(Some(error as &(dyn Error + 'static)), |error| (*error).source());
+    let is_of_system = |error: &io::Error| error.raw_os_error().is_some() && error.kind() != io::ErrorKind::NotFound;
+    !matches!(error, fjall::Error::Locked) && !causes.any(|cause| cause.downcast_ref().is_some_and(is_of_system))
+}
+
+fn local_key(kind: u8, name: &[u8], key: &[u8]) -> Result<Vec<u8>, StoreError> {
+    if 1 + name.len() + key.len() > MAX_KEY_BYTES {
+        let problem = format!("a key of {} bytes is too long for a store on disk; keep the store in memory", key.len());
+        return Err(StoreError::Backend(problem.into()));
+    }
+    Ok([&[kind][..], name, key].concat())
+}
+
+struct DiskBackend {
+    disk: Arc<Disk>,
+    name: Vec<u8>,
+}
+
+impl Backend for DiskBackend {
+    fn get(&self, key: &[u8], value: &mut Vec<u8>) -> Result<bool, StoreError> {
+        let found = self.disk.check(self.disk.keyspace.get(local_key(DATA, &self.name, key)?))?;
+        Ok(found.map(|found| found[..].clone_into(value)).is_some())
+    }
+
+    fn scan(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut Visitor<'_>) -> Result<(), StoreError> {
+        let mut range = self.disk.keyspace.range(local_key(DATA, &self.name, from)?..local_key(DATA, &self.name, to)?);
+        while let Some(entry) = if reverse { range.next_back() } else { range.next() } {
+            let (key, value) = self.disk.check(entry.into_inner())?;
+            if !visit(&key[1 + self.name.len()..], &value) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn write(&self, writes: WriteBatch, offset: Option<(i32, i64)>) -> Result<(), StoreError> {
+        let (keyspace, mut batch) = (&self.disk.keyspace, self.disk.database.batch());
+        for (key, value) in writes {
+            let key = local_key(DATA, &self.name, &key)?;
+            match value {
+                Some(value) => batch.insert(keyspace, key, value),
+                None => batch.remove(keyspace, key),
+            }
+        }
+        if let Some((partition, offset)) = offset {
+            batch.insert(keyspace, local_key(OFFSET, &self.name, &partition.to_be_bytes())?, &offset.to_be_bytes()[..]);
+        }
+        self.disk.check(batch.commit())
+    }
+
+    fn offset(&self, partition: i32) -> Result<Option<i64>, StoreError> {
+        let found = self.disk.keyspace.get(local_key(OFFSET, &self.name, &partition.to_be_bytes())?);
+        Ok(self.disk.check(found)?.and_then(|bytes| bytes[..].try_into().ok()).map(i64::from_be_bytes))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn keys(store: &dyn Backend, reverse: bool) -> Vec<u8> {
+        let mut keys = Vec::new();
+        let mut visit = |key: &[u8], _: &[u8]| {
+            keys.push(key[0]);
+            true
+        };
+        store.scan(&[0], &[9], reverse, &mut visit).unwrap();
+        keys
+    }
+
+    #[test]
+    fn stores_are_separate_and_are_emptied_for_a_new_topic_or_after_disuse() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = Disk::open(directory.path(), 1 << 20).unwrap().unwrap();
+        let open = |partition, origin| disk.store("counts", partition, [origin; 16], false).unwrap();
+        for partition in 0..3 {
+            let writes = [(vec![1], Some(vec![])), (vec![2 + partition as u8], Some(vec![7]))];
+            open(partition, 1).write(writes.into(), Some((partition, 5))).unwrap();
+        }
+        let kept = open(0, 1);
+        assert_eq!((keys(&*kept, false), keys(&*kept, true)), (vec![1, 2], vec![2, 1]));
+        assert_eq!((keys(&*open(1, 2), false), open(1, 2).offset(1).unwrap()), (vec![], None));
+        assert!(kept.get(&vec![0; MAX_KEY_BYTES], &mut Vec::new()).unwrap_err().to_string().contains("too long"));
+
+        let unused = disk.delete_unused(&BTreeSet::new()).unwrap();
+        assert_eq!(unused.len(), 2);
+        disk.delete_unused(&unused).unwrap();
+        assert_eq!((keys(&*open(2, 1), false), kept.offset(0).unwrap()), (vec![], Some(5)));
+    }
+}
