@@ -1,0 +1,117 @@
+//! Crashes of instances and brokers, and corrupt stores.
+
+use std::path::Path;
+
+use testkit::TestCluster;
+
+use super::*;
+use crate::testing::{TestDriver, TestTopic};
+
+const ROUNDS: usize = 6;
+const LINES_PER_ROUND: usize = 60;
+
+/// Every update of every count must be written exactly once, as in the test driver.
+async fn survives_kills(seed: u64, protocol: GroupProtocol) {
+    let builder =
+        BROKER_SETTINGS.iter().fold(TestCluster::combined(3), |builder, (key, value)| builder.set(key, value));
+    let mut cluster = builder.set("broker.session.timeout.ms", "2000").start().await;
+    let app = App::on(cluster.bootstrap_servers());
+    app.create(&[("lines", 3), ("totals", 2)]).await;
+    let topology = || app.word_count(Materialized::new("counts").emit_every_update());
+    let start = async |index: usize| {
+        let config = app.config(&index.to_string()).exactly_once().threads(index + 1).group_protocol(protocol);
+        Streams::start(topology(), config).await.unwrap()
+    };
+    let (random, lines) = (runtime::Random::seeded(seed), lines(seed, ROUNDS * LINES_PER_ROUND));
+    let mut instances = [start(0).await, start(1).await];
+    let broker_round = 1 + random.next_u64() as usize % (ROUNDS - 1);
+    for (round, lines) in lines.chunks(LINES_PER_ROUND).enumerate() {
+        let processed = || instances.iter().map(|streams| streams.metrics().processed).sum::<u64>();
+        let before = processed();
+        app.produce_lines(lines).await;
+        eventually("the instances are processing", async || processed() > before).await;
+        tokio::time::sleep(Duration::from_millis(random.next_u64() % 60)).await;
+        let index = random.next_u64() as usize % 2;
+        if round == broker_round {
+            let broker = 1 + (random.next_u64() % 3) as i32;
+            cluster.kill(broker).await;
+            cluster.start(&[broker]).await;
+        }
+        match random.next_u64() % 4 {
+            // The last commit may fail while a broker recovers.
+            0 => drop(instances[index].close().await),
+            _ => instances[index].abort().await,
+        }
+        instances[index] = start(index).await;
+    }
+
+    let mut driver = TestDriver::new(&topology()).unwrap();
+    let input = TestTopic::new(&app.topic("lines"), Ignore, Str);
+    lines.iter().for_each(|line| driver.send(&input, (), line.as_str(), 0).unwrap());
+    let expected = driver.read(&TestTopic::new(&app.topic("totals"), Str, I64)).unwrap();
+    let mut expected: Vec<(String, i64)> = expected.into_iter().map(|(word, total, _)| (word, total)).collect();
+    app.read("totals", |records| records.len() >= expected.len()).await;
+    eventually("no input is left", async || {
+        instances.iter().all(|streams| streams.metrics().tasks.iter().all(|task| task.lag == Some(0)))
+    })
+    .await;
+    for streams in &instances {
+        streams.close().await.unwrap();
+    }
+    let mut found: Vec<_> = app.read("totals", |_| true).await.iter().map(count).collect();
+    // The sort is stable, so the order of each word's updates is compared too.
+    found.sort_by(|a, b| a.0.cmp(&b.0));
+    expected.sort();
+    assert_eq!(found, expected, "seed {seed}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn exactly_once_survives_kills_of_instances_and_brokers() {
+    survives_kills(1, GroupProtocol::Auto).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "repeats the test with more seeds and both protocols"]
+async fn exactly_once_survives_kills_under_more_seeds() {
+    for seed in 2..8 {
+        survives_kills(seed, if seed % 2 == 0 { GroupProtocol::Classic } else { GroupProtocol::Streams }).await;
+    }
+}
+
+fn overwrite_files(directory: &Path) {
+    for path in std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
+        if path.is_dir() { overwrite_files(&path) } else { std::fs::write(path, [0x5a; 100]).unwrap() }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn stores_are_kept_after_a_crash_and_rebuilt_after_corruption() {
+    let app = App::new().await;
+    app.create(&[("lines", 2), ("totals", 1)]).await;
+    let lines = lines(3, 200);
+    let run = async |lines: &[String], new: usize| {
+        let streams = Streams::start(app.word_count("counts".into()), app.config("a").exactly_once()).await.unwrap();
+        app.produce_lines(&lines[lines.len() - new..]).await;
+        eventually("the store has the counts", async || stored(&streams) == Some(totals(lines))).await;
+        streams.abort().await;
+        streams.metrics().restored
+    };
+    assert_eq!(run(&lines[..100], 100).await, 0);
+    assert_eq!(run(&lines[..150], 50).await, 0);
+    overwrite_files(&app.directory.path().join("a").join(&app.id).join("stores"));
+    assert!(run(&lines, 50).await >= totals(&lines[..150]).len() as u64);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_store_is_emptied_when_its_changelog_was_deleted() {
+    let app = App::new().await;
+    app.create(&[("lines", 1), ("totals", 1)]).await;
+    for line in ["before the reset", "after"] {
+        let streams = Streams::start(app.word_count("counts".into()), app.config("a")).await.unwrap();
+        app.produce_lines(&[line]).await;
+        eventually("the store has the counts", async || stored(&streams) == Some(totals(&[line]))).await;
+        streams.close().await.unwrap();
+        let changelog = app.topic("counts-changelog");
+        app.admin().delete_topics([&changelog]).await.remove(&changelog).unwrap().unwrap();
+    }
+}

@@ -1,0 +1,60 @@
+//! The order of inputs, global tables, asynchronous calls and early commits.
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn joins_see_tables_in_timestamp_order_and_global_tables_loaded() {
+    let app = App::new().await;
+    app.create(&[("orders", 1), ("prices", 1), ("units", 2), ("bills", 1)]).await;
+    let prices: Vec<String> = (0..30).map(|price| price.to_string()).collect();
+    app.produce("orders", &(0..30).map(|index| ("tea", &b"kg"[..], index * 2 + 1)).collect::<Vec<_>>()).await;
+    for (part, prices) in prices.chunks(10).enumerate() {
+        let times = (part as i64 * 20..).step_by(2);
+        let records: Vec<_> = prices.iter().zip(times).map(|(price, time)| ("tea", price.as_bytes(), time)).collect();
+        app.produce("prices", &records).await;
+    }
+    app.produce("units", &[("kg", b"kilogram", 1000), ("l", b"litre", 1000)]).await;
+
+    let topology = Topology::new(&app.id);
+    let table = topology.table::<String, String>(&app.topic("prices"), "price-rows", Str, Str);
+    let units = topology.global_table::<String, String>(&app.topic("units"), "unit-rows", Str, Str);
+    topology
+        .stream::<String, String>(app.topic("orders").as_str(), Str, Str)
+        .join_table(&table, |unit, price| (unit.clone(), price.clone()))
+        .join_global(&units, |_, (unit, _)| unit.clone(), |(_, price), unit| format!("{price} per {unit}"))
+        .map_values_async(4, |_, bill| {
+            let bill = bill.clone();
+            async move {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+                Ok::<_, std::io::Error>(bill)
+            }
+        })
+        .to(&app.topic("bills"), Str, Str);
+    let mut config = app.config("a");
+    // Each fetch returns one batch, so the table arrives later than the stream.
+    config.consumer.max_partition_fetch_bytes = 1;
+    let streams = Streams::start(topology, config).await.unwrap();
+    let bills = app.read("bills", |records| records.len() >= 30).await;
+    let expected: Vec<_> = prices.iter().map(|price| format!("{price} per kilogram")).collect();
+    assert_eq!(bills.iter().map(|bill| text(bill.value.as_deref())).collect::<Vec<_>>(), expected);
+    assert!(bills.iter().all(|bill| bill.headers.len() == 1 && bill.headers[0].key == "trace"));
+
+    app.produce("units", &[("l", b"liter", 1001)]).await;
+    let units = streams.stores().key_value::<String, String>("unit-rows").unwrap();
+    eventually("the global table is updated", async || units.get(&"l".into()).unwrap().unwrap() == "liter").await;
+    assert!(streams.locate("unit-rows", &"l".to_owned(), Str).unwrap().is_local);
+    streams.close().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn full_memory_commits_before_the_interval() {
+    let app = App::new().await;
+    app.create(&[("lines", 1), ("totals", 1)]).await;
+    let mut config = app.config("a").commit_interval(Duration::from_hours(1));
+    (config.cache_bytes, config.uncommitted_bytes) = (0, 1);
+    let streams = Streams::start(app.word_count("counts".into()), config).await.unwrap();
+    let lines = lines(4, 50);
+    app.produce_lines(&lines).await;
+    eventually("the counts are committed", async || stored(&streams) == Some(totals(&lines))).await;
+    streams.close().await.unwrap();
+}
