@@ -18,7 +18,7 @@ async fn main() -> Result<(), BoxError> {
         .to("word-counts", Str, Str);
 
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let pairs = arguments.iter().map(|argument| argument.split_once('=').unwrap_or((argument, "")));
+    let pairs = arguments.iter().map(|argument| argument.split_once('=').unwrap_or((argument.as_str(), "")));
     let (config, warnings) =
         StreamsConfig::from_properties([("bootstrap.servers", "localhost:9092")].into_iter().chain(pairs))?;
     warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));

@@ -346,6 +346,7 @@ impl Task {
     }
 
     /// The estimated memory of the caches.
+    #[cfg(test)]
     pub fn cache_bytes(&self) -> usize {
         self.cx.cache_bytes
     }

@@ -12,7 +12,10 @@ async fn start_names_missing_topics_unequal_partitions_and_a_locked_directory() 
 
     let topology = Topology::new(&app.id);
     let prices = topology.table::<String, String>(&app.topic("prices"), "price-rows", Str, Str);
-    topology.stream::<String, String>(app.topic("orders").as_str(), Str, Str).join_table(&prices, |_, _| ());
+    topology
+        .stream::<String, String>(app.topic("orders").as_str(), Str, Str)
+        .join_table(&prices, |_, _| ())
+        .for_each(|_, _| {});
     let error = Streams::start(topology, app.config("a")).await.unwrap_err().to_string();
     assert!(
         error.contains("orders has 2") && error.contains("prices has 3") && error.contains("Repartition"),
