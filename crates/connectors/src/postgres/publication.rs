@@ -69,7 +69,9 @@ fn statement(
     let via_root = settings.config.flag("publish.via.partition.root");
     let options = if via_root { " WITH (publish_via_partition_root = true)" } else { "" };
     let wanted: BTreeSet<u32> = captured.iter().map(|table| table.oid).collect();
-    let list = captured.iter().map(Listed::sql).collect::<Vec<_>>().join(", ");
+    // Another connector may share the publication, so tables are only ever added.
+    let missing = captured.iter().filter(|table| existing.as_ref().is_none_or(|it| !it.tables.contains(&table.oid)));
+    let list = missing.map(Listed::sql).collect::<Vec<_>>().join(", ");
     let is_in =
         |set: &BTreeSet<u32>, table: &Listed| table.ancestors.iter().chain([&table.oid]).any(|it| set.contains(it));
     match (settings.config.text(MODE), existing) {
@@ -83,13 +85,13 @@ fn statement(
             reject("is for all tables and cannot be filtered; drop it, or use the mode `all_tables`")
         }
         ("filtered", None) if captured.is_empty() => reject("would be empty, because no table matches the lists"),
-        ("filtered", Some(existing)) if captured.is_empty() || existing.tables == wanted => Ok(None),
+        ("filtered", Some(_)) if list.is_empty() => Ok(None),
         ("filtered", existing) => {
             let was_published = |table| existing.as_ref().is_some_and(|existing| is_in(&existing.tables, table));
             let added = tables.iter().filter(|table| is_in(&wanted, table) && !was_published(table));
             check_identities(added, "leave them out of `table.include.list`")?;
             Ok(Some(match existing {
-                Some(_) => format!("ALTER PUBLICATION {name} SET TABLE {list}"),
+                Some(_) => format!("ALTER PUBLICATION {name} ADD TABLE {list}"),
                 None => format!("CREATE PUBLICATION {name} FOR TABLE {list}{options}"),
             }))
         }

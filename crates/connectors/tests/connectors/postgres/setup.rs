@@ -23,6 +23,8 @@ async fn publication_that_would_break_updates_is_not_created() {
     fixture.stream().await;
     fixture.db.execute("INSERT INTO keyed VALUES (1); INSERT INTO bare VALUES (1); UPDATE bare SET id = 2").await;
     assert_eq!(lines(&fixture.drain().await), ["c null null {id=1}", "u null {id=1} {id=2}"]);
+    // Another connector may still need the first table.
+    assert_eq!(fixture.db.rows("SELECT tablename FROM pg_publication_tables ORDER BY 1").await, ["bare", "keyed"]);
 }
 
 #[tokio::test]
