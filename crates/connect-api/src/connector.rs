@@ -44,6 +44,11 @@ pub trait FileAccess: Send + Sync {
     /// The absolute path of `path` without symbolic links, if the operator allows it. The file need not exist.
     /// Call this before each open. `key` is the configuration key that names the file.
     fn resolve(&self, key: &str, path: &str) -> Result<PathBuf, ConfigError>;
+
+    /// Whether a connector may read the standard input and write the standard output of the process.
+    fn allows_standard_streams(&self) -> bool {
+        true
+    }
 }
 
 /// A connector's configuration and surroundings.

@@ -36,7 +36,8 @@ impl Catalog {
             plugins: Arc::new(plugins),
             files: Arc::new(
                 AllowedFiles::new(properties, config.properties_file.as_deref(), &denied)
-                    .with_key_files(&config.connector_key_files),
+                    .with_key_files(&config.connector_key_files)
+                    .with_standard_streams(config.allows_standard_streams),
             ),
             settings: config.tasks.clone(),
             providers: Providers::new(properties, &config.private_files()),

@@ -20,6 +20,9 @@ pub(crate) struct AllowedFiles {
     allowed: Vec<PathBuf>,
     denied: Vec<PathBuf>,
     key_files: Vec<PathBuf>,
+    /// The operator has listed the directories. A default one is often a home, with `.ssh` and `.bashrc`.
+    allows_hidden: bool,
+    allows_standard_streams: bool,
 }
 
 impl AllowedFiles {
@@ -37,12 +40,18 @@ impl AllowedFiles {
             denied.extend(["", ".tmp"].map(|suffix| PathBuf::from(format!("{}{suffix}", offsets.trim()))));
         }
         denied.extend(std::env::current_exe());
-        AllowedFiles { allowed, denied, key_files: Vec::new() }
+        let allows_hidden = properties.contains_key(ALLOWED_KEY);
+        AllowedFiles { allowed, denied, key_files: Vec::new(), allows_hidden, allows_standard_streams: true }
     }
 
     /// Also lets TLS and SASL keys name these files, whatever the other rules say.
     pub fn with_key_files(self, files: &[PathBuf]) -> AllowedFiles {
         AllowedFiles { key_files: files.to_vec(), ..self }
+    }
+
+    /// Sets whether connectors may use the standard input and output of the process.
+    pub fn with_standard_streams(self, allows_standard_streams: bool) -> AllowedFiles {
+        AllowedFiles { allows_standard_streams, ..self }
     }
 }
 
@@ -61,7 +70,9 @@ pub(crate) fn named_file<'a>(key: &str, value: &'a str) -> Option<&'a str> {
     let file = if key.ends_with(".location") || key.ends_with(".file") {
         value
     } else if key.ends_with(".url") && value.get(..5)?.eq_ignore_ascii_case("file:") {
-        value[5..].strip_prefix("//").unwrap_or(&value[5..])
+        // This must find the path that the client opens.
+        let path = value[5..].strip_prefix("//").unwrap_or(&value[5..]);
+        path.strip_prefix("localhost").unwrap_or(path)
     } else {
         return None;
     };
@@ -88,6 +99,13 @@ impl FileAccess for AllowedFiles {
                 if allowed.is_empty() { "none".to_owned() } else { allowed.join(", ") }
             )));
         }
+        let is_visible = |base: &PathBuf| real_path(base).is_ok_and(|base| is_visible_below(&base, &real));
+        if !self.allows_hidden && !self.allowed.iter().any(is_visible) {
+            return Err(error(format!(
+                "it is hidden, or in a hidden directory; list its directory in `{ALLOWED_KEY}` in the worker's \
+                 properties"
+            )));
+        }
         if is_configuration(&real)
             || self.denied.iter().any(|denied| is_within(denied) || is_same_file(denied, &real))
             || (is_key_store(&real) && !is_security_key(key))
@@ -102,6 +120,15 @@ impl FileAccess for AllowedFiles {
         }
         Ok(real)
     }
+
+    fn allows_standard_streams(&self) -> bool {
+        self.allows_standard_streams
+    }
+}
+
+/// Whether `path` is within `base`, and no name below `base` begins with a dot.
+fn is_visible_below(base: &Path, path: &Path) -> bool {
+    path.strip_prefix(base).is_ok_and(|below| below.iter().all(|name| !name.as_encoded_bytes().starts_with(b".")))
 }
 
 /// A broker's configuration and its logins are often in the directory of the worker's properties.
@@ -214,6 +241,25 @@ mod tests {
             for path in paths {
                 assert!(resolve(path).unwrap_err().message.contains(problem), "{path}");
             }
+        }
+    }
+
+    #[test]
+    fn each_spelling_of_a_file_url_names_the_path_that_the_client_opens() {
+        for url in ["file:/run/token", "FILE:///run/token", "file://localhost/run/token", "file:localhost/run/token"] {
+            assert_eq!(named_file("sasl.oauthbearer.token.endpoint.url", url), Some("/run/token"), "{url}");
+        }
+    }
+
+    #[test]
+    fn hidden_files_resolve_only_in_listed_directories() {
+        let home = tempfile::Builder::new().prefix(".home").tempdir().unwrap();
+        let by_default = AllowedFiles::new(&Properties::new(), Some(&home.path().join("worker.properties")), &[]);
+        let listed = AllowedFiles::new(&[(ALLOWED_KEY.into(), home.path().display().to_string())].into(), None, &[]);
+        for (name, is_hidden) in [("data/in.txt", false), (".bashrc", true), (".ssh/authorized_keys", true)] {
+            let path = home.path().join(name).display().to_string();
+            assert_eq!(by_default.resolve("file", &path).is_err(), is_hidden, "{name}");
+            assert!(listed.resolve("file", &path).is_ok(), "{name}");
         }
     }
 }

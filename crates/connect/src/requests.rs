@@ -7,6 +7,18 @@ use crate::error::{ApiError, ApiResult};
 use crate::herder::NewConnector;
 use crate::stores::config_state::TargetState;
 
+/// The limit on transforms, predicates and topic creation groups. Checking each one reads the whole configuration.
+const MAX_ALIASES: usize = 256;
+
+/// Rejects a configuration whose check would keep a thread busy for minutes.
+fn check_aliases(config: &Properties) -> ApiResult<()> {
+    let is_too_long = |key: &&str| config.get(*key).is_some_and(|list| list.split(',').count() > MAX_ALIASES);
+    match ["transforms", "predicates", "topic.creation.groups"].into_iter().find(is_too_long) {
+        Some(key) => Err(ApiError::invalid(format!("`{key}` may list at most {MAX_ALIASES} aliases; remove some"))),
+        None => Ok(()),
+    }
+}
+
 /// The value of a key as text. Null gives `None`.
 pub(crate) fn text(key: &str, value: &Value) -> ApiResult<Option<String>> {
     match value {
@@ -30,6 +42,7 @@ pub(crate) fn properties(value: &Value) -> ApiResult<Properties> {
     for (key, value) in object(value)? {
         properties.extend(text(key, value)?.map(|value| (key.clone(), value)));
     }
+    check_aliases(&properties)?;
     Ok(properties)
 }
 
@@ -54,6 +67,7 @@ impl NewConnector {
 
     /// Adds the name to a configuration.
     pub(crate) fn named(name: &str, mut config: Properties) -> ApiResult<NewConnector> {
+        check_aliases(&config)?;
         let name = name.trim().to_owned();
         match config.insert("name".to_owned(), name.clone()) {
             Some(other) if other.trim() != name => Err(ApiError::invalid(format!(
@@ -61,5 +75,17 @@ impl NewConnector {
             ))),
             _ => Ok(NewConnector { name, config, initial_state: None }),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_of_too_many_aliases_is_rejected() {
+        let config = |count| serde_json::json!({"transforms": vec!["a"; count].join(",")});
+        assert!(properties(&config(MAX_ALIASES)).is_ok());
+        assert!(properties(&config(MAX_ALIASES + 1)).unwrap_err().message.contains("`transforms`"));
     }
 }

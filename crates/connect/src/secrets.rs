@@ -132,7 +132,7 @@ fn url_secrets(value: &str) -> Vec<Range<usize>> {
     let before_query = value[authority..].split('?').next().unwrap_or_default();
     if let Some(at) = before_query.rfind('@')
         && let Some(colon) = before_query[..at].find(':')
-        && !before_query[..at].contains(';')
+        && !before_query[..at].split_once(';').is_some_and(|(_, parameters)| parameters.contains('='))
     {
         found.push(authority + colon + 1..authority + at);
         position += at;
@@ -165,6 +165,7 @@ mod tests {
                 "mysql://me:[hidden]@db:1/x?a=b&password=[hidden]&c=d",
             ),
             ("url", "jdbc:x://db:1;user=a@b;pwd=c", "jdbc:x://db:1;user=a@b;pwd=[hidden]"),
+            ("url", "postgresql://me:p;w@db/x", "postgresql://me:[hidden]@db/x"),
             ("url", "http://host:80/x?mail=a@b", "http://host:80/x?mail=a@b"),
         ] {
             let stored = Properties::from([(key.to_owned(), value.to_owned())]);

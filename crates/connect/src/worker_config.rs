@@ -76,6 +76,8 @@ pub struct WorkerConfig {
     /// Key stores and certificates that connectors may name in TLS and SASL keys, wherever they are, also if the worker
     /// uses them too. MirrorMaker's connectors share them with their worker.
     pub connector_key_files: Vec<PathBuf>,
+    /// Whether connectors may use the standard input and output of the process. The default is true.
+    pub allows_standard_streams: bool,
     /// The loggers that `/admin/loggers` shows and changes.
     pub loggers: Loggers,
     /// The registry of the worker's metrics, which `/metrics` prints.
@@ -161,6 +163,7 @@ impl WorkerConfig {
             properties_file: None,
             denied_paths,
             connector_key_files: Vec::new(),
+            allows_standard_streams: true,
             loggers,
             metrics,
             mode,

@@ -135,6 +135,8 @@ pub(crate) fn in_node(service: Service) -> Pin<Box<dyn Future<Output = Result<()
         let denied = files_of_node(&service);
         let mut config = parse(Mode::Distributed, with_task_security(service.properties))?;
         config.denied_paths = denied;
+        // The terminal stops a background process that reads from it, and that would stop the broker.
+        config.allows_standard_streams = false;
         let worker = Worker::start(config, super::plugins()).await?;
         let _ = service.listening.send(worker.url().to_owned());
         let outcome = tokio::select! {

@@ -117,7 +117,7 @@ async fn generate(
 }
 
 fn differs(state: &ConfigState, name: &str, tasks: &[Properties]) -> bool {
-    state.connectors.get(name).is_some_and(|stored| **stored.tasks != *tasks)
+    state.connectors.get(name).is_some_and(|stored| !stored.has_stored(tasks))
 }
 
 /// Returns when the config store has these task configurations.

@@ -45,10 +45,22 @@ impl Herder {
         let known = async { leaders.wait_for(|leader| *leader != Leader::Unknown).await.map(|leader| leader.clone()) };
         match (timeout(REBALANCE_WAIT, known).await, &*self.health.borrow()) {
             (Ok(Ok(Leader::Here)), _) => Ok(()),
-            (Ok(Ok(Leader::At(url))), _) => Err(ApiError { leader: Some(url), ..ApiError::rebalancing() }),
+            (Ok(Ok(Leader::At(url))), _) => Err(self.not_leader(url)),
             (_, Health::Starting(reason) | Health::Unhealthy(reason)) => Err(ApiError::internal(reason)),
             (_, Health::Healthy) => Err(ApiError::rebalancing()),
         }
+    }
+
+    /// The error that sends a request to the leader. A caller sees it if the request does not arrive there.
+    fn not_leader(&self, leader: String) -> ApiError {
+        let error = match leader == self.url {
+            true => ApiError::conflict(format!(
+                "This worker and the leader both advertise {leader}. Give each worker an address that the others can \
+                 reach, in `listeners` or `rest.advertised.host.name`"
+            )),
+            false => ApiError::rebalancing(),
+        };
+        ApiError { leader: Some(leader), ..error }
     }
 
     async fn lead(&self) -> ApiResult<SemaphorePermit<'_>> {
@@ -138,7 +150,7 @@ impl Herder {
 
     pub(super) async fn put_tasks(&self, name: &str, tasks: Vec<Properties>) -> ApiResult<()> {
         let _permit = self.lead().await?;
-        if *self.connector(name)?.tasks == tasks {
+        if self.connector(name)?.has_stored(&tasks) {
             return Ok(());
         }
         if !tasks.is_empty() && self.configs.read(|state| state.target(name)) == TargetState::Stopped {

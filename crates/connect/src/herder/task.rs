@@ -7,7 +7,7 @@ use connect_api::{Error, Properties, Result};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::{Herder, Internal};
+use super::{Herder, Internal, MAX_TRACE_BYTES};
 use crate::job::Job;
 use crate::secrets::Secrets;
 use crate::stores::config_state::{ConfigState, TargetState};
@@ -124,7 +124,10 @@ impl TaskOwner for Owner {
     }
 
     fn scrub(&self, message: &str) -> String {
-        self.secrets.lock().scrub(message)
+        // A message may quote a record. One status that is too large for a record would block all later ones.
+        let mut message = self.secrets.lock().scrub(message);
+        message.truncate(message.floor_char_boundary(MAX_TRACE_BYTES));
+        message
     }
 
     async fn before_init_transactions(&self) -> Result<()> {

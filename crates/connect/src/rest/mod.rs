@@ -107,7 +107,12 @@ async fn serve(State(service): State<Arc<Service>>, request: Request) -> Respons
 fn segments(uri: &Uri) -> ApiResult<Vec<String>> {
     let decode = |segment| percent_encoding::percent_decode_str(segment).decode_utf8().map(String::from);
     let segments = uri.path().split_terminator('/').skip(1).map(decode).collect::<Result<_, _>>();
-    segments.map_err(|_| ApiError::invalid("The path is not valid UTF-8"))
+    let segments: Vec<String> = segments.map_err(|_| ApiError::invalid("The path is not valid UTF-8"))?;
+    // The URL of a forwarded request would lose these, and name another resource than the one that was authorized.
+    if segments.iter().any(|segment| segment == "." || segment == "..") {
+        return Err(ApiError::invalid("The path must not contain `.` or `..`"));
+    }
+    Ok(segments)
 }
 
 async fn respond(service: Arc<Service>, request: Request) -> Reply {
@@ -155,21 +160,24 @@ impl Call {
         };
         permission.check(&self.caller)?;
         match handler.await {
-            Err(ApiError { leader: Some(leader), .. }) => self.forward(&leader).await,
+            Err(ApiError { leader: Some(leader), message, .. }) => self.forward(&leader, segments, &message).await,
             reply => reply,
         }
     }
 
     /// Sends the request to the leader. It takes at most two hops, which the parameter `forward` counts.
-    async fn forward(&self, leader: &str) -> Reply {
+    /// After them, it fails with 409 and `conflict`.
+    async fn forward(&self, leader: &str, segments: &[String], conflict: &str) -> Reply {
         let forward = match self.query.get("forward") {
             None => "forward=true",
             Some(_) if self.query.flag("forward") => "forward=false",
-            Some(_) => return Err(ApiError::rebalancing()),
+            Some(_) => return Err(ApiError::conflict(conflict)),
         };
         let parameters = self.uri.query().unwrap_or_default().split('&');
         let kept = parameters.filter(|parameter| !parameter.is_empty() && !parameter.starts_with("forward="));
-        let target = format!("{}?{}", self.uri.path(), kept.chain([forward]).collect::<Vec<_>>().join("&"));
+        // The segments are encoded again, because the client's URL parser reads a backslash as a slash.
+        let path: Vec<String> = segments.iter().map(|segment| vltava_http::encode_segment(segment)).collect();
+        let target = format!("/{}?{}", path.join("/"), kept.chain([forward]).collect::<Vec<_>>().join("&"));
         let mut headers = copied(&self.headers, &[header::CONTENT_TYPE]);
         headers.extend(self.caller.authorization().map(|value| (header::AUTHORIZATION, value.clone())));
         let (herder, body) = (self.service.herder().await?, self.body.bytes().clone());

@@ -139,6 +139,12 @@ pub(crate) struct StoredConnector {
 }
 
 impl StoredConnector {
+    /// Whether these are the stored tasks for every worker. Tasks that precede the connector's configuration must be
+    /// written again: compaction removes the earlier configuration, and a worker that starts then ignores them.
+    pub(crate) fn has_stored(&self, tasks: &[Properties]) -> bool {
+        *self.tasks == tasks && (tasks.is_empty() || self.tasks_version > self.version)
+    }
+
     /// Whether a request at or after the offset `since` restarts the connector or this task.
     pub(crate) fn must_restart(&self, task: Option<u32>, since: i64, has_failed: bool) -> bool {
         let is_requested = |only_failed| self.restarts.get(&(task, only_failed)).is_some_and(|at| *at >= since);
@@ -287,5 +293,17 @@ mod tests {
         assert!(!state_of(&first).needs_fencing("a"));
         let state = state_of(&[&first[..], &[("connector-a", "")], &first[..3]].concat());
         assert_eq!((state.needs_fencing("a"), state.fenced_task_count("a")), (true, 1));
+    }
+
+    #[test]
+    fn tasks_that_precede_their_connector_are_written_again() {
+        let (connector, tasks) = (("connector-a", CONFIG), [Properties::from([("k".to_owned(), "v".to_owned())])]);
+        let written = [("task-a-0", CONFIG), ("commit-a", r#"{"tasks":1}"#)];
+        let records = [&[connector][..], &written, &[connector], &written].concat();
+        let has_stored = |records| state_of(records).connectors["a"].has_stored(&tasks);
+        assert!(has_stored(&records[..3]));
+        assert!(!has_stored(&records[1..4]), "a worker that reads the compacted topic has no tasks");
+        assert!(!has_stored(&records[..4]), "a worker that has read all records must write them again");
+        assert!(has_stored(&records));
     }
 }

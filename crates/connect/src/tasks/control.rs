@@ -72,8 +72,8 @@ impl Control {
     }
 
     /// Sets a detail of the status. Null removes it.
-    pub fn set_detail(&self, name: &str, value: serde_json::Value) {
-        let value = value.as_str().map(|text| self.owner.scrub(text).into()).unwrap_or(value);
+    pub fn set_detail(&self, name: &str, mut value: serde_json::Value) {
+        self.scrub(&mut value);
         let details = &mut self.status.lock().details;
         if *details.get(name).unwrap_or(&serde_json::Value::Null) != value {
             match value {
@@ -81,6 +81,15 @@ impl Control {
                 value => details.insert(name.to_owned(), value),
             };
             self.details_changed.notify_one();
+        }
+    }
+
+    fn scrub(&self, value: &mut serde_json::Value) {
+        match value {
+            serde_json::Value::String(text) => *text = self.owner.scrub(text),
+            serde_json::Value::Array(items) => items.iter_mut().for_each(|item| self.scrub(item)),
+            serde_json::Value::Object(fields) => fields.values_mut().for_each(|field| self.scrub(field)),
+            _ => {}
         }
     }
 

@@ -16,7 +16,7 @@ use vltava_client::{Delivery, NewTopic, Producer, ProducerRecord, SendError};
 
 use super::control::Control;
 use super::host::Start;
-use super::pipeline::{Failure, to_json};
+use super::pipeline::{Failure, Stage, to_json};
 use crate::stores::log::{create_topic, partition_count, send_error};
 
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(300);
@@ -238,7 +238,9 @@ impl ErrorHandler {
         let context: Vec<_> = context.iter().map(|(name, text)| (name.as_str(), Some(text.as_bytes()))).collect();
         let mut headers: Vec<_> = letter.headers.iter().map(|(name, value)| (&**name, value.as_deref())).collect();
         headers.extend(context.iter().filter(|_| queue.has_context));
-        let empty = ProducerRecord { timestamp_ms: letter.timestamp_ms, ..ProducerRecord::to(&queue.topic) };
+        // The broker may have rejected the record for its timestamp, and would reject the dead letter too.
+        let timestamp_ms = letter.timestamp_ms.filter(|_| !matches!(failure.stage, Stage::Produce));
+        let empty = ProducerRecord { timestamp_ms, ..ProducerRecord::to(&queue.topic) };
         let whole =
             ProducerRecord { key: letter.key.as_deref(), value: letter.value.as_deref(), headers: &headers, ..empty };
         let delivery = match queue.producer.send(whole).await {

@@ -144,7 +144,7 @@ fn check_converter_files(files: &dyn FileAccess, properties: &Properties) -> Vec
     own.filter_map(|(key, value)| files.resolve(key, named_file(key, value)?).err()).collect()
 }
 
-fn check_topic(key: &str, topic: &str) -> Option<ConfigError> {
+pub(super) fn check_topic(key: &str, topic: &str) -> Option<ConfigError> {
     let is_legal = topic.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
     (!is_legal || topic.len() > MAX_TOPIC_NAME_LENGTH || topic == "." || topic == "..").then(|| {
         ConfigError::new(key, format!("`{topic}` is not a topic name; use up to 249 letters, digits, `.`, `_` and `-`"))

@@ -103,7 +103,7 @@ pub(crate) trait TaskOwner: Send + Sync {
     /// Replaces the placeholders of config providers. It is called before each start.
     async fn resolve(&self, properties: &Properties) -> Result<Properties>;
 
-    /// Masks the task's secrets in a message. Traces, details and log lines pass through it.
+    /// Masks the task's secrets in a message, and truncates a long one. Traces, details and log lines pass through it.
     fn scrub(&self, message: &str) -> String;
 
     /// For an exactly-once source, before each InitProducerId: has the previous generation of tasks fenced, and checks

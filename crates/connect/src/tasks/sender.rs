@@ -9,6 +9,7 @@ use vltava_client::{Delivery, ErrorCode, Producer, ProducerConfig, ProducerRecor
 use super::control::Control;
 use super::errors::{Attempts, BadRecord, ErrorHandler, Remedy};
 use super::host::Start;
+use super::keys::check_topic;
 use super::pipeline::{Failure, Pipeline, Stage};
 use super::topics::{ActiveTopics, TopicCreator};
 use crate::offsets::Change;
@@ -111,8 +112,10 @@ impl Sender {
             return Ok(None);
         }
         let encoded = self.pipeline.encode(record).await?;
-        self.active.note(&record.topic);
         if let Some(creator) = self.creator.as_mut().filter(|creator| !creator.knows(&record.topic)) {
+            if let Some(invalid) = check_topic("topic", &record.topic) {
+                return Err(produce_failure(Error::data(invalid.message)));
+            }
             Box::pin(creator.ensure(&record.topic)).await.map_err(produce_failure)?;
         }
         let (key, value, headers) = self.pipeline.bytes(encoded);
@@ -132,7 +135,11 @@ impl Sender {
         };
         loop {
             match self.producer.send(produced).await {
-                Ok(delivery) => return Ok(Some(delivery)),
+                Ok(delivery) => {
+                    // Only now is the name known to be a topic's. It becomes the key of a status record.
+                    self.active.note(&record.topic);
+                    return Ok(Some(delivery));
+                }
                 Err(error @ SendError::BufferFull(_)) => self.errors.warn(&error.to_string(), "waiting for Kafka"),
                 Err(error) => return Err(send_failure(&error)),
             }

@@ -231,6 +231,9 @@ impl Source {
         if let Guarantee::AtLeastOnce(acknowledger) = &mut self.guarantee {
             acknowledger.flush().await;
         }
+        // A source that acknowledges messages to its server would get them again after each restart.
+        // The failure that has ended the task is the one to report.
+        let _ = self.pass_notices().await;
     }
 
     async fn pass_notices(&mut self) -> Result<()> {

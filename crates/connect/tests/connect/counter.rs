@@ -38,6 +38,7 @@ impl Connector for Counter {
     async fn start(&self, context: TaskContext) -> Result<Task> {
         match context.connector.config.text("pin") {
             "fatal-pin" => return Err(Error::fatal("fatal-pin is fatal")),
+            "wordy-pin" => return Err(Error::failed("x".repeat(2 << 20))),
             "failing-pin" => return Err(Error::failed("it may work later")),
             _ => {}
         }

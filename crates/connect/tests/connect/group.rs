@@ -103,3 +103,45 @@ async fn worker_waits_for_its_cluster_and_stops_its_tasks_without_it() {
     proxy.resume();
     api.until_tasks(1, "RUNNING").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn forwarded_request_names_the_connector_that_was_authorized() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    let broker = broker().await;
+    let leader = Api::joined(broker.address(), &[]).await;
+    let follower = Api::joined(broker.address(), &[]).await;
+    leader.expect(201, "PUT /connectors/c/config", counter(json!({"count": 0}))).await;
+    // An HTTP client would normalize these paths.
+    for (path, status) in [(r"mine\..\c", "404"), ("%2e/offsets", "400"), ("c", "204")] {
+        let mut stream = tokio::net::TcpStream::connect(follower.worker.address()).await.unwrap();
+        let request = format!("DELETE /connectors/{path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        assert_eq!(response.split(' ').nth(1), Some(status), "{path}: {response}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn worker_with_the_leaders_url_reports_the_remedy() {
+    let broker = broker().await;
+    let leader = Api::joined(broker.address(), &[]).await;
+    let port = leader.worker.address().port().to_string();
+    let follower = Api::joined(broker.address(), &[("rest.advertised.port", &port)]).await;
+    // On a machine of its own, the follower would forward the request to itself until it has this parameter.
+    let error = follower.send(409, "PUT /connectors/c/pause?forward=false").await;
+    assert!(error["message"].as_str().unwrap().contains("`listeners`"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn other_workers_see_a_failure_whose_message_exceeds_a_record() {
+    let broker = broker().await;
+    let workers = [Api::joined(broker.address(), &[]).await, Api::joined(broker.address(), &[]).await];
+    workers[0].expect(201, "PUT /connectors/c/config", counter(json!({"pin": "wordy-pin"}))).await;
+    for worker in &workers {
+        let is_failed =
+            async || worker.call("GET /connectors/c/status", Value::Null).await.1["tasks"][0]["state"] == "FAILED";
+        eventually("the worker shows the failure", is_failed).await;
+    }
+}

@@ -17,7 +17,10 @@ const FILE: &str = "file";
 
 /// Checks that the operator allows the file, and that it is a regular file if it exists.
 async fn validate(context: &ConnectorContext) -> Vec<ConfigError> {
-    let Some(file) = context.config.get(FILE) else { return Vec::new() };
+    let Some(file) = context.config.get(FILE) else {
+        let problem = "this worker does not let connectors use standard input or output; name a file";
+        return Vec::from_iter((!context.files.allows_standard_streams()).then(|| ConfigError::new(FILE, problem)));
+    };
     match context.files.resolve(FILE, file) {
         Ok(path) if tokio::fs::metadata(&path).await.is_ok_and(|it| !it.is_file()) => vec![not_regular(file)],
         Ok(_) => Vec::new(),

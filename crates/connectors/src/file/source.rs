@@ -54,6 +54,12 @@ impl Connector for FileSource {
 
     async fn start(&self, context: TaskContext) -> Result<Task> {
         let ConnectorContext { config, files, .. } = &context.connector;
+        // Another worker of the group may have validated the configuration.
+        if config.get(FILE).is_none()
+            && let Some(error) = super::validate(&context.connector).await.pop()
+        {
+            return Err(error.into());
+        }
         let (mut file, mut position) = (None, 0);
         if let Some(name) = config.get(FILE) {
             let partition = SourcePartition::from_iter([("filename".to_owned(), name.into())]);

@@ -38,6 +38,28 @@ async fn poll(host: &TestHost, task: &mut Box<dyn SourceTask>) -> Vec<String> {
 }
 
 #[tokio::test]
+async fn connectors_need_a_file_where_the_standard_streams_are_denied() {
+    use connect_api::{Config, ConfigError, Connector, ConnectorContext, FileAccess, TaskContext};
+
+    struct InBroker;
+    impl FileAccess for InBroker {
+        fn resolve(&self, _key: &str, path: &str) -> Result<PathBuf, ConfigError> {
+            Ok(path.into())
+        }
+
+        fn allows_standard_streams(&self) -> bool {
+            false
+        }
+    }
+    for connector in [&FileSource as &dyn Connector, &FileSink] {
+        let context = ConnectorContext::new("c", Config::default(), Arc::new(InBroker));
+        assert_eq!(connector.validate(&context).await[0].key, "file");
+        let started = connector.start(TaskContext::new(context, 0, Arc::new(TestHost::default()))).await;
+        assert!(started.err().unwrap().message.contains("name a file"));
+    }
+}
+
+#[tokio::test]
 async fn source_sends_finished_lines_and_resumes_at_its_offset() {
     let (_directory, path, host) = setup();
     append(&path, b"a\n\nb\r\nc\rd\xff\ne\r");

@@ -109,13 +109,15 @@ impl Connector for TestConnector {
         if self.0 == ConnectorType::Sink {
             return Ok(Task::Sink(Box::new(BufferingSink { world, host, buffer: Vec::new() })));
         }
+        host.set_detail("logins", json!([{ "password": "hunter2" }]));
         let offset = host.offset(&SourcePartition::new()).await?;
         let position = offset.map_or(0, |offset| offset["position"].as_u64().unwrap() as usize);
         Ok(Task::Source(Box::new(LineSource { world, host, position })))
     }
 }
 
-/// The line `int` is sent as a number, and the line `end` ends a transaction.
+/// The line `int` is sent as a number, and the line `end` ends a transaction. The line `future` has a timestamp that the
+/// broker rejects, and the line `lost` has an invalid topic.
 struct LineSource {
     world: Arc<World>,
     host: Arc<dyn TaskHost>,
@@ -132,8 +134,12 @@ impl SourceTask for LineSource {
         };
         self.position += lines.len();
         let data = |line: &str| if line == "int" { Data::schemaless(7) } else { Data::schemaless(line) };
+        let record = |line: &String| Record {
+            timestamp_ms: (line == "future").then_some(i64::MAX / 2),
+            ..Record::new(if line == "lost" { "no topic" } else { "lines" }.into(), data(line))
+        };
         Ok(SourceBatch {
-            records: lines.iter().map(|line| Record::new("lines".into(), data(line))).collect(),
+            records: lines.iter().map(record).collect(),
             offsets: vec![(SourcePartition::new(), json!({ "position": self.position }).as_object().cloned())],
             ticket: Some(self.position as u64),
             ends_transaction: lines.iter().any(|line| line == "end"),

@@ -116,6 +116,7 @@ async fn a_bad_record_within_a_batch_fails_the_source_without_repeating_the_batc
     let status = rig.world.status(TaskState::Failed).await;
     assert!(status.trace.unwrap().contains("value.converter failed"));
     assert_eq!(status.next_restart_ms, None);
+    assert_eq!(rig.world.stored.load(Ordering::SeqCst), 2, "the task learns what was stored before it failed");
     assert_eq!(rig.offsets(&config).await, json!([{ "position": 2 }]));
 }
 
@@ -166,4 +167,30 @@ async fn the_offsets_file_keeps_offsets_across_a_restart() {
         assert_eq!(offsets.get(&partition).unwrap(), expected);
         offsets.write(&[(partition.clone(), offset.clone())]).await.unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn invalid_topics_and_timestamps_follow_the_error_tolerance() {
+    let rig = Rig::new(&[]).await;
+    let config = source(&[
+        ("errors.tolerance", "all"),
+        ("errors.deadletterqueue.topic.name", "dead"),
+        ("topic.creation.default.partitions", "1"),
+        ("topic.creation.default.replication.factor", "1"),
+    ]);
+    let _task = rig.spawn(0, &config);
+    for (position, line) in (1..).zip(["future", "lost", "a"]) {
+        rig.world.append(&[line]);
+        stored(&rig, position).await;
+    }
+    assert_eq!(rig.values("lines").await, ["a"]);
+    assert_eq!(rig.values("dead").await, ["future", "lost"]);
+    assert_eq!(*rig.world.topics.lock(), ["lines".to_owned()].into());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn secrets_are_masked_in_nested_details() {
+    let rig = Rig::new(&[]).await;
+    let _task = rig.spawn(0, &source(&[]));
+    assert_eq!(rig.world.status(TaskState::Running).await.details["logins"], json!([{ "password": "***" }]));
 }
