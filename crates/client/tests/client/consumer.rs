@@ -384,7 +384,7 @@ async fn a_partition_that_was_refused_is_asked_for_again() {
     assert_eq!(consumer.poll(Duration::from_secs(20)).await.expect("it passes").len(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_partition_does_not_delay_a_busy_one() {
     let subject = Subject::start().await;
     let topic = subject.topic(2).await;

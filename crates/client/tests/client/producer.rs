@@ -319,7 +319,7 @@ async fn records_of_a_dropped_producer_fail_and_those_of_a_closed_one_do_not() {
     assert_eq!(kept.await.expect("written").offset, Some(0));
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn send_all_keeps_the_order_across_batches_and_partitions() {
     let subject = Subject::start().await;
     let topic = subject.topic(2).await;

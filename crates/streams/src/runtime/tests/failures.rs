@@ -1,6 +1,6 @@
 //! Crashes of instances and brokers, and corrupt stores.
 
-use std::path::Path;
+use std::path::PathBuf;
 
 use testkit::TestCluster;
 
@@ -78,9 +78,10 @@ async fn exactly_once_survives_kills_under_more_seeds() {
     }
 }
 
-fn overwrite_files(directory: &Path) {
-    for path in std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
-        if path.is_dir() { overwrite_files(&path) } else { std::fs::write(path, [0x5a; 100]).unwrap() }
+fn files(path: PathBuf) -> Vec<PathBuf> {
+    match std::fs::read_dir(&path) {
+        Ok(entries) => entries.flat_map(|entry| files(entry.unwrap().path())).collect(),
+        Err(_) => vec![path],
     }
 }
 
@@ -98,7 +99,9 @@ async fn stores_are_kept_after_a_crash_and_rebuilt_after_corruption() {
     };
     assert_eq!(run(&lines[..100], 100).await, 0);
     assert_eq!(run(&lines[..150], 50).await, 0);
-    overwrite_files(&app.directory.path().join("a").join(&app.id).join("stores"));
+    for path in files(app.directory.path().join("a").join(&app.id).join("stores")) {
+        std::fs::write(path, [0x5a; 100]).unwrap();
+    }
     assert!(run(&lines, 50).await >= totals(&lines[..150]).len() as u64);
 }
 
@@ -114,4 +117,34 @@ async fn a_store_is_emptied_when_its_changelog_was_deleted() {
         let changelog = app.topic("counts-changelog");
         app.admin().delete_topics([&changelog]).await.remove(&changelog).unwrap().unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn corruption_that_a_query_finds_rebuilds_the_store() {
+    let app = App::new().await;
+    app.create(&[("lines", 1), ("totals", 1)]).await;
+    let lines: Vec<String> = (0..1500).map(|number| format!("{number:0200}")).collect();
+    app.produce_lines(&lines).await;
+    let mut config = app.config("a").exactly_once();
+    config.disk_memory_bytes = 1 << 20;
+    let tables = || {
+        let is_table = |path: &PathBuf| path.parent().is_some_and(|parent| parent.ends_with("keyspaces/1/tables"));
+        files(app.directory.path().to_owned()).into_iter().filter(is_table).collect::<Vec<_>>()
+    };
+    let streams = Streams::start(app.word_count("counts".into()), config.clone()).await.unwrap();
+    eventually("the store has the counts", async || stored(&streams) == Some(totals(&lines))).await;
+    eventually("a table is written", async || !tables().is_empty()).await;
+    streams.close().await.unwrap();
+
+    // The middle of a table holds data blocks, which are not read when the database opens.
+    for path in tables() {
+        let mut bytes = std::fs::read(&path).unwrap();
+        let middle = bytes.len() / 2;
+        bytes.iter_mut().skip(middle).take(8).for_each(|byte| *byte ^= 0xff);
+        std::fs::write(path, bytes).unwrap();
+    }
+    let streams = Streams::start(app.word_count("counts".into()), config).await.unwrap();
+    eventually("the store has the counts again", async || stored(&streams) == Some(totals(&lines))).await;
+    streams.close().await.unwrap();
+    assert!(streams.metrics().restored >= lines.len() as u64);
 }

@@ -1,6 +1,7 @@
-//! The order of inputs, global tables, asynchronous calls and early commits.
+//! The order of inputs, global tables, asynchronous calls, early commits and timers.
 
 use super::*;
+use crate::{BoxError, Processor, ProcessorContext, Schedule, Timer};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn joins_see_tables_in_timestamp_order_and_global_tables_loaded() {
@@ -57,4 +58,47 @@ async fn full_memory_commits_before_the_interval() {
     app.produce_lines(&lines).await;
     eventually("the counts are committed", async || stored(&streams) == Some(totals(&lines))).await;
     streams.close().await.unwrap();
+}
+
+/// Emits a record on each tick of the wall clock, and takes longer than a session for each input record.
+struct Ticker;
+
+impl Processor<(), String> for Ticker {
+    type Key = String;
+    type Value = String;
+
+    fn init(&mut self, cx: &mut ProcessorContext<'_, String, String>) -> Result<(), BoxError> {
+        cx.schedule(Schedule::wall_clock(Duration::from_millis(20)));
+        Ok(())
+    }
+
+    fn process(
+        &mut self,
+        cx: &mut ProcessorContext<'_, String, String>,
+        _: &(),
+        line: &String,
+    ) -> Result<(), BoxError> {
+        std::thread::sleep(Duration::from_secs(4));
+        cx.forward(line, line);
+        Ok(())
+    }
+
+    fn punctuate(&mut self, cx: &mut ProcessorContext<'_, String, String>, _: Timer) -> Result<(), BoxError> {
+        cx.forward(&"tick".to_owned(), &String::new());
+        Ok(())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn timers_fire_without_input_and_a_busy_thread_stays_in_the_group() {
+    let app = App::with(&[("group.streams.session.timeout.ms", "3000")]).await;
+    app.create(&[("lines", 1), ("out", 1)]).await;
+    let topology = Topology::new(&app.id);
+    topology.stream(app.topic("lines"), Ignore, Str).process(&[], || Ticker).to(&app.topic("out"), Str, Str);
+    let streams = Streams::start(topology, app.config("a")).await.unwrap();
+    app.read("out", |ticks| ticks.len() >= 3).await;
+    app.produce_lines(&["slow"]).await;
+    app.read("out", |records| records.iter().any(|record| text(record.key.as_deref()) == "slow")).await;
+    streams.close().await.unwrap();
+    assert_eq!((streams.metrics().processed, streams.metrics().recoveries), (1, 0));
 }
