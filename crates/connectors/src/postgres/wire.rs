@@ -15,11 +15,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 
 use super::connection::{Endpoint, Socket};
 
-/// Session settings that fix the text of values, and lift the timeouts that would end a long snapshot. Without row
-/// security, a policy fails the snapshot instead of hiding rows whose changes are streamed.
+/// Session settings that fix the text of values, and lift the timeouts that would end a long snapshot.
 pub(super) const SESSION: &str = "SET DateStyle = ISO; SET IntervalStyle = iso_8601; SET TimeZone = 'UTC'; \
     SET bytea_output = hex; SET extra_float_digits = 3; SET standard_conforming_strings = on; \
-    SET statement_timeout = 0; SET idle_in_transaction_session_timeout = 0; SET row_security = off";
+    SET statement_timeout = 0; SET idle_in_transaction_session_timeout = 0";
 
 /// PostgreSQL's own limit on a message.
 const MAX_MESSAGE_BYTES: usize = 1 << 30;
