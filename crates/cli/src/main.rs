@@ -211,7 +211,7 @@ mod tests {
                 }
             }
             let speaks_json = verb.get_arguments().any(|it| it.get_long() == Some("json"));
-            assert_eq!(speaks_json, path != "vltava completion", "{path}");
+            assert_eq!(speaks_json, !["vltava completion", "vltava registry serve"].contains(&path), "{path}");
             count += 1;
         });
         assert!(count > 50, "{count}");

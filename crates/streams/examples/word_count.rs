@@ -23,8 +23,8 @@ async fn main() -> Result<(), BoxError> {
         StreamsConfig::from_properties([("bootstrap.servers", "localhost:9092")].into_iter().chain(pairs))?;
     warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
 
-    let streams = Streams::start(topology, config).await.map_err(|error| error.to_string())?;
-    streams.run_until(tokio::signal::ctrl_c()).await.map_err(|error| error.to_string())?;
+    let streams = Streams::start(topology, config).await?;
+    streams.run_until(tokio::signal::ctrl_c()).await?;
     print!("{}", streams.metrics());
     Ok(())
 }

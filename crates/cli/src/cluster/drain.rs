@@ -101,7 +101,8 @@ fn needed_voter(voters: &Voters, id: NodeId, is_dynamic: bool) -> Option<Finding
     let needed = Finding::error("needed-voter", format!("node {id} is a voter that cannot be removed")).nodes([id]);
     let add = "add a controller with `vltava quorum add`";
     if !is_dynamic {
-        let remedy = "pass --keep-voter to move only its replicas, or upgrade kraft.version to 1 first";
+        let remedy =
+            "pass --keep-voter to move only its replicas, or run `vltava features upgrade kraft.version=1` first";
         Some(needed.cause("the quorum is static: controller.quorum.voters fixes its members").remedy(remedy))
     } else if others == 0 {
         Some(needed.cause("it is the only voter").remedy(format!("{add}, or pass --keep-voter")))

@@ -64,7 +64,13 @@ pub(super) struct Run<'a> {
 
 pub(super) async fn read(admin: &Admin) -> Result<Snapshot, Failure> {
     require_brokers(admin)?;
-    Snapshot::read(admin, Parts { disks: true, broker_configs: true, reassignments: true }).await
+    let snapshot = Snapshot::read(admin, Parts { disks: true, broker_configs: true, reassignments: true }).await;
+    snapshot.map_err(|failure| match failure.to_string() {
+        message if message.contains("list partition reassignments timed out") => {
+            Failure::new(format!("{message}; this needs the controller quorum, so check `vltava cluster health`"))
+        }
+        _ => failure,
+    })
 }
 
 impl<'a> Run<'a> {

@@ -95,7 +95,8 @@ impl JsonConverter {
         let (Some(schema), Some(payload), 2) = (member("schema"), member("payload"), members.len()) else {
             return Err(Error::data(
                 "JsonConverter with schemas.enable requires an object with only \"schema\" and \"payload\"; \
-                 for plain JSON, set the converter's schemas.enable=false, as in value.converter.schemas.enable=false",
+                 for plain JSON, set both value.converter=JsonConverter and value.converter.schemas.enable=false, or \
+                 the same for key.converter",
             ));
         };
         let schema = self.last.insert(self.parsed.get(schema)?).1.clone();

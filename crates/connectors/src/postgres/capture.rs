@@ -17,6 +17,9 @@ use super::stream::{Backlog, Stream};
 use super::table::Table;
 use super::{publication, slot, types};
 
+const NO_TABLES: &str =
+    "no table matched the lists when the task started; `table.include.list` needs the schema, as in public.orders";
+
 /// A batch ends after this much input.
 const MAX_BATCH_BYTES: usize = 1 << 20;
 /// A record takes about 2 KB of memory besides its text, so this limit applies also if `max.batch.size` is larger.
@@ -148,7 +151,12 @@ impl Capture {
             let context = format!("cannot set up the publication {}", self.settings.publication());
             self.catalog.execute(&statement).await.map_err(|error| error.context(context))?;
         }
-        let unpublished = publication::unpublished(&self.catalog, &self.settings, &self.tables().await?).await?;
+        let tables = self.tables().await?;
+        if tables.is_empty() {
+            tracing::warn!("{NO_TABLES}");
+            self.host.set_detail("warning", NO_TABLES.into());
+        }
+        let unpublished = publication::unpublished(&self.catalog, &self.settings, &tables).await?;
         if let Some(tables) = &unpublished {
             tracing::warn!(tables, "the publication does not report changes of these captured tables");
         }

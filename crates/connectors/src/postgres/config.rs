@@ -168,6 +168,8 @@ pub(super) struct Settings {
     pub endpoint: Endpoint,
     pub selection: Selection,
     pub modes: Modes,
+    /// The `application_name` of the streaming connection, which shows whose slot it is.
+    pub application: String,
 }
 
 impl Settings {
@@ -176,7 +178,9 @@ impl Settings {
         check_names(config)?;
         check_supported(config)?;
         let (selection, modes) = (Selection::new(config)?, Modes::new(config)?);
-        Ok(Settings { config: config.clone(), endpoint: endpoint(context).await?, selection, modes })
+        // PostgreSQL keeps 63 printable ASCII characters.
+        let application = format!("Vltava {}", context.name.escape_default()).chars().take(63).collect();
+        Ok(Settings { config: config.clone(), endpoint: endpoint(context).await?, selection, modes, application })
     }
 
     pub(super) fn prefix(&self) -> &str {

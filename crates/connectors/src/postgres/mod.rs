@@ -57,7 +57,7 @@ impl Connector for PostgresConnector {
             Ok(settings) => check_server(&settings).await,
             Err(error) => return vec![error],
         };
-        checked.unwrap_or_else(|error| vec![ConfigError::new("database.hostname", error)])
+        checked.unwrap_or_else(|error| vec![ConfigError::new(key_of(&error), error)])
     }
 
     fn supports_exactly_once(&self, _config: &Config) -> bool {
@@ -77,8 +77,9 @@ impl Connector for PostgresConnector {
         let (slot, publication) = (config.text("slot.name"), identifier(config.text("publication.name")));
         (config.text("snapshot.mode") != "initial_only" && !config.flag("slot.drop.on.stop")).then(|| {
             format!(
-                "The replication slot {slot} retains WAL until it is dropped, and can fill the database's disk. Run \
-                 SELECT pg_drop_replication_slot('{slot}'), and DROP PUBLICATION {publication} if nothing else uses it."
+                "The replication slot {slot} retains WAL until it is dropped, and can fill the database's disk. Unless \
+                 another connector uses them, run SELECT pg_drop_replication_slot('{slot}') and DROP PUBLICATION \
+                 {publication}."
             )
         })
     }
@@ -86,6 +87,12 @@ impl Connector for PostgresConnector {
     async fn start(&self, context: TaskContext) -> Result<Task> {
         Ok(Task::Source(Box::new(task::PostgresTask::start(context).await?)))
     }
+}
+
+/// The key that a failed connection is most likely about.
+fn key_of(error: &Error) -> &'static str {
+    let causes = [("password authentication", "database.password"), ("3D000", "database.dbname")];
+    causes.iter().find(|(text, _)| error.message.contains(text)).map_or("database.hostname", |(_, key)| key)
 }
 
 /// Finds what would make the task fail at its start. It changes nothing.
@@ -106,6 +113,7 @@ async fn check_server(settings: &Settings) -> Result<Vec<ConfigError>> {
     }
     let slot = slot::find(&catalog, settings.slot()).await?;
     errors.extend(slot.and_then(|slot| slot.conflict(settings.slot())).map(|why| ConfigError::new("slot.name", why)));
+    errors.extend(slot::other_user(&catalog, settings).await?.map(|why| ConfigError::new("slot.name", why)));
     errors.extend(publication::plan(&catalog, settings).await?.err());
     Ok(errors)
 }

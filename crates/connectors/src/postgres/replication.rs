@@ -39,6 +39,7 @@ impl Feed {
     /// Streams the transactions from `start` on. `stored` is the position that the slot may advance to.
     pub(super) async fn open(settings: &Settings, start: Lsn, stored: watch::Receiver<Lsn>) -> Result<Feed> {
         let mut wire = Wire::connect(&settings.endpoint, Purpose::Replication).await?;
+        wire.query(&format!("SET application_name = {}", literal(&settings.application))).await?;
         let version: u32 = wire.query("SHOW server_version_num").await?.concat().parse().wire()?;
         let command = format!(
             "START_REPLICATION SLOT {} LOGICAL {start} (proto_version '1', publication_names {}{})",

@@ -44,6 +44,17 @@ pub(super) async fn find(catalog: &Catalog, name: &str) -> Result<Option<Slot>> 
     Ok(Some(Slot { is_suitable, user, is_invalidated, confirmed: lsn(3)?, restart: lsn(4)? }))
 }
 
+/// Why the slot is taken, if another of Vltava's connectors streams from it. Each would miss what the other confirms.
+pub(super) async fn other_user(catalog: &Catalog, settings: &Settings) -> Result<Option<String>> {
+    let sql = "SELECT substr(application_name, 8) FROM pg_replication_slots JOIN pg_stat_activity ON pid = active_pid
+        WHERE slot_name = $1 AND application_name LIKE 'Vltava %' AND application_name <> $2";
+    let rows = catalog.query(sql, &[&settings.slot(), &settings.application]).await?;
+    let other = rows.first().map(|row| get::<String>(row, 0)).transpose()?;
+    Ok(other.map(|other| {
+        format!("the connector {other} uses the replication slot {}; give this one its own slot", settings.slot())
+    }))
+}
+
 pub(super) async fn wal_end(catalog: &Catalog) -> Result<Lsn> {
     catalog.value::<String>(WAL_END).await?.parse()
 }

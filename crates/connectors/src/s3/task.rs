@@ -136,7 +136,9 @@ impl Writer {
             Tombstones::Write => {}
             Tombstones::Skip => return Ok(()),
             Tombstones::Reject => {
-                return Err(Error::data("the value is null; set behavior.on.null.values to `ignore` or `write`"));
+                return Err(Error::data(
+                    "the value is null, as in the tombstone after a delete; set behavior.on.null.values to `ignore` or `write`",
+                ));
             }
         }
         let clock_ms = partition.plan.as_ref().map_or(now_ms, |plan| plan.clock_ms);

@@ -12,7 +12,7 @@ use vltava_client::{
 use crate::{StoreError, TaskError, TopologyError};
 
 /// Why an instance cannot start, or why it has stopped.
-#[derive(Clone, Debug, thiserror::Error)]
+#[derive(Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum StreamsError {
     /// The topology is invalid.
@@ -39,6 +39,13 @@ pub enum StreamsError {
     /// The state directory or a thread failed.
     #[error("{0}")]
     System(String),
+}
+
+/// The message with its remedy, because a `main` that returns the error prints this form.
+impl std::fmt::Debug for StreamsError {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        Display::fmt(self, out)
+    }
 }
 
 impl From<PlanError> for StreamsError {

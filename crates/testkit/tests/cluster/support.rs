@@ -45,7 +45,10 @@ pub(crate) fn partition(topic: &str) -> TopicPartition {
 pub(crate) async fn create(cluster: &TestCluster, topic: &str, replicas: &[NodeId], configs: &[(&str, &str)]) {
     let new = NewTopic::assigned(topic, BTreeMap::from([(0, replicas.to_vec())]));
     let new = configs.iter().fold(new, |new, (key, value)| new.config(*key, *value));
-    admin(cluster).create_topics([new], Execution::Apply).await[topic].as_ref().expect("the topic is created");
+    if let Err(error) = &admin(cluster).create_topics([new], Execution::Apply).await[topic] {
+        // During a change of the controller, the request may be repeated after it has taken effect.
+        assert_eq!(error.code(), Some(ErrorCode::TopicAlreadyExists), "{error}");
+    }
     wait_for(cluster, topic, "the first replica leads", |state| state.leader == replicas[0]).await;
 }
 

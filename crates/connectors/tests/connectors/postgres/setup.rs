@@ -37,6 +37,7 @@ async fn invalid_settings_name_their_key() {
         ("table.include.list", "(", "`table.include.list`"),
         ("column.mask.with.x.chars", "a", "`column.mask.with.x.chars`"),
         ("database.password", "wrong", "password authentication failed"),
+        ("database.password", "wrong", "`database.password`"),
         ("publication.autocreate.mode", "disabled", "does not exist"),
     ];
     for (key, value, expected) in cases {
@@ -116,4 +117,17 @@ async fn user_without_superuser_rights_authenticates_with_scram_or_md5() {
         assert_eq!(lines(&fixture.take(1).await), ["r {id=1} null {id=1}"]);
         assert_eq!(fixture.drain().await, []);
     }
+}
+
+#[tokio::test]
+async fn slot_of_another_connector_is_rejected_and_an_empty_selection_is_reported() {
+    let Some(mut fixture) = Fixture::new(ONE_ROW, &[("table.include.list", "t")]).await else { return };
+    fixture.stream().await;
+    assert!(fixture.host.stored().details["warning"].to_string().contains("public.orders"));
+    let connector = super::connector();
+    let config = connect_api::Config::parse(&connector.description().keys, &fixture.config.iter().cloned().collect());
+    let context = |name| connect_api::ConnectorContext::new(name, config.clone().unwrap(), fixture.host.clone());
+    let is_taken = async || connector.validate(&context("second")).await.iter().any(|it| it.key == "slot.name");
+    testkit::eventually("the slot is in use", is_taken).await;
+    assert_eq!(connector.validate(&context("test")).await, []);
 }
