@@ -114,6 +114,8 @@ settings! {
         "sasl.login.callback.handler.class" sasl_login_callback_handler_class: Option<String> = None;
         /// Where tokens are fetched: `https://…`, or a file that somebody keeps up to date, `file:///…`.
         "sasl.oauthbearer.token.endpoint.url" sasl_token_endpoint: Option<String> = None;
+        /// A token for OAUTHBEARER that is used as it is and never renewed. Only this client has the key.
+        "sasl.oauthbearer.token" sasl_token: Option<Secret> = None;
         /// The client's id at the identity provider.
         "sasl.oauthbearer.client.credentials.client.id" sasl_client_id: Option<String> = None;
         /// The client's secret at the identity provider.

@@ -38,6 +38,8 @@ enum Credential {
         tokens: Box<Tokens>,
         extensions: BTreeMap<String, String>,
     },
+    /// The value of `sasl.oauthbearer.token`.
+    Token(Secret),
 }
 
 impl fmt::Debug for Login {
@@ -45,6 +47,7 @@ impl fmt::Debug for Login {
         match &self.credential {
             Credential::Password { user, .. } => write!(f, "Login({} as {user})", self.mechanism),
             Credential::Bearer { tokens, .. } => write!(f, "Login({} with {tokens:?})", self.mechanism),
+            Credential::Token(_) => write!(f, "Login({} with a fixed token)", self.mechanism),
         }
     }
 }
@@ -56,6 +59,9 @@ impl Login {
         let mechanism = Mechanism::parse(name).ok_or_else(|| {
             format!("`sasl.mechanism` is {name}: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 and OAUTHBEARER are supported")
         })?;
+        if let (Mechanism::OAuthBearer, Some(token)) = (mechanism, &config.sasl_token) {
+            return Ok(Login { mechanism, credential: Credential::Token(token.clone()) });
+        }
         let modules = match &config.sasl_jaas_config {
             Some(text) => LoginModule::parse(text.reveal()).map_err(|error| format!("`sasl.jaas.config`: {error}"))?,
             None if mechanism == Mechanism::OAuthBearer => Vec::new(),
@@ -90,6 +96,10 @@ impl Login {
                 (client.first(), Expected::Challenge(Box::new(client)))
             }
             (Credential::Password { user, password, .. }, _) => (plain_token(user, password), Expected::Nothing),
+            (Credential::Token(token), _) => {
+                let first = bearer_token(token.reveal(), &BTreeMap::new());
+                (first.map_err(|error| ConnectFailure::Authentication(error.to_string()))?, Expected::Acceptance)
+            }
             (Credential::Bearer { tokens, extensions }, _) => {
                 let token = tokens.get().await.map_err(|error| match error.is_final {
                     true => ConnectFailure::Authentication(error.to_string()),
