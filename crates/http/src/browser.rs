@@ -10,8 +10,8 @@ use axum::http::{HeaderMap, HeaderValue, header};
 
 use crate::{HttpError, ServerConfig};
 
-/// Rejects a `Host` that does not name this machine. Only unauthenticated loopback listeners need this.
-pub(crate) fn check_host(headers: &HeaderMap, config: &ServerConfig) -> Result<(), HttpError> {
+/// Rejects a `Host` that does not name this machine. The server applies this to unauthenticated loopback listeners.
+pub fn check_host(headers: &HeaderMap, config: &ServerConfig) -> Result<(), HttpError> {
     // Browsers always send the header.
     let Some(host) = headers.get(header::HOST) else { return Ok(()) };
     let name = without_port(host.to_str().unwrap_or_default());

@@ -11,7 +11,8 @@ use std::time::Duration;
 use axum::http::{Extensions, HeaderValue, Method, Request, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt;
-use hyper::body::Incoming;
+use http_body_util::BodyExt;
+use hyper::body::{Body as _, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::TokioIo;
@@ -54,6 +55,10 @@ impl Connection {
     /// When the last handler ended, on the server's clock. `None` while one runs.
     pub(crate) fn idle_since(&self) -> Option<Duration> {
         Some(self.idle_since_ms.load(Ordering::Relaxed)).filter(|it| *it != BUSY).map(Duration::from_millis)
+    }
+
+    fn restart_idle_time(&self) {
+        self.idle_since_ms.store(self.server.clock.monotonic().as_millis() as u64, Ordering::Relaxed);
     }
 
     /// Completes when no handler has run for the idle timeout. This also ends clients that send a request's head or
@@ -115,8 +120,21 @@ async fn respond(connection: Arc<Connection>, request: Request<Incoming>) -> Res
     let outcome = outcome.unwrap_or_else(|_| Err(HttpError::new(500, "internal error; see the server's log")));
     let mut response = outcome.into_response();
     response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    connection.idle_since_ms.store(connection.server.clock.monotonic().as_millis() as u64, Ordering::Relaxed);
-    Ok(response)
+    connection.restart_idle_time();
+    if response.body().size_hint().exact().is_some() {
+        return Ok(response);
+    }
+    // A streamed response, such as server-sent events, stays open while the client takes its parts.
+    let restart = move |frame| {
+        connection.restart_idle_time();
+        frame
+    };
+    Ok(response.map(|body| axum::body::Body::new(body.map_frame(restart))))
+}
+
+/// The address of the client that sent a request. `None` if the request did not come through the server.
+pub fn client_address(extensions: &Extensions) -> Option<IpAddr> {
+    Connection::of(extensions).ok().map(|connection| connection.address)
 }
 
 async fn route(connection: &Arc<Connection>, mut request: Request<Incoming>) -> Result<Response, HttpError> {

@@ -21,8 +21,10 @@ mod error;
 mod extract;
 mod server;
 
+pub use browser::check_host;
 pub use caller::{Access, Caller, Credentials, Grant, OpenAccess};
 pub use config::{ConfigError, Limits, Listener, Properties, ServerConfig};
+pub use connection::client_address;
 pub use encryption::{ServerTls, peer_tls};
 pub use error::HttpError;
 pub use extract::{Body, MAX_JSON_DEPTH, Query, encode_segment, json_response};

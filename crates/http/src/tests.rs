@@ -112,3 +112,16 @@ async fn a_stop_lets_running_requests_complete() {
     assert!(rest(running).await.ends_with("done"));
     stopped.await.unwrap();
 }
+
+#[tokio::test]
+async fn a_streamed_response_outlives_the_idle_timeout() {
+    let parts = || {
+        futures_util::stream::unfold(0, async |sent| {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            (sent < 75).then(|| (Ok::<_, HttpError>(format!("part {sent};")), sent + 1))
+        })
+    };
+    let router = Router::new().route("/stream", get(move || async move { axum::body::Body::from_stream(parts()) }));
+    let server = serve(router, &[("http.idle.timeout.ms", "1000")]).await;
+    assert!(call(&server, "GET /stream", "", "").await.contains("part 74;"));
+}
