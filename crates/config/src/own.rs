@@ -21,6 +21,9 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "vltava.registry.listener" Str = Is(""), Any, Medium, ReadOnly, Yes;
         "The `host:port` or URL of a Schema Registry inside this node. An empty value disables it. Other keys that \
          begin with `vltava.registry.` are passed to the registry without that prefix."
+    "vltava.console.listener" Str = Is(""), Any, Medium, ReadOnly, Yes;
+        "The `host:port` or URL of the web console inside this node. An empty value disables it. Other keys that \
+         begin with `vltava.console.` are passed to the console without that prefix."
     "vltava.advertised.listeners.verify" Bool = Is("false"), Any, Medium, ReadOnly, Yes;
         "Whether the start fails if a name in `advertised.listeners` does not resolve. If the key is not set, such a \
         name gives a warning. An explicit `false` skips the lookup."

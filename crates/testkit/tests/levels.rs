@@ -13,7 +13,7 @@ const LEVELS: &[(u8, &[&str])] = &[
     (4, &["client", "http"]),
     (5, &["formats", "access"]),
     (6, &["broker", "streams", "registry", "connect-api"]),
-    (7, &["connect", "connectors"]),
+    (7, &["connect", "connectors", "console"]),
     (8, &["testkit"]),
     (9, &["cli"]),
 ];
