@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use types::{Str, TopicPartition};
+use types::{ErrorCode, Offset, Str, TopicPartition};
 use wire::offset_commit_request::{Partition as CommitPartition, Topic as CommitTopic};
 use wire::offset_delete_request::{Partition as DeletePartition, Topic as DeleteTopic};
 use wire::offset_fetch_request::{Group, GroupTopic, OffsetFetchRequestTopic};
@@ -90,6 +90,33 @@ impl Admin {
             }
         })
         .await
+    }
+
+    /// All committed offsets of several groups, with one request for each coordinator. A partition that the broker
+    /// reports with an error is left out. Brokers before Apache Kafka 3.0 fail with UNSUPPORTED_VERSION.
+    pub async fn list_offsets_of_groups(&self, groups: &[String]) -> Each<String, BTreeMap<TopicPartition, Offset>> {
+        let call = Call::new("list_offsets_of_groups", coordinator_moves).at_most(NAMES_UNTIL);
+        let build = |groups: &[String], version: i16| {
+            if version < GROUPS_SINCE {
+                return Err(AdminError::refused(ErrorCode::UnsupportedVersion));
+            }
+            let groups = groups.iter().map(|id| Group { group_id: id.into(), topics: None, ..Group::default() });
+            Ok(OffsetFetchRequest { groups: groups.collect(), ..OffsetFetchRequest::default() })
+        };
+        let read = |_: &[String], response: wire::OffsetFetchResponse| {
+            let mut found = Vec::new();
+            for group in &response.groups {
+                let mut offsets: BTreeMap<TopicPartition, Offset> = BTreeMap::new();
+                for topic in &group.topics {
+                    for it in topic.partitions.iter().filter(|it| it.error_code == 0 && it.committed_offset >= 0) {
+                        offsets.insert(key(&topic.name, it.partition_index), it.committed_offset);
+                    }
+                }
+                found.push((group.group_id.as_str().to_owned(), answer(group.error_code, None, offsets)));
+            }
+            found
+        };
+        self.rounds(call, Route::Coordinator(CoordinatorKind::Group, String::clone), groups.to_vec(), build, read).await
     }
 
     /// Sets offsets of a group. While it has members they would be overwritten: UNKNOWN_MEMBER_ID.
@@ -238,6 +265,6 @@ fn rest_failed<'a>(
     Ok(outcomes)
 }
 
-fn refused_error((code, message): (types::ErrorCode, Option<String>)) -> AdminError {
+fn refused_error((code, message): (ErrorCode, Option<String>)) -> AdminError {
     AdminError::Refused { code, message }
 }

@@ -23,6 +23,7 @@ mod records;
 mod rounds;
 mod scram;
 mod streams_groups;
+mod timestamps;
 mod tokens;
 mod topics;
 mod transactions;

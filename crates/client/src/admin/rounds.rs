@@ -279,6 +279,9 @@ impl Admin {
             }
             Targets::Node(nodes) => self.at_nodes(&select(nodes, keys), deadline).await,
             Targets::Coordinator(kind, names) => {
+                if rounds == 0 {
+                    cluster.prefetch_coordinators(*kind, names, deadline).await;
+                }
                 let found = keys.iter().map(|&key| -> Boxed<'_, Place> {
                     Box::pin(self.coordinator(*kind, &names[key], rounds, deadline))
                 });

@@ -1,6 +1,6 @@
 //! Who coordinates a group or a transaction: asked once, kept until a broker says that it is another one.
 
-use types::{ErrorCode, NodeId};
+use types::{ErrorCode, NodeId, Str};
 use wire::FindCoordinatorRequest;
 use wire::find_coordinator_response::FindCoordinatorResponse;
 
@@ -11,6 +11,8 @@ use crate::connection::RequestError;
 
 /// Coordinators that are remembered; one more begins a new list.
 const MAX_REMEMBERED: usize = 10_000;
+/// The most keys in one FindCoordinator request.
+const MAX_PREFETCHED: usize = 1_000;
 /// The first version that asks for many keys at once.
 const MANY_KEYS_SINCE: i16 = 4;
 
@@ -27,7 +29,7 @@ pub(crate) enum CoordinatorKind {
 pub(crate) type NoCoordinator = Result<RequestError, (ErrorCode, Option<String>)>;
 
 /// Kafka's code and words in an answer, or nothing where it is a success.
-pub(crate) fn refusal_of(code: i16, message: Option<&types::Str>) -> Option<(ErrorCode, Option<String>)> {
+pub(crate) fn refusal_of(code: i16, message: Option<&Str>) -> Option<(ErrorCode, Option<String>)> {
     match ErrorCode::from_code(code) {
         ErrorCode::None => None,
         code => Some((code, message.map(|text| text.as_str().to_owned()).filter(|text| !text.is_empty()))),
@@ -46,12 +48,44 @@ impl Cluster {
             return Ok(node);
         }
         let node = self.find_coordinator(kind, key, deadline).await?;
+        self.remember_coordinator(kind, key, node);
+        Ok(node)
+    }
+
+    /// Finds the coordinators of several keys with one request, so that [`Cluster::coordinator`] needs none. It skips
+    /// the keys that fail: `coordinator` requests them again and returns their errors.
+    pub(crate) async fn prefetch_coordinators(&self, kind: CoordinatorKind, keys: &[String], deadline: Instant) {
+        let mut coordinator_keys: Vec<Str> = Vec::new();
+        for key in keys {
+            if coordinator_keys.len() < MAX_PREFETCHED && self.known_coordinator(kind, key).is_none() {
+                coordinator_keys.push(key.as_str().into());
+            }
+        }
+        if coordinator_keys.len() < 2 {
+            return;
+        }
+        let Ok(connection) = self.connect_any(deadline).await else { return };
+        let Ok(version) = connection.version::<FindCoordinatorRequest>(i16::MAX) else { return };
+        if version < MANY_KEYS_SINCE {
+            return;
+        }
+        let request =
+            FindCoordinatorRequest { key_type: kind as i8, coordinator_keys, ..FindCoordinatorRequest::default() };
+        let timeout = self.config().request_timeout.min(deadline.saturating_duration_since(Instant::now()));
+        let Ok(response) = connection.ask_version(version, &request, timeout).await else { return };
+        for found in response.coordinators.iter().filter(|found| found.error_code == 0) {
+            let host = found.host.as_str().to_owned();
+            self.learn_node(Node { id: found.node_id, host, port: found.port, rack: None });
+            self.remember_coordinator(kind, found.key.as_str(), found.node_id);
+        }
+    }
+
+    fn remember_coordinator(&self, kind: CoordinatorKind, key: &str, node: NodeId) {
         let mut remembered = self.shared().coordinators.lock();
         if remembered.len() >= MAX_REMEMBERED {
             remembered.clear();
         }
         remembered.insert((kind, key.to_owned()), node);
-        Ok(node)
     }
 
     /// The coordinator as far as it is remembered.

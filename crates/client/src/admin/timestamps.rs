@@ -1,0 +1,124 @@
+//! The timestamps of the records at given offsets, from which a caller computes a group's lag in seconds.
+//!
+//! No Kafka API returns them, so this module fetches the batch at each offset.
+
+use std::collections::BTreeMap;
+
+use batch::{BatchView, Records};
+use bytes::{Buf, Bytes};
+use types::{Offset, TimestampMs, TopicPartition};
+use wire::fetch_request::{Partition, Topic};
+use wire::{FetchRequest, FetchResponse};
+
+use super::rounds::{Call, Route, answer, by_topic, key, whatever_passes};
+use super::{Admin, AdminError, Each};
+
+/// The last version of Fetch that names topics.
+const NAMES_UNTIL: i16 = 12;
+/// The bytes fetched for each partition. A partition whose batch does not fit is fetched again with the next size.
+const PARTITION_BYTES: [i32; 3] = [16 << 10, 128 << 10, 2 << 20];
+/// The limit of one response.
+const MAX_RESPONSE_BYTES: i32 = 16 << 20;
+
+/// The result of one fetch for one partition.
+#[derive(Debug, PartialEq, Eq)]
+enum Probe {
+    /// The timestamp of the first record at or after the offset.
+    Record(TimestampMs),
+    /// No record follows the offset.
+    End,
+    /// The response ended before a record. The search continues at this offset.
+    Continue(Offset),
+    /// The batch cannot be decoded.
+    Corrupt(String),
+}
+
+impl Admin {
+    /// The timestamp of the first record at or after an offset in each partition, or `None` if no record follows.
+    /// Transaction markers are skipped. The call sends at most three requests to each leader, and needs Read on the
+    /// topics. An offset outside the log fails with OFFSET_OUT_OF_RANGE.
+    pub async fn record_timestamps(
+        &self,
+        offsets: BTreeMap<TopicPartition, Offset>,
+    ) -> Each<TopicPartition, Option<TimestampMs>> {
+        let mut found: Each<TopicPartition, Option<TimestampMs>> = BTreeMap::new();
+        let mut pending = offsets;
+        for partition_bytes in PARTITION_BYTES {
+            let probes = self.probe_timestamps(&pending, partition_bytes).await;
+            pending.clear();
+            for (partition, probe) in probes {
+                let outcome = match probe {
+                    Ok(Probe::Record(timestamp)) => Ok(Some(timestamp)),
+                    Ok(Probe::End) => Ok(None),
+                    Ok(Probe::Continue(offset)) => {
+                        pending.insert(partition, offset);
+                        continue;
+                    }
+                    Ok(Probe::Corrupt(reason)) => Err(AdminError::Invalid(reason)),
+                    Err(error) => Err(error),
+                };
+                found.insert(partition, outcome);
+            }
+        }
+        for partition in pending.into_keys() {
+            found.insert(partition, Err(AdminError::Unanswered("record_timestamps")));
+        }
+        found
+    }
+
+    async fn probe_timestamps(
+        &self,
+        offsets: &BTreeMap<TopicPartition, Offset>,
+        partition_max_bytes: i32,
+    ) -> Each<TopicPartition, Probe> {
+        let build = |keys: &[TopicPartition], _: i16| {
+            let mut topics = Vec::new();
+            for (topic, numbers) in by_topic(keys) {
+                let mut partitions = Vec::new();
+                for partition in numbers {
+                    let fetch_offset = offsets[&key(&topic, partition)];
+                    partitions.push(Partition { partition, fetch_offset, partition_max_bytes, ..Partition::default() });
+                }
+                topics.push(Topic { topic, partitions, ..Topic::default() });
+            }
+            Ok(FetchRequest { max_bytes: MAX_RESPONSE_BYTES, topics, ..FetchRequest::default() })
+        };
+        let read = |_: &[TopicPartition], response: FetchResponse| {
+            let mut probes = Vec::new();
+            for topic in response.responses {
+                for data in topic.partitions {
+                    let partition = key(&topic.topic, data.partition_index);
+                    let Some(&offset) = offsets.get(&partition) else { continue };
+                    let bytes = data.records.and_then(|records| records.as_bytes().cloned()).unwrap_or_default();
+                    let probe = first_timestamp(bytes, offset, data.high_watermark);
+                    probes.push((partition, answer(data.error_code, None, probe)));
+                }
+            }
+            probes
+        };
+        let call = Call::new("record_timestamps", whatever_passes).at_most(NAMES_UNTIL);
+        let keys: Vec<TopicPartition> = offsets.keys().cloned().collect();
+        self.rounds(call, Route::Leader(TopicPartition::clone), keys, build, read).await
+    }
+}
+
+/// Searches fetched batches, of which the last may be incomplete, for the first record at or after `offset`.
+fn first_timestamp(mut bytes: Bytes, mut offset: Offset, high_watermark: Offset) -> Probe {
+    while let Ok(size) = BatchView::parse_stored(&bytes).map(|view| view.bytes().len()) {
+        let records = match Records::new(&bytes) {
+            Ok(records) => records,
+            Err(error) => return Probe::Corrupt(error.to_string()),
+        };
+        let header = *records.header();
+        for record in records.filter(|_| !header.is_control()) {
+            match record {
+                Ok(record) if record.offset >= offset => return Probe::Record(record.timestamp),
+                Ok(_) => {}
+                Err(error) => return Probe::Corrupt(error.to_string()),
+            }
+        }
+        offset = offset.max(header.next_offset());
+        bytes.advance(size);
+    }
+    if offset >= high_watermark { Probe::End } else { Probe::Continue(offset) }
+}
