@@ -10,6 +10,7 @@ mod collect;
 mod configs;
 mod epochs;
 mod error;
+mod fetch;
 mod group_offsets;
 mod groups;
 mod hanging;
@@ -41,6 +42,7 @@ pub use configs::{
 };
 pub(crate) use epochs::EpochEnd;
 pub use error::AdminError;
+pub use fetch::FetchedRecords;
 pub use groups::{GroupDescription, GroupFilter, GroupKind, GroupListing, GroupMember};
 pub use hanging::{AbortTransaction, OpenTransaction};
 pub use lag::{OffsetTarget, PartitionLag, PlannedOffset};

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use batch::{BatchView, EndTransactionMarker, Records};
+use batch::{BatchView, DecompressionLimit, EndTransactionMarker, Records};
 use bytes::{Buf, Bytes};
 use types::{Offset, TopicPartition};
 
@@ -16,7 +16,7 @@ use crate::IsolationLevel;
 
 /// The records that a fetch has brought.
 #[derive(Debug)]
-pub(super) struct Fetched {
+pub(crate) struct Fetched {
     pub(super) partition: TopicPartition,
     /// Batches that have not been begun.
     rest: Bytes,
@@ -32,11 +32,13 @@ pub(super) struct Fetched {
     aborting: BTreeSet<i64>,
     isolation: IsolationLevel,
     check_crcs: bool,
+    /// Replaces the default limit on the decompressed size of a batch.
+    pub(crate) decompression_limit: Option<DecompressionLimit>,
 }
 
 impl Fetched {
     /// `aborted` are pairs of first offset and producer id, in any order.
-    pub(super) fn new(
+    pub(crate) fn new(
         partition: TopicPartition,
         batches: Bytes,
         offset: Offset,
@@ -56,11 +58,12 @@ impl Fetched {
             aborting: BTreeSet::new(),
             isolation,
             check_crcs,
+            decompression_limit: None,
         }
     }
 
     /// The offset after the last record that was handed out, or after what was passed over since.
-    pub(super) fn next_offset(&self) -> Offset {
+    pub(crate) fn next_offset(&self) -> Offset {
         self.next_offset
     }
 
@@ -70,7 +73,7 @@ impl Fetched {
     }
 
     /// The next record; `None` at the end.
-    pub(super) fn next(&mut self) -> Option<Result<ConsumerRecord, ConsumerError>> {
+    pub(crate) fn next(&mut self) -> Option<Result<ConsumerRecord, ConsumerError>> {
         loop {
             let Some((records, epoch)) = &mut self.current else {
                 match self.next_batch() {
@@ -137,7 +140,8 @@ impl Fetched {
                 self.pass_over(header.next_offset(), epoch);
                 continue;
             }
-            let records = Records::new(&whole).map_err(|error| self.give_up(&error))?;
+            let limit = self.decompression_limit.unwrap_or_else(|| DecompressionLimit::for_stored(size));
+            let records = Records::with_limit(&whole, limit).map_err(|error| self.give_up(&error))?;
             self.current = Some((records, epoch));
             return Ok(true);
         }

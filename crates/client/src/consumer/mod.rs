@@ -60,6 +60,7 @@ use types::{NodeId, TopicPartition};
 
 pub use commits::PendingCommit;
 pub use error::{CommitError, ConsumerError};
+pub(crate) use fetched::Fetched;
 pub use listener::RebalanceListener;
 pub use records::{ConsumerRecord, ConsumerRecords, Header, TimestampType};
 pub use stream::RecordStream;

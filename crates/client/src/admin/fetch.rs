@@ -1,0 +1,142 @@
+//! One-off reads of records at given offsets, for tools that page through a log.
+//!
+//! Unlike a [`Consumer`](crate::Consumer), this keeps no position, opens no fetch session and prefetches nothing.
+
+use std::collections::BTreeMap;
+
+use batch::DecompressionLimit;
+use types::{ErrorCode, NO_EPOCH, Offset, TopicPartition};
+use wire::FetchRequest;
+use wire::fetch_request::{Partition, Topic};
+use wire::fetch_response::{FetchResponse, Partition as PartitionResponse};
+
+use super::collect::CollectMap;
+use super::rounds::{Answer, Call, Route, answer, by_topic, key, whatever_passes};
+use super::{Admin, Each};
+use crate::IsolationLevel;
+use crate::consumer::{ConsumerError, ConsumerRecord, Fetched};
+
+/// The last version of Fetch that identifies topics by name.
+const LAST_VERSION_WITH_NAMES: i16 = 12;
+
+/// The records that [`Admin::fetch_records`] read from one partition. Batches are decompressed one at a time. The
+/// iteration ends after an error.
+#[derive(Debug)]
+pub struct FetchedRecords {
+    records: Fetched,
+    end_offset: Offset,
+    size: usize,
+}
+
+impl FetchedRecords {
+    /// The offset to fetch next. It advances with the iteration, also over transaction markers and aborted records.
+    pub fn next_offset(&self) -> Offset {
+        self.records.next_offset()
+    }
+
+    /// The partition's high watermark, or its last stable offset with `read_committed`.
+    pub fn end_offset(&self) -> Offset {
+        self.end_offset
+    }
+
+    /// The size of the batches in the response, in bytes.
+    pub fn size(&self) -> usize {
+        self.size
+    }
+
+    /// Makes the iteration fail at a batch that decompresses to more than `max_bytes`.
+    pub fn limit_decompression(&mut self, max_bytes: u64) {
+        self.records.decompression_limit = Some(DecompressionLimit::bytes(max_bytes));
+    }
+
+    fn new(partition: TopicPartition, offset: Offset, response: PartitionResponse, isolation: IsolationLevel) -> Self {
+        let end_offset = match isolation {
+            IsolationLevel::ReadUncommitted => response.high_watermark,
+            IsolationLevel::ReadCommitted => response.last_stable_offset,
+        };
+        let batches = response.records.and_then(|records| records.as_bytes().cloned()).unwrap_or_default();
+        let aborted = response.aborted_transactions.unwrap_or_default();
+        let aborted = aborted.iter().map(|it| (it.first_offset, it.producer_id)).collect();
+        let size = batches.len();
+        FetchedRecords { records: Fetched::new(partition, batches, offset, aborted, isolation, true), end_offset, size }
+    }
+}
+
+impl Iterator for FetchedRecords {
+    type Item = Result<ConsumerRecord, ConsumerError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.records.next()
+    }
+}
+
+impl Admin {
+    /// Reads records from these offsets on, with one Fetch request to each leader. It does not wait for new records.
+    ///
+    /// A partition returns at most `max_partition_bytes`. Only the first partition with records in each request may
+    /// exceed that, by one batch. So a partition with a larger batch can return nothing although it has records.
+    pub async fn fetch_records(
+        &self,
+        offsets: &[(TopicPartition, Offset)],
+        max_partition_bytes: usize,
+        isolation: IsolationLevel,
+    ) -> Each<TopicPartition, FetchedRecords> {
+        let offsets: BTreeMap<TopicPartition, Offset> = offsets.iter().cloned().collect_map();
+        let partition_max_bytes = i32::try_from(max_partition_bytes).unwrap_or(i32::MAX);
+        let build = |keys: &[TopicPartition], _: i16| {
+            let metadata = self.cluster().metadata();
+            let epoch = |topic: &str, partition| metadata.leader(topic, partition).map_or(NO_EPOCH, |(_, epoch)| epoch);
+            let topics = by_topic(keys).into_iter().map(|(topic, partitions)| Topic {
+                partitions: partitions
+                    .into_iter()
+                    .map(|partition| Partition {
+                        partition,
+                        current_leader_epoch: epoch(&topic, partition),
+                        fetch_offset: offsets[&key(&topic, partition)],
+                        partition_max_bytes,
+                        ..Partition::default()
+                    })
+                    .collect(),
+                topic,
+                ..Topic::default()
+            });
+            Ok(FetchRequest { isolation_level: isolation as i8, topics: topics.collect(), ..FetchRequest::default() })
+        };
+        // A corrupt batch stays corrupt, although Kafka counts its code as retriable.
+        let call = Call::new("fetch_records", |code| code != ErrorCode::CorruptMessage && whatever_passes(code));
+        let call = call.at_most(LAST_VERSION_WITH_NAMES);
+        self.rounds(call, Route::Leader(TopicPartition::clone), offsets.keys().cloned(), build, |keys, response| {
+            read(&offsets, keys, response, isolation)
+        })
+        .await
+    }
+}
+
+/// A result for each of `keys`. A throttled response has no partitions; these get a result without records.
+fn read(
+    offsets: &BTreeMap<TopicPartition, Offset>,
+    keys: &[TopicPartition],
+    response: FetchResponse,
+    isolation: IsolationLevel,
+) -> Vec<(TopicPartition, Answer<FetchedRecords>)> {
+    let mut partitions: BTreeMap<TopicPartition, PartitionResponse> = BTreeMap::new();
+    for topic in response.responses {
+        for partition in topic.partitions {
+            partitions.insert(key(&topic.topic, partition.partition_index), partition);
+        }
+    }
+    let mut results = Vec::new();
+    for partition in keys {
+        let offset = offsets[partition];
+        let found = partitions.remove(partition).unwrap_or_else(|| PartitionResponse {
+            error_code: response.error_code,
+            high_watermark: offset,
+            last_stable_offset: offset,
+            ..PartitionResponse::default()
+        });
+        let code = found.error_code;
+        let records = FetchedRecords::new(partition.clone(), offset, found, isolation);
+        results.push((partition.clone(), answer(code, None, records)));
+    }
+    results
+}
