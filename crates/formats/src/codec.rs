@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use crate::avro::AvroSchema;
 use crate::json::JsonSchema;
 use crate::protobuf::ProtobufSchema;
+use crate::schema::limits::MAX_DECODED_BYTES;
 use crate::schema::{Schema, SchemaError};
 use crate::tree::{self, Numbers, Tree};
 use crate::{DataError, Error, json, protobuf};
@@ -71,11 +72,17 @@ impl Codec {
 
     /// Decodes a payload to one line of JSON. Of a JSON Schema's payload, only the syntax is checked.
     pub fn decode_json(&self, payload: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+        self.decode_json_within(payload, MAX_DECODED_BYTES, out)
+    }
+
+    /// Like [`Self::decode_json`], but fails when an Avro or Protobuf payload expands to more than about `max_bytes`.
+    pub fn decode_json_within(&self, payload: &[u8], max_bytes: usize, out: &mut Vec<u8>) -> Result<(), Error> {
+        let max_bytes = max_bytes.min(MAX_DECODED_BYTES);
         append(out, |out| {
             let decoded = match &self.0 {
-                Format::Avro(schema) => schema.to_json(payload, out),
+                Format::Avro(schema) => schema.to_json(payload, max_bytes, out),
                 Format::Json(_) => json::compact(payload, out),
-                Format::Protobuf(_, message) => protobuf::to_json(message, payload, out),
+                Format::Protobuf(_, message) => protobuf::to_json(message, payload, max_bytes, out),
             };
             decoded.map_err(Error::CorruptPayload)
         })

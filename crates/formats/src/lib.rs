@@ -11,6 +11,7 @@ mod error;
 pub mod json;
 pub mod protobuf;
 pub mod schema;
+pub mod text;
 mod tree;
 pub mod wire;
 

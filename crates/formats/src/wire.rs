@@ -78,6 +78,13 @@ impl fmt::Display for SchemaId {
     }
 }
 
+/// Whether a key or a value of unknown format seems to be in the wire format. `header` is the value of its
+/// [`KEY_HEADER`] or [`VALUE_HEADER`].
+pub fn seems_framed(bytes: &[u8], header: Option<&[u8]>) -> bool {
+    // Ids start at 1, and small big-endian numbers are common as keys.
+    header.is_some() || matches!(SchemaId::read(bytes), Ok((SchemaId::Id(1..), _)))
+}
+
 /// Reads Protobuf's message indexes. Returns them with the bytes that follow.
 pub fn read_message_indexes(bytes: &[u8]) -> Result<(Vec<u32>, &[u8]), Error> {
     let mut reader = Reader::new(bytes);

@@ -91,40 +91,8 @@ impl Diff {
     }
 }
 
-/// All lines, each with `-`, `+` or a space. The lines with a space are a longest common subsequence.
 fn edits<'a>(old: &'a str, new: &'a str) -> Vec<(char, &'a str)> {
-    let (old, new): (Vec<_>, Vec<_>) = (old.lines().collect(), new.lines().collect());
-    let same = |(old, new): &(&&str, &&str)| old == new;
-    let head = old.iter().zip(&new).take_while(same).count();
-    let tail = old[head..].iter().rev().zip(new[head..].iter().rev()).take_while(same).count();
-    let (removed, added) = (&old[head..old.len() - tail], &new[head..new.len() - tail]);
-    let marked = |mark: char, lines: &[&'a str]| lines.iter().map(|line| (mark, *line)).collect::<Vec<_>>();
-    let (mut edits, mut i, mut j) = (marked(' ', &old[..head]), 0, 0);
-    if removed.len().saturating_mul(added.len()) <= MAX_LINE_PAIRS {
-        let common = common_lengths(removed, added);
-        while i < removed.len() && j < added.len() {
-            let (edit, steps) = match () {
-                () if removed[i] == added[j] => ((' ', removed[i]), (1, 1)),
-                () if common[i + 1][j] >= common[i][j + 1] => (('-', removed[i]), (1, 0)),
-                () => (('+', added[j]), (0, 1)),
-            };
-            edits.push(edit);
-            (i, j) = (i + steps.0, j + steps.1);
-        }
-    }
-    [edits, marked('-', &removed[i..]), marked('+', &added[j..]), marked(' ', &old[old.len() - tail..])].concat()
-}
-
-/// At `[i][j]`, the length of the longest common subsequence of `old[i..]` and `new[j..]`.
-fn common_lengths(old: &[&str], new: &[&str]) -> Vec<Vec<u16>> {
-    let mut common = vec![vec![0; new.len() + 1]; old.len() + 1];
-    for i in (0..old.len()).rev() {
-        for j in (0..new.len()).rev() {
-            common[i][j] =
-                if old[i] == new[j] { common[i + 1][j + 1] + 1 } else { common[i + 1][j].max(common[i][j + 1]) };
-        }
-    }
-    common
+    formats::text::diff_lines(old, new, MAX_LINE_PAIRS)
 }
 
 /// The changed lines with their context. `...` stands for the lines between two groups.

@@ -74,33 +74,7 @@ pub(super) fn subject_and_version(text: &str) -> (&str, Option<i32>) {
 
 /// The text of a schema as a registry stores it, with one JSON member on each line. Order and digits are kept.
 pub(super) fn readable(schema_type: SchemaType, text: &str) -> String {
-    if schema_type == SchemaType::Protobuf {
-        return text.trim().to_owned();
-    }
-    let (mut out, mut depth, mut is_in_string, mut is_escaped) = (String::new(), 0_usize, false, false);
-    let mut previous = ' ';
-    for character in text.chars() {
-        if is_in_string {
-            is_in_string = is_escaped || character != '"';
-            is_escaped = !is_escaped && character == '\\';
-            out.push(character);
-            continue;
-        }
-        if character.is_whitespace() {
-            continue;
-        }
-        let (has_opened, closes) = (matches!(previous, '{' | '['), matches!(character, '}' | ']'));
-        depth = (depth + usize::from(has_opened)).saturating_sub(usize::from(closes));
-        if has_opened != closes || previous == ',' {
-            out.push('\n');
-            out.push_str(&"  ".repeat(depth));
-        } else if previous == ':' {
-            out.push(' ');
-        }
-        out.push(character);
-        (is_in_string, previous) = (character == '"', character);
-    }
-    out
+    if schema_type == SchemaType::Protobuf { text.trim().to_owned() } else { formats::text::indent_json(text) }
 }
 
 #[cfg(test)]

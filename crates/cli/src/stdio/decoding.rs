@@ -1,6 +1,6 @@
 //! Decodes keys and values in the Schema Registry's wire format to JSON, for `vltava consume`.
 
-use formats::wire::{KEY_HEADER, SchemaId, VALUE_HEADER};
+use formats::wire::{KEY_HEADER, SchemaId, VALUE_HEADER, seems_framed};
 use formats::{Decoder, Error};
 use vltava_client::ConsumerRecord;
 
@@ -54,8 +54,7 @@ impl Decoding {
             let (Some(decoder), Some(bytes), true) = (&self.decoder, bytes, self.wanted[index]) else { continue };
             let header = record.headers.iter().rfind(|header| header.key == ID_HEADERS[index]);
             let header = header.and_then(|header| header.value.as_deref());
-            // Ids start at 1, and small big-endian numbers are common as keys.
-            if header.is_none() && !matches!(SchemaId::read(bytes), Ok((SchemaId::Id(1..), _))) {
+            if !seems_framed(bytes, header) {
                 continue;
             }
             part.json.clear();

@@ -5,15 +5,14 @@ use std::io::Write;
 use super::binary::Reader;
 use super::{AvroSchema, Kind, Logical, Node, NodeId, Record, logical};
 use crate::DataError;
-use crate::schema::limits::MAX_DECODED_BYTES;
 use crate::wire::Guid;
 
 type Written = Result<(), DataError>;
 
 impl AvroSchema {
-    pub(crate) fn to_json(&self, payload: &[u8], out: &mut Vec<u8>) -> Written {
-        let limit = out.len() + MAX_DECODED_BYTES;
-        let mut printer = Printer { schema: self, reader: Reader::new(payload), out, limit };
+    pub(crate) fn to_json(&self, payload: &[u8], max_bytes: usize, out: &mut Vec<u8>) -> Written {
+        let limit = out.len() + max_bytes;
+        let mut printer = Printer { schema: self, reader: Reader::new(payload), out, limit, max_bytes };
         printer.value(self.root)?;
         printer.reader.finish()
     }
@@ -25,12 +24,13 @@ struct Printer<'a> {
     out: &'a mut Vec<u8>,
     /// The length that `out` must not exceed.
     limit: usize,
+    max_bytes: usize,
 }
 
 impl Printer<'_> {
     fn value(&mut self, id: NodeId) -> Written {
         if self.out.len() > self.limit {
-            return Err(DataError::new(format_args!("the JSON text exceeds the limit of {MAX_DECODED_BYTES} bytes")));
+            return Err(DataError::new(format_args!("the JSON text exceeds the limit of {} bytes", self.max_bytes)));
         }
         let mut node = self.schema.node(id);
         while let Kind::Union(branches) = &node.kind {

@@ -7,15 +7,20 @@ use prost_reflect::{DynamicMessage, MessageDescriptor, SerializeOptions};
 use serde_json::ser::Formatter;
 
 use crate::DataError;
-use crate::schema::limits::{MAX_DATA_DEPTH, MAX_DECODED_BYTES};
+use crate::schema::limits::MAX_DATA_DEPTH;
 
 /// Names are those of the schema and 64-bit integers are numbers, as in the other two formats.
 const OPTIONS: SerializeOptions =
     SerializeOptions::new().use_proto_field_name(true).stringify_64_bit_integers(false).skip_default_fields(false);
 
-pub(crate) fn to_json(message: &MessageDescriptor, payload: &[u8], out: &mut Vec<u8>) -> Result<(), DataError> {
+pub(crate) fn to_json(
+    message: &MessageDescriptor,
+    payload: &[u8],
+    max_bytes: usize,
+    out: &mut Vec<u8>,
+) -> Result<(), DataError> {
     let message = DynamicMessage::decode(message.clone(), payload).map_err(DataError::new)?;
-    let output = Output { limit: out.len() + MAX_DECODED_BYTES, out };
+    let output = Output { limit: out.len() + max_bytes, max_bytes, out };
     let mut serializer = serde_json::Serializer::with_formatter(output, Depth(0));
     message.serialize_with_options(&mut serializer, &OPTIONS).map_err(DataError::new)
 }
@@ -30,12 +35,13 @@ pub(crate) fn encode_json(message: &MessageDescriptor, json: &str, out: &mut Vec
 struct Output<'a> {
     out: &'a mut Vec<u8>,
     limit: usize,
+    max_bytes: usize,
 }
 
 impl Write for Output<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.out.len() > self.limit {
-            return Err(io::Error::other(format!("the JSON text exceeds the limit of {MAX_DECODED_BYTES} bytes")));
+            return Err(io::Error::other(format!("the JSON text exceeds the limit of {} bytes", self.max_bytes)));
         }
         self.out.write(bytes)
     }

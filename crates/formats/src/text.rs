@@ -1,0 +1,71 @@
+//! Presents schemas and decoded records to people: indentation, and line diffs.
+
+/// With more pairs, the length of a common subsequence could overflow 16 bits.
+const MAX_LINE_PAIRS: usize = 1 << 31;
+
+/// Puts each member of a JSON text on its own line. Order and digits are kept, and the syntax is not checked.
+pub fn indent_json(text: &str) -> String {
+    let (mut out, mut depth, mut is_in_string, mut is_escaped) = (String::new(), 0_usize, false, false);
+    let mut previous = ' ';
+    for character in text.chars() {
+        if is_in_string {
+            is_in_string = is_escaped || character != '"';
+            is_escaped = !is_escaped && character == '\\';
+            out.push(character);
+            continue;
+        }
+        if character.is_whitespace() {
+            continue;
+        }
+        let (has_opened, closes) = (matches!(previous, '{' | '['), matches!(character, '}' | ']'));
+        depth = (depth + usize::from(has_opened)).saturating_sub(usize::from(closes));
+        if has_opened != closes || previous == ',' {
+            out.push('\n');
+            out.push_str(&"  ".repeat(depth));
+        } else if previous == ':' {
+            out.push(' ');
+        }
+        out.push(character);
+        (is_in_string, previous) = (character == '"', character);
+    }
+    out
+}
+
+/// All lines, each with `-`, `+` or a space. The lines with a space are a longest common subsequence.
+///
+/// At most `max_pairs` pairs of lines are compared, with two bytes of memory each. Beyond that, all lines between the
+/// first and the last change are replaced.
+pub fn diff_lines<'a>(old: &'a str, new: &'a str, max_pairs: usize) -> Vec<(char, &'a str)> {
+    let (old, new): (Vec<_>, Vec<_>) = (old.lines().collect(), new.lines().collect());
+    let same = |(old, new): &(&&str, &&str)| old == new;
+    let head = old.iter().zip(&new).take_while(same).count();
+    let tail = old[head..].iter().rev().zip(new[head..].iter().rev()).take_while(same).count();
+    let (removed, added) = (&old[head..old.len() - tail], &new[head..new.len() - tail]);
+    let marked = |mark: char, lines: &[&'a str]| lines.iter().map(|line| (mark, *line)).collect::<Vec<_>>();
+    let (mut edits, mut i, mut j) = (marked(' ', &old[..head]), 0, 0);
+    if removed.len().saturating_mul(added.len()) <= max_pairs.min(MAX_LINE_PAIRS) {
+        let common = common_lengths(removed, added);
+        while i < removed.len() && j < added.len() {
+            let (edit, steps) = match () {
+                () if removed[i] == added[j] => ((' ', removed[i]), (1, 1)),
+                () if common[i + 1][j] >= common[i][j + 1] => (('-', removed[i]), (1, 0)),
+                () => (('+', added[j]), (0, 1)),
+            };
+            edits.push(edit);
+            (i, j) = (i + steps.0, j + steps.1);
+        }
+    }
+    [edits, marked('-', &removed[i..]), marked('+', &added[j..]), marked(' ', &old[old.len() - tail..])].concat()
+}
+
+/// At `[i][j]`, the length of the longest common subsequence of `old[i..]` and `new[j..]`.
+fn common_lengths(old: &[&str], new: &[&str]) -> Vec<Vec<u16>> {
+    let mut common = vec![vec![0; new.len() + 1]; old.len() + 1];
+    for i in (0..old.len()).rev() {
+        for j in (0..new.len()).rev() {
+            common[i][j] =
+                if old[i] == new[j] { common[i + 1][j + 1] + 1 } else { common[i + 1][j].max(common[i][j + 1]) };
+        }
+    }
+    common
+}
