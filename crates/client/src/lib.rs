@@ -111,3 +111,4 @@ pub use group::{CommittedOffset, ConsumerGroupMetadata};
 pub use isolation::IsolationLevel;
 pub use producer::*;
 pub use types::{ErrorCode, TopicPartition, Uuid};
+pub use wire::{DescribeActivityRequest, DescribeActivityResponse, describe_activity_response};

@@ -43,6 +43,19 @@ impl Summary {
         self.raise(other.largest());
     }
 
+    /// The values that were entered after `earlier` was copied from this summary. The largest value stays that of all time.
+    #[must_use]
+    pub fn since(&self, earlier: &Summary) -> Summary {
+        let difference = |(now, then): (&AtomicU64, &AtomicU64)| {
+            AtomicU64::new(now.load(Ordering::Relaxed).saturating_sub(then.load(Ordering::Relaxed)))
+        };
+        Summary {
+            buckets: self.buckets.iter().zip(earlier.buckets.iter()).map(difference).collect(),
+            sum: AtomicU64::new(self.sum().wrapping_sub(earlier.sum())),
+            largest: AtomicU64::new(self.largest()),
+        }
+    }
+
     fn raise(&self, value: u64) {
         // Mostly it is not the largest, and looking costs less than writing.
         if value > self.largest() {
@@ -120,6 +133,16 @@ mod tests {
         all.record_all(&others);
         assert_eq!((all.count(), all.largest(), all.sum()), (1_000, 900, 125_250 + 450_000));
         assert!(all.quantile(0.25) < 300 && all.quantile(0.75) > 800);
+    }
+
+    #[test]
+    fn a_difference_has_only_the_later_values() {
+        let (summary, earlier) = (Summary::default(), Summary::default());
+        summary.record_often(900, 100);
+        earlier.record_all(&summary);
+        summary.record_often(2, 10);
+        let later = summary.since(&earlier);
+        assert_eq!((later.count(), later.sum(), later.quantile(0.99)), (10, 20, 2));
     }
 
     #[test]

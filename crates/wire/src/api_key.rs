@@ -4,6 +4,9 @@ use std::ops::RangeInclusive;
 
 use crate::ApiKey;
 
+/// Vltava's own APIs have keys far above those that Apache Kafka assigns.
+const FIRST_VLTAVA_KEY: i16 = 10_000;
+
 /// One row of the table of APIs.
 #[derive(Debug)]
 pub struct ApiRow {
@@ -63,6 +66,11 @@ impl ApiKey {
     /// Do controllers serve it?
     pub const fn on_controller(self) -> bool {
         self.row().on_controller
+    }
+
+    /// Whether this is an API of Vltava that Apache Kafka does not have.
+    pub const fn is_vltava_only(self) -> bool {
+        self.code() >= FIRST_VLTAVA_KEY
     }
 
     const fn is_flexible(self, version: i16) -> bool {

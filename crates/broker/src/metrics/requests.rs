@@ -52,7 +52,8 @@ struct OfApi {
 
 impl Default for Requests {
     fn default() -> Requests {
-        let highest = ApiKey::ALL.iter().map(|api| api.code()).max().unwrap_or(0);
+        // Vltava's own APIs have no slot and no metrics: their keys would make the table a hundred times as long.
+        let highest = ApiKey::ALL.iter().filter(|api| !api.is_vltava_only()).map(|api| api.code()).max().unwrap_or(0);
         Requests((0..=highest).map(|_| OnceLock::new()).collect(), FetchKinds::default())
     }
 }

@@ -42,7 +42,7 @@ fn title(node: &Node) -> String {
 }
 
 fn apis(spoken: &NodeApiVersions) -> String {
-    let unserved = ApiKey::ALL.iter().filter(|api| api.on_broker());
+    let unserved = ApiKey::ALL.iter().filter(|api| api.on_broker() && !api.is_vltava_only());
     let mut lines: BTreeMap<i16, String> =
         unserved.map(|api| (api.code(), format!("{}({}): UNSUPPORTED", api.name(), api.code()))).collect();
     for (&api, versions) in &spoken.versions {
@@ -51,6 +51,8 @@ fn apis(spoken: &NodeApiVersions) -> String {
             (first, last) => format!("{first} to {last}"),
         };
         let line = match (ApiKey::from_code(api), spoken.usable(api)) {
+            // The broker does not advertise it to Apache Kafka's tool.
+            (Some(key), _) if key.is_vltava_only() => continue,
             (None, _) => format!("UNKNOWN({api}): {range}"),
             (Some(key), Some(usable)) => format!("{}({api}): {range} [usable: {usable}]", key.name()),
             (Some(key), None) if versions.start() > key.versions().end() => {

@@ -4,6 +4,7 @@
 //! (`rounds.rs`). One file per family of calls.
 
 mod acls;
+mod activity;
 mod client_quotas;
 mod cluster;
 mod collect;

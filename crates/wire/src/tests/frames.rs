@@ -101,7 +101,8 @@ fn frames_that_are_no_requests_are_refused() {
 fn the_table_of_apis_knows_who_serves_what() {
     assert_eq!(ApiKey::from_code(0), Some(ApiKey::Produce));
     assert_eq!(ApiKey::from_code(7), None, "removed");
-    assert_eq!(ApiKey::ALL.len(), 89);
+    assert_eq!(ApiKey::ALL.len(), 90);
+    assert!(ApiKey::DescribeActivity.is_vltava_only() && !ApiKey::Fetch.is_vltava_only());
     for &api in ApiKey::ALL {
         assert_eq!(ApiKey::from_code(api.code()), Some(api));
         assert!(api.on_broker() || api.on_controller(), "{api}");

@@ -1,0 +1,52 @@
+//! DescribeActivity, an API that only Vltava has: rates, clients, denials, elections and rebalances as a broker saw them.
+
+use tokio::time::Instant;
+use types::NodeId;
+use wire::{DescribeActivityRequest, DescribeActivityResponse};
+
+use super::collect::CollectMap;
+use super::{Admin, AdminError, Each};
+use crate::cluster::{Purpose, refusal_of};
+use crate::together::{Boxed, together};
+
+impl Admin {
+    /// Sends the request to each of these brokers at the same time.
+    ///
+    /// Each broker gets one attempt, so a broker that is down does not delay the call until its timeout. With Apache Kafka,
+    /// the error's code is UNSUPPORTED_VERSION.
+    pub async fn describe_activity(
+        &self,
+        brokers: &[NodeId],
+        request: &DescribeActivityRequest,
+    ) -> Each<NodeId, DescribeActivityResponse> {
+        let deadline = Instant::now() + self.timeout();
+        let attempts = brokers.iter().map(|&id| -> Boxed<'_, Result<DescribeActivityResponse, AdminError>> {
+            Box::pin(self.activity_of(id, request, deadline))
+        });
+        let responses = together(attempts.collect()).await;
+        brokers.iter().copied().zip(responses).collect_map()
+    }
+
+    async fn activity_of(
+        &self,
+        id: NodeId,
+        request: &DescribeActivityRequest,
+        deadline: Instant,
+    ) -> Result<DescribeActivityResponse, AdminError> {
+        let cluster = self.cluster();
+        cluster.known_metadata(deadline).await?;
+        if cluster.broker(id, Purpose::Data).is_err() {
+            // The broker may have joined since the last Metadata response.
+            cluster.fresh_metadata(deadline).await?;
+        }
+        let broker = cluster.broker(id, Purpose::Data)?;
+        let connection = cluster.connect(&broker, deadline).await?;
+        let version = connection.version::<DescribeActivityRequest>(i16::MAX)?;
+        let timeout = deadline.saturating_duration_since(Instant::now());
+        let response = connection.ask_version(version, request, timeout).await?;
+        match refusal_of(response.error_code, response.error_message.as_ref()) {
+            Some((code, message)) => Err(AdminError::Refused { code, message }),
+            None => Ok(response),
+        }
+    }
+}
