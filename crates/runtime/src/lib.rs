@@ -28,4 +28,4 @@ pub use port::Port;
 pub use random::{Random, random_bytes};
 pub use scheduler::serving_threads;
 pub use slice::FileSlice;
-pub use thread::spawn_thread;
+pub use thread::{lower_thread_priority, spawn_thread};

@@ -9,3 +9,12 @@ where
 {
     std::thread::Builder::new().name(name.to_owned()).spawn(work)
 }
+
+/// Gives the calling thread the lowest CPU priority (nice 19) for the rest of its life. Threads that it starts inherit
+/// that. It does nothing outside Linux, where the priority belongs to the whole process.
+pub fn lower_thread_priority() -> io::Result<()> {
+    if cfg!(target_os = "linux") {
+        rustix::process::setpriority_process(None, 19)?;
+    }
+    Ok(())
+}
