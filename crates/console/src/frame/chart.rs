@@ -1,0 +1,149 @@
+//! Graphs as SVG. A template shows one with `{{ chart|safe }}`; its own template escapes the names.
+
+use std::fmt::Write;
+
+use askama::Template;
+use serde::Serialize;
+
+use super::fmt;
+
+/// The size of the drawing. The style sheet stretches it to its box.
+const WIDTH: f64 = 600.0;
+const HEIGHT: f64 = 100.0;
+
+/// Values over time, with axes and a legend.
+#[derive(Clone, Debug, Serialize, Template)]
+#[template(path = "frame/chart.html")]
+pub(crate) struct Chart {
+    title: String,
+    start_ms: i64,
+    step_ms: i64,
+    series: Vec<Series>,
+    #[serde(skip)]
+    unit: fn(f64) -> String,
+}
+
+#[derive(Clone, Debug, Serialize)]
+struct Series {
+    name: String,
+    values: Vec<Option<f64>>,
+}
+
+impl Chart {
+    /// The first value of each series is at `start_ms`. `unit` is a function of `fmt`, such as `fmt::byte_rate`.
+    pub(crate) fn new(title: &str, start_ms: i64, step_ms: i64, unit: fn(f64) -> String) -> Chart {
+        Chart { title: title.to_owned(), start_ms, step_ms, series: Vec::new(), unit }
+    }
+
+    /// Adds a line. `None` leaves a gap.
+    #[must_use]
+    pub(crate) fn series(mut self, name: impl Into<String>, values: Vec<Option<f64>>) -> Chart {
+        self.series.push(Series { name: name.into(), values });
+        self
+    }
+
+    fn len(&self) -> usize {
+        self.series.iter().map(|series| series.values.len()).max().unwrap_or(0)
+    }
+
+    /// The top of the vertical axis: a round number in the chart's unit.
+    fn top(&self) -> f64 {
+        let highest = highest(self.series.iter().flat_map(|series| &series.values));
+        let is_binary = (self.unit)(1024.0).contains("KiB");
+        let unit = if is_binary { 1024f64.powf(highest.log(1024.0).floor().max(0.0)) } else { 1.0 };
+        let power = 10f64.powf((highest / unit).log10().floor()) * unit;
+        let steps = [1.0, 2.0, 3.0, 4.0, 6.0, 8.0].into_iter().map(|step| step * power);
+        steps.into_iter().find(|top| *top >= highest).unwrap_or(10.0 * power)
+    }
+
+    fn value_labels(&self) -> [String; 3] {
+        [self.top(), self.top() / 2.0, 0.0].map(self.unit)
+    }
+
+    fn time_labels(&self) -> [String; 3] {
+        let span = self.step_ms * self.len().saturating_sub(1) as i64;
+        [0, span / 2, span].map(|offset| fmt::clock(self.start_ms + offset))
+    }
+
+    fn shape(&self, series: &Series) -> Shape {
+        Shape::of(&series.values, self.len(), self.top())
+    }
+
+    fn latest(&self, series: &Series) -> String {
+        series.values.iter().rev().find_map(|value| *value).map(self.unit).unwrap_or_default()
+    }
+
+    /// The left edge, the width and the text of the tooltip of each point in time.
+    fn columns(&self) -> Vec<(String, String, String)> {
+        let width = WIDTH / self.len().saturating_sub(1).max(1) as f64;
+        let column = |index: usize| {
+            let values = self.series.iter().filter_map(|it| Some((&it.name, (*it.values.get(index)?)?)));
+            let lines: String = values.map(|(name, value)| format!("\n{name}: {}", (self.unit)(value))).collect();
+            let time = fmt::time(self.start_ms + self.step_ms * index as i64);
+            let left = (index as f64 - 0.5) * width;
+            (!lines.is_empty()).then(|| (format!("{left:.1}"), format!("{width:.1}"), format!("{time} UTC{lines}")))
+        };
+        (0..self.len()).filter_map(column).collect()
+    }
+}
+
+/// A small graph without axes, for a table cell or a tile.
+#[derive(Clone, Debug, Default, Serialize, Template)]
+#[serde(transparent)]
+#[template(
+    ext = "html",
+    source = r#"{% let shape = self.shape() %}<svg class="sparkline series-0" viewBox="0 0 600 100" preserveAspectRatio="none" aria-hidden="true"><path class="area" d="{{ shape.area }}"/><path class="line" d="{{ shape.line }}"/></svg>"#
+)]
+pub(crate) struct Sparkline {
+    pub(crate) values: Vec<Option<f64>>,
+}
+
+impl Sparkline {
+    fn shape(&self) -> Shape {
+        Shape::of(&self.values, self.values.len(), highest(self.values.iter()))
+    }
+}
+
+/// The largest value, or 1 if none is positive.
+fn highest<'a>(values: impl Iterator<Item = &'a Option<f64>>) -> f64 {
+    values.flatten().copied().filter(|it| it.is_finite() && *it > 0.0).reduce(f64::max).unwrap_or(1.0)
+}
+
+/// The SVG paths of one series.
+#[derive(Default)]
+struct Shape {
+    line: String,
+    area: String,
+}
+
+impl Shape {
+    fn of(values: &[Option<f64>], len: usize, top: f64) -> Shape {
+        let step = WIDTH / len.saturating_sub(1).max(1) as f64;
+        let point = |(index, value): (usize, &Option<f64>)| {
+            value.filter(|it| it.is_finite()).map(|it| (index as f64 * step, HEIGHT * (1.0 - it.max(0.0) / top)))
+        };
+        let points: Vec<Option<(f64, f64)>> = values.iter().enumerate().map(point).collect();
+        let mut shape = Shape::default();
+        for run in points.split(Option::is_none) {
+            let Some(Some((x, y))) = run.first() else { continue };
+            let path: String = run.iter().flatten().map(|(x, y)| format!("L{x:.1} {y:.1}")).collect();
+            // Writing to a string cannot fail.
+            let _ = write!(shape.line, "M{x:.1} {y:.1}{path}");
+            let _ = write!(shape.area, "M{x:.1} {HEIGHT}{path}V{HEIGHT}Z");
+        }
+        shape
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_chart_has_a_round_axis_gaps_and_escaped_names() {
+        let chart = Chart::new("In", 0, 60_000, fmt::bytes).series("<b>", vec![Some(0.0), None, Some(3500.0)]);
+        assert_eq!(chart.value_labels(), ["4 KiB", "2 KiB", "0 B"]);
+        assert_eq!(chart.shape(&chart.series[0]).line.matches('M').count(), 2);
+        assert!(!chart.to_string().contains("<b>"));
+    }
+}

@@ -1,0 +1,196 @@
+//! The console's keys. In a node they have the prefix `vltava.console.`.
+
+use std::time::Duration;
+
+use security::sasl::Mechanism;
+use vltava_client::{AdminConfig, ClientConfig, SecurityProtocol};
+use vltava_http::{ConfigError, Properties, ServerConfig};
+
+const DEFAULT_LISTENER: &str = "http://localhost:9080";
+const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_hours(1);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3);
+const DEFAULT_MECHANISMS: &str = "SCRAM-SHA-512,SCRAM-SHA-256,PLAIN";
+
+/// The keys that neither the Kafka client nor TLS reads.
+const KEYS: &[&str] = &[
+    "connect.url",
+    "http.allowed.hosts",
+    "http.authentication",
+    "http.idle.timeout.ms",
+    "http.max.connections",
+    "http.max.request.bytes",
+    "listeners",
+    "page.timeout.ms",
+    "path.prefix",
+    "read.only",
+    "registry.url",
+    "sasl.enabled.mechanisms",
+    "session.idle.timeout.ms",
+];
+
+/// The settings of a console.
+#[derive(Clone)]
+pub struct ConsoleConfig {
+    pub(crate) server: ServerConfig,
+    /// The connection to the cluster, without credentials.
+    pub(crate) client: ClientConfig,
+    pub(crate) login: Login,
+    pub(crate) is_read_only: bool,
+    /// Empty, or a path with a leading slash and without a final one.
+    pub(crate) prefix: String,
+    pub(crate) idle_timeout: Duration,
+    /// The time limit of one call that reads from the cluster.
+    pub(crate) timeout: Duration,
+    pub(crate) connect_url: Option<String>,
+    pub(crate) registry_url: Option<String>,
+    /// The `ssl.truststore.*` keys, for Connect and the registry. A certificate would be an identity of the console.
+    pub(crate) trust: Properties,
+}
+
+/// How users authenticate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Login {
+    /// The listener authenticates nobody, so all users are `User:ANONYMOUS`.
+    None,
+    /// With one of these mechanisms.
+    Sasl(Vec<Mechanism>),
+    /// The cluster requires authentication that a browser cannot pass on, such as a client certificate.
+    Impossible,
+}
+
+impl ConsoleConfig {
+    /// Reads the keys that docs/console.md lists. Also returns a warning for each key that has no effect.
+    pub fn from_properties<K: Into<String>, V: Into<String>>(
+        pairs: impl IntoIterator<Item = (K, V)>,
+    ) -> Result<(ConsoleConfig, Vec<String>), ConfigError> {
+        read(&pairs.into_iter().map(|(key, value)| (key.into(), value.into())).collect())
+    }
+}
+
+fn read(keys: &Properties) -> Result<(ConsoleConfig, Vec<String>), ConfigError> {
+    let client = client(keys)?;
+    let mut server = ServerConfig::from_properties(keys, DEFAULT_LISTENER)?;
+    server.allowed_origins.clear();
+    let config = ConsoleConfig {
+        server,
+        login: login(keys, client.security_protocol)?,
+        client,
+        is_read_only: match get(keys, "read.only").unwrap_or("false") {
+            text if text.eq_ignore_ascii_case("true") => true,
+            text if text.eq_ignore_ascii_case("false") => false,
+            text => return Err(invalid("read.only", text, "true or false")),
+        },
+        prefix: prefix(get(keys, "path.prefix").unwrap_or_default())?,
+        idle_timeout: duration(keys, "session.idle.timeout.ms")?.unwrap_or(DEFAULT_IDLE_TIMEOUT),
+        timeout: duration(keys, "page.timeout.ms")?.unwrap_or(DEFAULT_TIMEOUT),
+        connect_url: service_url(keys, "connect.url")?,
+        registry_url: service_url(keys, "registry.url")?,
+        trust: keys.clone().into_iter().filter(|(key, _)| key.starts_with("ssl.truststore.")).collect(),
+    };
+    Ok((config, keys.keys().filter_map(|key| warning(key)).collect()))
+}
+
+fn warning(key: &str) -> Option<String> {
+    if KEYS.contains(&key) || key.starts_with("ssl.") || key.starts_with("listeners.https.") {
+        None
+    } else if key.starts_with("sasl.") {
+        Some(format!("`{key}` has no effect: the console connects with the credentials of its users"))
+    } else {
+        (!vltava_client::config::is_known_key(key)).then(|| format!("the key `{key}` is unknown"))
+    }
+}
+
+/// The client's settings, without anything that would give the console a principal of its own.
+fn client(keys: &Properties) -> Result<ClientConfig, ConfigError> {
+    let protocol = get(keys, "security.protocol").unwrap_or("PLAINTEXT").to_ascii_uppercase();
+    // On a SASL listener the principal comes from SASL, so a certificate is no identity there.
+    let is_identity = |key: &str| protocol != "SASL_SSL" && (key.starts_with("ssl.key") || key.starts_with("ssl.cert"));
+    let passed = keys.iter().filter(|(key, _)| !key.starts_with("sasl.") && !is_identity(key));
+    // The client checks its settings as a whole, and would miss the credentials that each session adds.
+    let without_sasl = protocol.trim_start_matches("SASL_");
+    let passed = passed.map(|(key, value)| (key, if key == "security.protocol" { without_sasl } else { value }));
+    let mut client = AdminConfig::from_properties(passed).map_err(|error| ConfigError(error.to_string()))?.0.client;
+    match protocol.as_str() {
+        "SASL_PLAINTEXT" => client.security_protocol = SecurityProtocol::SaslPlaintext,
+        "SASL_SSL" => client.security_protocol = SecurityProtocol::SaslSsl,
+        _ => {}
+    }
+    if client.client_id.is_empty() {
+        client.client_id = "vltava-console".to_owned();
+    }
+    Ok(client)
+}
+
+fn login(keys: &Properties, protocol: SecurityProtocol) -> Result<Login, ConfigError> {
+    let is_required = match get(keys, "http.authentication").unwrap_or("auto") {
+        "auto" => false,
+        "required" => true,
+        text => return Err(invalid("http.authentication", text, "auto or required")),
+    };
+    if matches!(protocol, SecurityProtocol::Plaintext | SecurityProtocol::Ssl) {
+        return Ok(if is_required { Login::Impossible } else { Login::None });
+    }
+    let names = get(keys, "sasl.enabled.mechanisms").unwrap_or(DEFAULT_MECHANISMS);
+    let mechanisms: Vec<Mechanism> = names.split(',').filter_map(|name| Mechanism::parse(name.trim())).collect();
+    Ok(if mechanisms.is_empty() { Login::Impossible } else { Login::Sasl(mechanisms) })
+}
+
+fn prefix(text: &str) -> Result<String, ConfigError> {
+    let segments = text.split('/').filter(|segment| !segment.is_empty());
+    match text.chars().all(|it| it.is_ascii_alphanumeric() || "/-_".contains(it)) {
+        true => Ok(segments.map(|segment| format!("/{segment}")).collect()),
+        false => Err(invalid("path.prefix", text, "a path of letters, digits, `-` and `_`, such as /kafka")),
+    }
+}
+
+fn service_url(keys: &Properties, key: &str) -> Result<Option<String>, ConfigError> {
+    let Some(text) = get(keys, key) else { return Ok(None) };
+    let is_valid = reqwest::Url::parse(text).is_ok_and(|url| matches!(url.scheme(), "http" | "https"));
+    match is_valid && !text.contains(['@', ',']) {
+        true => Ok(Some(text.trim_end_matches('/').to_owned())),
+        // The value may hold a password.
+        false => Err(ConfigError(format!("`{key}` must be one http or https URL without a user name and password"))),
+    }
+}
+
+fn duration(keys: &Properties, key: &str) -> Result<Option<Duration>, ConfigError> {
+    let Some(text) = get(keys, key) else { return Ok(None) };
+    match text.parse::<u32>() {
+        Ok(millis) if millis > 0 => Ok(Some(Duration::from_millis(millis.into()))),
+        _ => Err(invalid(key, text, "a positive number of milliseconds")),
+    }
+}
+
+fn get<'a>(keys: &'a Properties, key: &str) -> Option<&'a str> {
+    keys.get(key).map(|value| value.trim()).filter(|value| !value.is_empty())
+}
+
+fn invalid(key: &str, value: &str, expected: &str) -> ConfigError {
+    ConfigError(format!("`{key}` cannot be `{value}`: expected {expected}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with(set: &[(&str, &str)]) -> Result<(ConsoleConfig, Vec<String>), ConfigError> {
+        ConsoleConfig::from_properties([("bootstrap.servers", "localhost:9092")].iter().chain(set).copied())
+    }
+
+    #[test]
+    fn configured_credentials_are_dropped() {
+        let set = [("security.protocol", "SASL_PLAINTEXT"), ("sasl.username", "admin"), ("ssl.key.location", "key")];
+        let (config, warnings) = with(&set).unwrap();
+        assert_eq!((config.client.sasl_username, config.client.ssl_key_location), (None, None));
+        assert!(matches!(config.login, Login::Sasl(_)) && warnings[0].contains("`sasl.username` has no effect"));
+    }
+
+    #[test]
+    fn invalid_values_name_their_key() {
+        let wrong = [("read.only", "yes"), ("path.prefix", "/{a}"), ("connect.url", "http://a:secret@host")];
+        for (key, value) in wrong {
+            let message = with(&[(key, value)]).err().unwrap().0;
+            assert!(message.contains(key) && !message.contains("secret"), "{message}");
+        }
+    }
+}

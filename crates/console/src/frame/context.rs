@@ -1,0 +1,181 @@
+//! What a handler gets: the request, the user's clients, and the ways to respond.
+
+use std::convert::Infallible;
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+
+use askama::Template;
+use axum::http::StatusCode;
+use axum::response::sse::{Event, KeepAlive, Sse};
+use axum::response::{IntoResponse, Response};
+use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
+use parking_lot::Mutex;
+use serde::Serialize;
+use serde_json::Value;
+use tokio_util::sync::CancellationToken;
+use vltava_client::{Admin, ClientConfig};
+use vltava_http::{Body, json_response};
+
+use super::config::ConsoleConfig;
+use super::request::Visit;
+use super::session::Session;
+use super::{Connect, Error, Form, Link, Outcome, layout, services};
+
+/// The time limit of a call that changes the cluster.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
+/// Keeps a quiet event stream open, and detects a browser that has left.
+const KEEP_ALIVE: Duration = Duration::from_secs(5);
+const MAX_NOTICES: usize = 8;
+
+/// One request of an authenticated user.
+pub(crate) struct Context {
+    visit: Visit,
+    session: Arc<Session>,
+    names: Vec<(String, String)>,
+    body: Body,
+    missing: Mutex<Vec<String>>,
+}
+
+/// The request.
+impl Context {
+    pub(super) fn new(visit: Visit, session: Arc<Session>, names: Vec<(String, String)>, body: Body) -> Context {
+        Context { visit, session, names, body, missing: Mutex::default() }
+    }
+
+    /// The decoded value of a `{parameter}` of the route's path.
+    pub(crate) fn name(&self, parameter: &str) -> &str {
+        self.names.iter().find(|(key, _)| key == parameter).map_or("", |(_, value)| value)
+    }
+
+    /// A query parameter without surrounding white space. Empty if it is absent.
+    pub(crate) fn query(&self, name: &str) -> &str {
+        self.visit.query(name)
+    }
+
+    /// The submitted form: the body of a POST request, or the query of a GET request.
+    pub(crate) fn form(&self) -> Form {
+        match self.visit.is_get {
+            true => Form::parse(self.visit.link.to_string().split_once('?').unwrap_or_default().1.as_bytes()),
+            false => Form::parse(self.body.bytes()),
+        }
+    }
+
+    /// The link to this view.
+    pub(crate) fn link(&self) -> Link {
+        self.visit.link.with("as", "")
+    }
+
+    pub(crate) fn wants_json(&self) -> bool {
+        self.visit.wants_json()
+    }
+
+    pub(crate) fn config(&self) -> &ConsoleConfig {
+        &self.visit.shared.config
+    }
+
+    pub(crate) fn now_ms(&self) -> i64 {
+        self.visit.shared.clock.now_ms()
+    }
+}
+
+/// The user's clients.
+impl Context {
+    /// The user's name. `None` on a cluster without authentication.
+    pub(crate) fn user(&self) -> Option<&str> {
+        self.session.user.as_deref()
+    }
+
+    /// The session's admin client. Calls of a GET request time out early, so that a page appears while nodes are down.
+    pub(crate) fn admin(&self) -> Admin {
+        let timeout = self.config().timeout;
+        self.session.admin.within(if self.visit.is_get { timeout } else { timeout.max(CHANGE_TIMEOUT) })
+    }
+
+    /// The settings for a consumer or a producer with the user's credentials.
+    pub(crate) fn client_config(&self) -> ClientConfig {
+        self.session.client.clone()
+    }
+
+    /// Connect's REST API with the user's credentials. `None` if no worker is configured.
+    pub(crate) fn connect(&self) -> Result<Option<Connect>, Error> {
+        Connect::of(&self.visit.shared, &self.session)
+    }
+
+    /// The session's client of the Schema Registry. `None` if no registry is configured.
+    pub(crate) fn registry(&self) -> Result<Option<formats::client::Client>, Error> {
+        services::registry(self.config(), &self.session)
+    }
+
+    /// The console's only value of a type, such as a semaphore. It must hold nothing that depends on permissions.
+    pub(crate) fn shared<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
+        self.visit.shared.state.get()
+    }
+
+    /// The session's only value of a type, such as a cache.
+    pub(crate) fn of_session<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
+        self.session.state.get()
+    }
+
+    /// Is cancelled when the session ends or the console stops.
+    pub(crate) fn ended(&self) -> CancellationToken {
+        self.session.ended.child_token()
+    }
+}
+
+/// The response.
+impl Context {
+    /// Adds a sentence to the page's notice about missing information.
+    pub(crate) fn missing(&self, sentence: impl Into<String>) {
+        let (mut missing, sentence) = (self.missing.lock(), sentence.into());
+        if missing.len() < MAX_NOTICES && !missing.contains(&sentence) {
+            missing.push(sentence);
+        }
+    }
+
+    /// The value of a result that the page can do without. An error becomes the notice "`what`: cause".
+    pub(crate) fn partial<T, E: Display>(&self, what: &str, result: Result<T, E>) -> Option<T> {
+        result.inspect_err(|error| self.missing(format!("{what}: {error}"))).ok()
+    }
+
+    /// Renders a page as HTML or as JSON.
+    pub(crate) fn page<P: Template + Serialize>(&self, title: &str, page: &P) -> Outcome {
+        match self.wants_json() {
+            true => self.json(serde_json::to_value(page)),
+            false => self.html(title, &page.render()?),
+        }
+    }
+
+    /// Renders a page whose form has errors, with the status 422.
+    pub(crate) fn rejected<P: Template + Serialize>(&self, title: &str, page: &P) -> Outcome {
+        Ok((StatusCode::UNPROCESSABLE_ENTITY, self.page(title, page)?).into_response())
+    }
+
+    /// Ends a successful POST request. The page at `link` shows `message` once, unless it is empty.
+    pub(crate) fn redirect(&self, link: impl Display, message: &str) -> Outcome {
+        let mut response = self.visit.redirect(&link.to_string());
+        layout::set_flash(&self.visit, &mut response, message);
+        Ok(response)
+    }
+
+    /// Server-sent events. The stream is dropped when the browser leaves or the session ends.
+    pub(crate) fn events(&self, events: BoxStream<'static, Event>) -> Response {
+        let events = events.map(Ok::<_, Infallible>).take_until(self.ended().cancelled_owned());
+        let response = Sse::new(events).keep_alive(KeepAlive::new().interval(KEEP_ALIVE));
+        // nginx would otherwise buffer the events.
+        ([("x-accel-buffering", "no")], response).into_response()
+    }
+
+    fn html(&self, title: &str, content: &str) -> Outcome {
+        layout::page(&self.visit, Some(&self.session), title, content, &self.missing.lock())
+    }
+
+    fn json(&self, value: serde_json::Result<Value>) -> Outcome {
+        let mut value = value.map_err(|error| Error::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
+        if let Some(fields) = value.as_object_mut() {
+            fields.entry("missing").or_insert_with(|| self.missing.lock().clone().into());
+        }
+        Ok(json_response(StatusCode::OK, &value))
+    }
+}

@@ -1,0 +1,153 @@
+//! Numbers, sizes and times as text. Templates call these as `{{ fmt::bytes(row.size) }}`. `None` is shown as a dash.
+
+const UNKNOWN: &str = "–";
+
+/// A number, a reference to one, or an optional one.
+pub(crate) trait Number {
+    fn value(&self) -> Option<f64>;
+}
+
+macro_rules! numbers {
+    ($($type:ty),*) => {
+        $(impl Number for $type {
+            fn value(&self) -> Option<f64> {
+                Some(*self as f64).filter(|it| it.is_finite())
+            }
+        })*
+    };
+}
+numbers!(i16, i32, i64, u16, u32, u64, usize, f32, f64);
+
+impl<N: Number> Number for &N {
+    fn value(&self) -> Option<f64> {
+        (**self).value()
+    }
+}
+
+impl<N: Number> Number for Option<N> {
+    fn value(&self) -> Option<f64> {
+        self.as_ref()?.value()
+    }
+}
+
+fn show(number: Option<f64>, text: fn(f64) -> String) -> String {
+    number.map_or_else(|| UNKNOWN.to_owned(), text)
+}
+
+/// `1,234,567`. Exact up to 2^53.
+pub(crate) fn count(number: impl Number) -> String {
+    show(number.value(), grouped)
+}
+
+/// `1 topic`, `2,000 topics`.
+pub(crate) fn plural(number: impl Number, noun: &str) -> String {
+    format!("{} {noun}{}", count(&number), if number.value() == Some(1.0) { "" } else { "s" })
+}
+
+/// `0.25`, `12.5`, `1.23k`, `45M`.
+pub(crate) fn compact(number: impl Number) -> String {
+    show(number.value(), |it| scaled(it, 1000.0, &["", "k", "M", "G", "T"]))
+}
+
+/// `512 B`, `1.5 MiB`.
+pub(crate) fn bytes(number: impl Number) -> String {
+    show(number.value(), |it| scaled(it, 1024.0, &[" B", " KiB", " MiB", " GiB", " TiB", " PiB", " EiB"]))
+}
+
+/// `1.5 MiB/s`.
+pub(crate) fn byte_rate(number: impl Number) -> String {
+    show(number.value(), |it| bytes(it) + "/s")
+}
+
+/// `1.23k/s`.
+pub(crate) fn rate(number: impl Number) -> String {
+    show(number.value(), |it| compact(it) + "/s")
+}
+
+/// A fraction of one as `12.5%`.
+pub(crate) fn percent(number: impl Number) -> String {
+    show(number.value(), |it| three_digits(it * 100.0) + "%")
+}
+
+/// Milliseconds as `250 ms`, `1.5 s`, `12 min`, `3 h` or `7 days`.
+pub(crate) fn duration(millis: impl Number) -> String {
+    show(millis.value(), |millis| {
+        let (unit, name) = match millis.abs() {
+            ..1e3 => (1.0, "ms"),
+            ..60e3 => (1e3, "s"),
+            ..3600e3 => (60e3, "min"),
+            ..172_800e3 => (3600e3, "h"),
+            _ => (86_400e3, "days"),
+        };
+        let value = millis / unit;
+        format!("{} {name}", three_digits(if value.abs() < 10.0 { value } else { value.round() }))
+    })
+}
+
+/// Milliseconds since 1970 as `2026-01-31 12:00:00`, in UTC.
+pub(crate) fn time(millis: impl Number) -> String {
+    timestamp(millis.value(), "%Y-%m-%d %H:%M:%S")
+}
+
+/// Milliseconds since 1970 as `12:00`, in UTC.
+pub(crate) fn clock(millis: impl Number) -> String {
+    timestamp(millis.value(), "%H:%M")
+}
+
+/// Milliseconds since 1970 as `3 min ago`.
+pub(crate) fn ago(millis: impl Number) -> String {
+    show(millis.value(), |millis| match runtime::Clock::system().now_ms() as f64 - millis {
+        ..-5e3 => time(millis),
+        ..1e3 => "just now".to_owned(),
+        age @ ..60e3 => format!("{} s ago", (age / 1e3).floor()),
+        age @ ..3600e3 => format!("{} min ago", (age / 60e3).floor()),
+        age => duration(age) + " ago",
+    })
+}
+
+fn timestamp(millis: Option<f64>, pattern: &str) -> String {
+    let time = millis.filter(|it| *it >= 0.0).and_then(|it| jiff::Timestamp::from_millisecond(it as i64).ok());
+    time.map_or_else(|| UNKNOWN.to_owned(), |time| time.strftime(pattern).to_string())
+}
+
+fn grouped(number: f64) -> String {
+    let digits = format!("{:.0}", number.abs());
+    let mut text = String::from(if number <= -0.5 { "-" } else { "" });
+    for (index, digit) in digits.chars().enumerate() {
+        if index > 0 && (digits.len() - index).is_multiple_of(3) {
+            text.push(',');
+        }
+        text.push(digit);
+    }
+    text
+}
+
+fn scaled(mut number: f64, step: f64, units: &[&str]) -> String {
+    let mut index = 0;
+    while number.abs() >= step - 0.5 && index + 1 < units.len() {
+        (number, index) = (number / step, index + 1);
+    }
+    three_digits(number) + units[index]
+}
+
+fn three_digits(number: f64) -> String {
+    let text = match number.abs() {
+        ..10.0 => format!("{number:.2}"),
+        ..100.0 => format!("{number:.1}"),
+        _ => return grouped(number),
+    };
+    text.trim_end_matches('0').trim_end_matches('.').to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_are_short_and_unknown_ones_are_a_dash() {
+        assert_eq!([count(-1_234_567), count(0), count(None::<i64>), count(f64::NAN)], ["-1,234,567", "0", "–", "–"]);
+        assert_eq!([bytes(0), bytes(1536), bytes(10 << 20), compact(999_999)], ["0 B", "1.5 KiB", "10 MiB", "1M"]);
+        assert_eq!([duration(250), duration(1500), duration(604_800_000)], ["250 ms", "1.5 s", "7 days"]);
+        assert_eq!([time(86_400_000), time(-1), time(i64::MAX)], ["1970-01-02 00:00:00", "–", "–"]);
+    }
+}

@@ -1,0 +1,83 @@
+//! Searching, sorting and paging of a list, by the query parameters `q`, `sort` and `page`.
+
+use serde::Serialize;
+
+use super::{Context, Link, fmt};
+
+const PAGE_SIZE: usize = 50;
+
+/// The state of a list. The macros `ui::search`, `ui::sort` and `ui::pager` render it.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Listing {
+    pub(crate) search: String,
+    /// The column that the list is sorted by.
+    pub(crate) sort: String,
+    pub(crate) is_descending: bool,
+    /// Counted from 1.
+    pub(crate) page: usize,
+    pub(crate) pages: usize,
+    /// The rows on all pages.
+    pub(crate) total: usize,
+    #[serde(skip)]
+    pub(crate) link: Link,
+    #[serde(skip)]
+    words: Vec<String>,
+}
+
+impl Listing {
+    /// `default_sort` is a column, with a leading `-` for descending order.
+    pub(crate) fn new(context: &Context, default_sort: &str) -> Listing {
+        let search = context.query("q").to_owned();
+        let sort = Some(context.query("sort")).filter(|it| !it.is_empty()).unwrap_or(default_sort);
+        Listing {
+            words: search.split_whitespace().take(16).map(str::to_lowercase).collect(),
+            search,
+            sort: sort.trim_start_matches('-').to_owned(),
+            is_descending: sort.starts_with('-'),
+            page: context.query("page").parse().unwrap_or(1),
+            pages: 1,
+            total: 0,
+            link: context.link(),
+        }
+    }
+
+    /// Whether the text contains every word of the search, in any case.
+    pub(crate) fn matches(&self, text: &str) -> bool {
+        self.words.is_empty() || {
+            let text = text.to_lowercase();
+            self.words.iter().all(|word| text.contains(word))
+        }
+    }
+
+    /// Takes all rows in ascending order of the column `sort`, and returns those of the current page.
+    pub(crate) fn page_of<T>(&mut self, mut rows: Vec<T>) -> Vec<T> {
+        self.total = rows.len();
+        self.pages = self.total.div_ceil(PAGE_SIZE).max(1);
+        self.page = self.page.clamp(1, self.pages);
+        if self.is_descending {
+            rows.reverse();
+        }
+        rows.into_iter().skip((self.page - 1) * PAGE_SIZE).take(PAGE_SIZE).collect()
+    }
+
+    /// The link of a column's heading. A second click reverses the order.
+    pub(crate) fn sort_link(&self, column: &str, starts_descending: bool) -> Link {
+        let is_descending = if self.sort == column { !self.is_descending } else { starts_descending };
+        self.link.with("page", "").with("sort", format!("{}{column}", if is_descending { "-" } else { "" }))
+    }
+
+    /// The value of `aria-sort` for a column.
+    pub(crate) fn order_of(&self, column: &str) -> &'static str {
+        match (self.sort == column, self.is_descending) {
+            (false, _) => "none",
+            (true, false) => "ascending",
+            (true, true) => "descending",
+        }
+    }
+
+    /// `51–100 of 1,234`.
+    pub(crate) fn range(&self) -> String {
+        let (first, last) = ((self.page - 1) * PAGE_SIZE + 1, self.total.min(self.page * PAGE_SIZE));
+        format!("{}–{} of {}", fmt::count(first), fmt::count(last), fmt::count(self.total))
+    }
+}

@@ -1,0 +1,156 @@
+//! The login page. The cluster verifies the credentials: the console authenticates with them on a SASL listener.
+
+use std::time::Duration;
+
+use askama::Template;
+use axum::http::StatusCode;
+use axum::response::{Html, IntoResponse, Response};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use formats::client::Credentials;
+use security::sasl::Mechanism;
+use vltava_client::raw::RawDialer;
+use vltava_client::{ClientConfig, ConnectFailure};
+
+use super::config::Login;
+use super::layout::{self, Head};
+use super::request::{SESSION_COOKIE, Visit};
+use super::session::{MAX_LIFETIME, Session, User};
+use super::{Error, Form, Link, Outcome};
+
+/// The time that one broker gets before the next is tried.
+const BROKER_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_USER_BYTES: usize = 256;
+const MAX_SECRET_BYTES: usize = 32 << 10;
+
+#[derive(Template)]
+#[template(path = "frame/login.html")]
+struct LoginPage {
+    head: Head,
+    takes_password: bool,
+    takes_token: bool,
+    form: Form,
+}
+
+/// The response to a request without a session.
+pub(super) fn required(visit: &Visit) -> Response {
+    if visit.wants_json() || visit.is_refresh() || visit.shared.config.login == Login::None {
+        return layout::error(visit, None, &Error::new(StatusCode::UNAUTHORIZED, "Log in to use the console."));
+    }
+    let next = if visit.is_get && visit.link != Link::default() { visit.link.to_string() } else { String::new() };
+    visit.redirect(&Link::to("login").with("next", next).to_string())
+}
+
+pub(super) fn show(visit: &Visit) -> Outcome {
+    match visit.shared.config.login {
+        Login::None => Ok(visit.redirect("")),
+        _ => render(visit, StatusCode::OK, Form::default().or("next", visit.query("next"))),
+    }
+}
+
+pub(super) async fn submit(visit: &Visit, mut form: Form) -> Outcome {
+    let Login::Sasl(mechanisms) = &visit.shared.config.login else { return show(visit) };
+    match log_in(visit, mechanisms, &form).await {
+        Ok(id) => {
+            let mut response = visit.redirect(form.get("next"));
+            visit.set_cookie(&mut response, SESSION_COOKIE, &id);
+            Ok(response)
+        }
+        Err(error) => {
+            form.fail(error.message);
+            render(visit, error.status, form)
+        }
+    }
+}
+
+pub(super) fn log_out(visit: &Visit, session: Option<&Session>) -> Response {
+    session.inspect(|session| session.ended.cancel());
+    let mut response = visit.redirect("login");
+    visit.set_cookie(&mut response, SESSION_COOKIE, "");
+    response
+}
+
+fn render(visit: &Visit, status: StatusCode, form: Form) -> Outcome {
+    let mechanisms = match &visit.shared.config.login {
+        Login::Sasl(mechanisms) => mechanisms.as_slice(),
+        _ => &[],
+    };
+    let page = LoginPage {
+        head: Head::new(visit, "Log in"),
+        takes_password: mechanisms.iter().any(|it| *it != Mechanism::OAuthBearer),
+        takes_token: mechanisms.contains(&Mechanism::OAuthBearer),
+        form,
+    };
+    Ok((status, Html(page.render()?)).into_response())
+}
+
+/// Returns the id of the new session.
+async fn log_in(visit: &Visit, mechanisms: &[Mechanism], form: &Form) -> Result<String, Error> {
+    let shared = &visit.shared;
+    let (name, password, token) = (form.get("user"), form.raw("password"), form.get("token"));
+    // SASL/PLAIN separates its fields with NUL.
+    let is_malformed = |text: &str, limit| text.is_empty() || text.len() > limit || text.contains('\0');
+    let candidates = match token {
+        "" if is_malformed(name, MAX_USER_BYTES) || is_malformed(password, MAX_SECRET_BYTES) => Vec::new(),
+        "" => with_password(&shared.config.client, mechanisms, name, password),
+        _ if is_malformed(token, MAX_SECRET_BYTES) || !mechanisms.contains(&Mechanism::OAuthBearer) => Vec::new(),
+        _ => with_token(&shared.config.client, token, shared.clock.now_ms()).into_iter().collect(),
+    };
+    let rejected = || Error::new(StatusCode::UNAUTHORIZED, "The cluster did not accept these credentials.");
+    let name = candidates.first().ok_or_else(rejected)?.name.clone();
+    if !shared.attempts.begin(visit.address, &name, shared.clock.monotonic()) {
+        return Err(Error::new(StatusCode::TOO_MANY_REQUESTS, "Too many logins have failed. Retry in a minute."));
+    }
+    for user in candidates {
+        if is_accepted(&user.client).await? {
+            shared.attempts.succeed(visit.address, &name);
+            tracing::info!(user = ?name, client = %visit.address, "a user logged in to the console");
+            return shared.sessions.open(user);
+        }
+    }
+    tracing::info!(user = ?name, client = %visit.address, "a login to the console failed");
+    Err(rejected())
+}
+
+/// One candidate for each mechanism, because a user need not know which one holds the password.
+fn with_password(client: &ClientConfig, mechanisms: &[Mechanism], name: &str, password: &str) -> Vec<User> {
+    let candidate = |mechanism: &Mechanism| {
+        let mut client = client.clone();
+        client.sasl_mechanism = mechanism.name().to_owned();
+        (client.sasl_username, client.sasl_password) = (Some(name.to_owned()), Some(password.into()));
+        let credentials = Credentials::Basic { user: name.to_owned(), password: password.to_owned() };
+        User { name: name.to_owned(), client, credentials, lifetime: MAX_LIFETIME }
+    };
+    mechanisms.iter().filter(|it| **it != Mechanism::OAuthBearer).map(candidate).collect()
+}
+
+/// The session ends when the token expires. Its subject is only a label: the broker derives the principal.
+fn with_token(client: &ClientConfig, token: &str, now_ms: i64) -> Option<User> {
+    let left_ms = u64::try_from(security::jwt::expires_at_ms(token).ok()?.saturating_sub(now_ms)).ok()?;
+    let claims: serde_json::Value =
+        serde_json::from_slice(&URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?).ok()?;
+    let mut client = client.clone();
+    (client.sasl_mechanism, client.sasl_token) = (Mechanism::OAuthBearer.name().to_owned(), Some(token.into()));
+    Some(User {
+        name: claims["sub"].as_str().unwrap_or("token").chars().take(MAX_USER_BYTES).collect(),
+        client,
+        credentials: Credentials::Bearer(token.to_owned()),
+        lifetime: MAX_LIFETIME.min(Duration::from_millis(left_ms)),
+    })
+}
+
+async fn is_accepted(client: &ClientConfig) -> Result<bool, Error> {
+    let dialer = RawDialer::for_brokers(client.clone(), "vltava-console");
+    for server in &client.bootstrap_servers {
+        let address = server.split_once("://").map_or(server.as_str(), |(_, address)| address);
+        match tokio::time::timeout(BROKER_TIMEOUT, dialer.connect(address, BROKER_TIMEOUT)).await {
+            Ok(Ok(_)) => return Ok(true),
+            Ok(Err(error)) if matches!(error.reason, ConnectFailure::Authentication(_)) => return Ok(false),
+            Ok(Err(error)) => tracing::warn!(%error, "the console cannot verify a login"),
+            Err(_) => tracing::warn!(broker = address, "the console cannot verify a login: the broker timed out"),
+        }
+    }
+    Err(Error::unavailable(
+        "The console cannot reach a broker to verify the credentials. The node's log has the cause.",
+    ))
+}

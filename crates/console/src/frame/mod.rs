@@ -1,0 +1,26 @@
+//! What all pages share: routing, sessions, the layout, and helpers for forms and lists.
+
+mod assets;
+mod attempts;
+pub(crate) mod chart;
+pub(crate) mod config;
+mod context;
+mod error;
+pub(crate) mod fmt;
+mod form;
+mod layout;
+mod listing;
+mod login;
+mod request;
+pub(crate) mod router;
+mod services;
+mod session;
+pub(crate) mod url;
+
+pub(crate) use context::Context;
+pub(crate) use error::{Error, Outcome};
+pub(crate) use form::Form;
+pub(crate) use listing::Listing;
+pub(crate) use router::Route;
+pub(crate) use services::Connect;
+pub(crate) use url::Link;

@@ -1,0 +1,93 @@
+//! What the frame reads from every request, and the cookies that it sets.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+
+use super::Link;
+use super::router::Shared;
+
+pub(super) const SESSION_COOKIE: &str = "session";
+pub(super) const FLASH_COOKIE: &str = "flash";
+
+/// The head of a request.
+#[derive(Clone)]
+pub(super) struct Visit {
+    pub(super) shared: Arc<Shared>,
+    /// The requested URL, relative to the console's root.
+    pub(super) link: Link,
+    pub(super) is_get: bool,
+    pub(super) address: IpAddr,
+    /// The name of the navigation's current entry.
+    pub(super) section: &'static str,
+    pub(super) headers: HeaderMap,
+}
+
+impl Visit {
+    pub(super) fn new(shared: Arc<Shared>, section: &'static str, parts: &Parts) -> Visit {
+        let path = parts.uri.path();
+        let path = path.strip_prefix(&shared.config.prefix).unwrap_or(path).trim_start_matches('/');
+        Visit {
+            link: Link::parse(path, parts.uri.query().unwrap_or_default()),
+            is_get: matches!(parts.method, Method::GET | Method::HEAD),
+            address: vltava_http::client_address(&parts.extensions).unwrap_or(IpAddr::from([0; 4])),
+            section,
+            headers: parts.headers.clone(),
+            shared,
+        }
+    }
+
+    pub(super) fn header(&self, name: &str) -> &str {
+        self.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+    }
+
+    pub(super) fn query(&self, name: &str) -> &str {
+        self.link.parameters().iter().find(|(key, _)| key == name).map_or("", |(_, value)| value.trim())
+    }
+
+    pub(super) fn wants_json(&self) -> bool {
+        self.query("as") == "json" || self.header("accept").starts_with("application/json")
+    }
+
+    /// Whether the page's script sent the request on its timer.
+    pub(super) fn is_refresh(&self) -> bool {
+        self.headers.contains_key("x-refresh")
+    }
+
+    pub(super) fn cookie(&self, name: &str) -> Option<&str> {
+        let name = self.cookie_name(name);
+        let lines = self.headers.get_all(header::COOKIE).into_iter().filter_map(|line| line.to_str().ok());
+        lines.flat_map(|line| line.split(';')).find_map(|pair| pair.trim().strip_prefix(&name)?.strip_prefix('='))
+    }
+
+    /// Sets a cookie until the browser closes. An empty value removes it.
+    pub(super) fn set_cookie(&self, response: &mut Response, name: &str, value: &str) {
+        // Behind a proxy that ends TLS, only the browser's `Origin` shows that the page uses HTTPS.
+        let is_secure = self.shared.is_https || self.header("origin").starts_with("https:");
+        let cookie = format!(
+            "{}={value}; Path={}/; HttpOnly; SameSite=Strict{}{}",
+            self.cookie_name(name),
+            self.shared.config.prefix,
+            if is_secure { "; Secure" } else { "" },
+            if value.is_empty() { "; Max-Age=0" } else { "" },
+        );
+        response.headers_mut().extend(HeaderValue::try_from(cookie).map(|cookie| (header::SET_COOKIE, cookie)));
+    }
+
+    /// Browsers share cookies between the ports of a host, so the name has the port that the browser uses.
+    fn cookie_name(&self, name: &str) -> String {
+        let port = self.header("host").rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
+        format!("vltava-{name}-{}", port.unwrap_or(0))
+    }
+
+    /// Sends the browser to a page of the console. Any other target leads to the first page.
+    pub(super) fn redirect(&self, link: &str) -> Response {
+        let link = link.trim_start_matches("./");
+        let is_inside = !link.starts_with('/') && link.bytes().all(|it| it.is_ascii_graphic() && it != b'\\');
+        let location = format!("{}/{}", self.shared.config.prefix, if is_inside { link } else { "" });
+        (StatusCode::SEE_OTHER, [(header::LOCATION, location)]).into_response()
+    }
+}

@@ -1,0 +1,204 @@
+//! Routes, and the checks that every request passes before its handler runs.
+
+use std::sync::{Arc, OnceLock};
+
+use axum::Router;
+use axum::extract::{FromRequest, FromRequestParts, Path, RawPathParams, Request};
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::response::Response;
+use axum::routing::{MethodFilter, get, on};
+use futures_util::future::BoxFuture;
+use runtime::Clock;
+use vltava_http::{Body, Listener};
+
+use super::attempts::Attempts;
+use super::config::{ConsoleConfig, Login};
+use super::request::{SESSION_COOKIE, Visit};
+use super::session::{Session, Sessions, State};
+use super::{Context, Error, Form, Outcome, assets, layout, login, url};
+use crate::sections::SECTIONS;
+
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+                      form-action 'self'; base-uri 'self'; frame-ancestors 'none'";
+
+/// What all requests share.
+pub(crate) struct Shared {
+    pub(crate) config: ConsoleConfig,
+    pub(crate) sessions: Sessions,
+    pub(super) attempts: Attempts,
+    pub(super) state: State,
+    /// The client for Connect's REST API.
+    pub(super) http: OnceLock<Result<reqwest::Client, String>>,
+    pub(super) clock: Clock,
+    pub(super) is_https: bool,
+}
+
+impl Shared {
+    pub(crate) fn new(config: ConsoleConfig, listeners: &[Listener]) -> Shared {
+        let clock = Clock::system();
+        Shared {
+            sessions: Sessions::new(config.idle_timeout, clock.clone()),
+            config,
+            attempts: Attempts::default(),
+            state: State::default(),
+            http: OnceLock::new(),
+            clock,
+            is_https: listeners.iter().all(|listener| listener.is_https),
+        }
+    }
+}
+
+/// The method of a route, and whether it changes anything.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RouteKind {
+    /// A GET request. It changes nothing.
+    Get,
+    /// A POST request that changes nothing, such as a preview.
+    Check,
+    /// A POST request that read-only mode rejects.
+    Change,
+}
+
+type Handler = Arc<dyn Fn(Context) -> BoxFuture<'static, Outcome> + Send + Sync>;
+
+/// A path in axum's syntax, such as `/topics/{topic}`, and its handler.
+pub(crate) struct Route {
+    kind: RouteKind,
+    path: &'static str,
+    handler: Handler,
+}
+
+impl Route {
+    pub(crate) fn get<F: Future<Output = Outcome> + Send + 'static>(
+        path: &'static str,
+        run: fn(Context) -> F,
+    ) -> Route {
+        Route { kind: RouteKind::Get, path, handler: Arc::new(move |context| Box::pin(run(context))) }
+    }
+
+    pub(crate) fn check<F: Future<Output = Outcome> + Send + 'static>(
+        path: &'static str,
+        run: fn(Context) -> F,
+    ) -> Route {
+        Route { kind: RouteKind::Check, ..Route::get(path, run) }
+    }
+
+    pub(crate) fn change<F: Future<Output = Outcome> + Send + 'static>(
+        path: &'static str,
+        run: fn(Context) -> F,
+    ) -> Route {
+        Route { kind: RouteKind::Change, ..Route::get(path, run) }
+    }
+}
+
+/// Every route that needs a session, for tests that walk them all.
+pub fn routes() -> Vec<(RouteKind, &'static str)> {
+    SECTIONS.iter().flat_map(|section| (section.routes)()).map(|route| (route.kind, route.path)).collect()
+}
+
+/// What serves a request after the checks of its origin.
+#[derive(Clone)]
+enum Target {
+    Page(RouteKind, Handler),
+    Login,
+    Logout,
+    Root,
+    NotFound,
+}
+
+pub(crate) fn build(shared: &Arc<Shared>) -> Router {
+    let prefix = &shared.config.prefix;
+    let handler = |section: &'static str, target: Target| {
+        let shared = shared.clone();
+        move |request: Request| serve(shared.clone(), section, target.clone(), request)
+    };
+    let asset = async |Path((version, file)): Path<(String, String)>| assets::serve(&version, &file);
+    let mut router = Router::new()
+        .route(&format!("{prefix}/assets/{{version}}/{{file}}"), get(asset))
+        .route(&format!("{prefix}/login"), on(MethodFilter::GET.or(MethodFilter::POST), handler("", Target::Login)))
+        .route(&format!("{prefix}/logout"), on(MethodFilter::POST, handler("", Target::Logout)));
+    if !prefix.is_empty() {
+        router = router.route("/", get(handler("", Target::Root))).route(prefix, get(handler("", Target::Root)));
+    }
+    for section in SECTIONS {
+        for Route { kind, path, handler: run } in (section.routes)() {
+            let method = if kind == RouteKind::Get { MethodFilter::GET } else { MethodFilter::POST };
+            router =
+                router.route(&format!("{prefix}{path}"), on(method, handler(section.name, Target::Page(kind, run))));
+        }
+    }
+    router.fallback(handler("", Target::NotFound)).method_not_allowed_fallback(handler("", Target::NotFound))
+}
+
+async fn serve(shared: Arc<Shared>, section: &'static str, target: Target, request: Request) -> Response {
+    let (parts, body) = request.into_parts();
+    let visit = Visit::new(shared, section, &parts);
+    let session = visit.cookie(SESSION_COOKIE).and_then(|id| visit.shared.sessions.find(id, !visit.is_refresh()));
+    let mut response = match dispatch(&visit, session.clone(), target, parts, body).await {
+        Ok(response) => response,
+        Err(error) if error.status == StatusCode::UNAUTHORIZED => {
+            session.inspect(|session| session.ended.cancel());
+            login::required(&visit)
+        }
+        Err(error) => layout::error(&visit, session.as_deref(), &error),
+    };
+    for (name, value) in [
+        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::CACHE_CONTROL, "no-store"),
+        // With `no-referrer`, browsers would send `Origin: null` with forms.
+        (header::REFERRER_POLICY, "same-origin"),
+    ] {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
+async fn dispatch(
+    visit: &Visit,
+    session: Option<Arc<Session>>,
+    target: Target,
+    mut parts: Parts,
+    body: axum::body::Body,
+) -> Outcome {
+    check_source(visit)?;
+    let (kind, handler) = match target {
+        Target::Page(kind, handler) => (kind, handler),
+        Target::Login if visit.is_get => return login::show(visit),
+        Target::Login => return login::submit(visit, Form::parse(read(parts, body).await?.bytes())).await,
+        Target::Logout => return Ok(login::log_out(visit, session.as_deref())),
+        Target::Root => return Ok(visit.redirect("")),
+        Target::NotFound => return Err(Error::not_found("The console has no page at this address.")),
+    };
+    let config = &visit.shared.config;
+    let session = match config.login {
+        Login::None => visit.shared.sessions.anonymous(&config.client)?,
+        _ => session.ok_or_else(|| Error::new(StatusCode::UNAUTHORIZED, ""))?,
+    };
+    if kind == RouteKind::Change && config.is_read_only {
+        return Err(Error::forbidden("This console is read-only (vltava.console.read.only). Nothing was changed."));
+    }
+    let names = RawPathParams::from_request_parts(&mut parts, &()).await;
+    let names = names.map_err(|_| Error::invalid("A name in the address is not valid UTF-8."))?;
+    let names = names.iter().map(|(key, value)| (key.to_owned(), url::name_of(value).to_owned())).collect();
+    let body = if visit.is_get { Body::default() } else { read(parts, body).await? };
+    handler(Context::new(visit.clone(), session, names, body)).await
+}
+
+async fn read(parts: Parts, body: axum::body::Body) -> Result<Body, Error> {
+    Ok(Body::from_request(Request::from_parts(parts, body), &()).await?)
+}
+
+/// Rejects requests that another site has caused. The HTTP server has already rejected a foreign `Origin`.
+fn check_source(visit: &Visit) -> Result<(), Error> {
+    // Without a login, no cookie stops a site that points its own host name at this address (DNS rebinding).
+    if visit.shared.config.login == Login::None {
+        vltava_http::check_host(&visit.headers, &visit.shared.config.server)?;
+    }
+    let is_foreign = matches!(visit.header("sec-fetch-site"), "cross-site" | "same-site");
+    let follows_link = visit.is_get && visit.header("sec-fetch-dest") == "document";
+    match is_foreign && !follows_link {
+        true => Err(Error::forbidden("The console accepts no requests from the pages of other sites.")),
+        false => Ok(()),
+    }
+}

@@ -1,0 +1,116 @@
+//! The clients of Connect and the Schema Registry. Their URLs come from the configuration, never from a request.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use formats::client::{Client, ClientOptions, Credentials};
+use reqwest::{Method, header};
+use serde_json::Value;
+
+use super::Error;
+use super::config::ConsoleConfig;
+use super::router::Shared;
+use super::session::Session;
+
+/// Connect holds a change until its workers have rebalanced.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
+const REGISTRY_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
+
+pub(super) fn registry(config: &ConsoleConfig, session: &Session) -> Result<Option<Client>, Error> {
+    let Some(url) = &config.registry_url else { return Ok(None) };
+    let client = session.registry.get_or_init(|| {
+        let mut options = ClientOptions::new(url);
+        (options.credentials, options.ssl) = (session.credentials.clone(), config.trust.clone());
+        (options.timeout, options.retries) = (REGISTRY_TIMEOUT.max(config.timeout), 0);
+        Client::new(options)
+    });
+    Ok(Some(client.clone()?))
+}
+
+/// Connect's REST API, called with the credentials of a session.
+#[derive(Clone)]
+pub(crate) struct Connect {
+    http: reqwest::Client,
+    url: String,
+    credentials: Option<Credentials>,
+    timeout: Duration,
+}
+
+impl Connect {
+    pub(super) fn of(shared: &Shared, session: &Session) -> Result<Option<Connect>, Error> {
+        let Some(url) = shared.config.connect_url.clone() else { return Ok(None) };
+        let http = shared.http.get_or_init(|| http_client(&shared.config, &url)).clone();
+        let http =
+            http.map_err(|cause| Error::unavailable(format!("Cannot create the client for Connect: {cause}")))?;
+        Ok(Some(Connect { http, url, credentials: session.credentials.clone(), timeout: shared.config.timeout }))
+    }
+
+    /// Sends a request. `segments` are not encoded yet, and `query` is encoded or empty. An empty response is `Null`.
+    pub(crate) async fn call(
+        &self,
+        method: Method,
+        segments: &[&str],
+        query: &str,
+        body: Option<&Value>,
+    ) -> Result<Value, Error> {
+        // A URL cannot hold these as names: the request would reach another resource.
+        if segments.iter().any(|segment| matches!(*segment, "" | "." | "..")) {
+            return Err(Error::invalid("Connect's REST API cannot address a name that is empty, `.` or `..`."));
+        }
+        let path: String = segments.iter().map(|it| format!("/{}", vltava_http::encode_segment(it))).collect();
+        let url = format!("{}{path}{}{query}", self.url, if query.is_empty() { "" } else { "?" });
+        let timeout = if method == Method::GET { self.timeout } else { CHANGE_TIMEOUT };
+        let mut request = self.http.request(method, url).timeout(timeout);
+        request = match &self.credentials {
+            Some(Credentials::Basic { user, password }) => request.basic_auth(user, Some(password)),
+            Some(Credentials::Bearer(token)) => request.bearer_auth(token),
+            _ => request,
+        };
+        if let Some(body) = body {
+            request = request.header(header::CONTENT_TYPE, "application/json").body(body.to_string());
+        }
+        self.read(request.send().await.map_err(|error| self.unreachable(&error))?).await
+    }
+
+    async fn read(&self, mut response: reqwest::Response) -> Result<Value, Error> {
+        let mut bytes = Vec::new();
+        while let Some(chunk) = response.chunk().await.map_err(|error| self.unreachable(&error))? {
+            if bytes.len() + chunk.len() > MAX_RESPONSE_BYTES {
+                return Err(Error::of_service(502, format!("Connect's response exceeds {MAX_RESPONSE_BYTES} bytes.")));
+            }
+            bytes.extend_from_slice(&chunk);
+        }
+        let (status, value) = (response.status(), serde_json::from_slice::<Value>(&bytes));
+        if !status.is_success() {
+            let message = value.ok().and_then(|value| value["message"].as_str().map(str::to_owned));
+            return Err(Error::of_service(status.as_u16(), message.unwrap_or(format!("Connect returned {status}."))));
+        }
+        match value {
+            Err(_) if bytes.is_empty() => Ok(Value::Null),
+            value => value.map_err(|error| Error::of_service(502, format!("Connect's response is not JSON: {error}"))),
+        }
+    }
+
+    fn unreachable(&self, error: &reqwest::Error) -> Error {
+        let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
+        let cause = causes.last().map(ToString::to_string).unwrap_or_default();
+        Error::unavailable(format!("Cannot reach Connect at {}: {cause}", self.url))
+    }
+}
+
+fn http_client(config: &ConsoleConfig, url: &str) -> Result<reqwest::Client, String> {
+    let tls = if url.starts_with("https:") {
+        let system_roots = || Some(rustls_native_certs::load_native_certs().certs).filter(|it| !it.is_empty());
+        Arc::unwrap_or_clone(vltava_http::peer_tls(&config.trust, system_roots).map_err(|error| error.0)?)
+    } else {
+        // reqwest needs TLS settings even for plain HTTP. These trust no server.
+        let provider = Arc::new(tls::rustls::crypto::aws_lc_rs::default_provider());
+        let builder = tls::rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+        let builder = builder.map_err(|error| error.to_string())?;
+        builder.with_root_certificates(tls::rustls::RootCertStore::empty()).with_no_client_auth()
+    };
+    let builder = reqwest::Client::builder().tls_backend_preconfigured(tls).no_proxy();
+    let builder = builder.redirect(reqwest::redirect::Policy::none()).pool_idle_timeout(Duration::from_secs(15));
+    builder.build().map_err(|error| error.to_string())
+}

@@ -1,0 +1,148 @@
+//! Sessions. Each has its own Kafka client with its user's credentials, and lives in this node's memory only.
+
+use std::any::{Any, TypeId};
+use std::collections::HashMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use formats::client::Credentials;
+use parking_lot::Mutex;
+use runtime::Clock;
+use tokio_util::sync::CancellationToken;
+use vltava_client::{Admin, AdminConfig, ClientConfig};
+
+use super::Error;
+
+const MAX_SESSIONS: usize = 256;
+/// A further login of the same user ends that user's least recently used session.
+const MAX_SESSIONS_PER_USER: usize = 16;
+pub(super) const MAX_LIFETIME: Duration = Duration::from_hours(12);
+
+/// A user whom the cluster has authenticated.
+pub(super) struct User {
+    pub(super) name: String,
+    /// The client's settings with the user's credentials.
+    pub(super) client: ClientConfig,
+    /// The same credentials, for Connect and the registry.
+    pub(super) credentials: Credentials,
+    pub(super) lifetime: Duration,
+}
+
+pub(super) struct Session {
+    /// `None` on a cluster without authentication.
+    pub(super) user: Option<String>,
+    pub(super) credentials: Option<Credentials>,
+    pub(super) client: ClientConfig,
+    pub(super) admin: Admin,
+    pub(super) registry: OnceLock<Result<formats::client::Client, formats::Error>>,
+    pub(super) state: State,
+    pub(super) ended: CancellationToken,
+    last_used: Mutex<Duration>,
+}
+
+/// One value of each type, created on first use.
+#[derive(Default)]
+pub(super) struct State(Mutex<HashMap<TypeId, Arc<dyn Any + Send + Sync>>>);
+
+impl State {
+    pub(super) fn get<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
+        let value = self.0.lock().entry(TypeId::of::<T>()).or_insert_with(|| Arc::new(T::default())).clone();
+        value.downcast().unwrap_or_default()
+    }
+}
+
+type Table = Mutex<HashMap<String, Arc<Session>>>;
+
+pub(crate) struct Sessions {
+    by_id: Arc<Table>,
+    anonymous: OnceLock<Result<Arc<Session>, Error>>,
+    idle_timeout: Duration,
+    clock: Clock,
+    closed: CancellationToken,
+}
+
+impl Sessions {
+    pub(super) fn new(idle_timeout: Duration, clock: Clock) -> Sessions {
+        let closed = CancellationToken::new();
+        Sessions { by_id: Arc::default(), anonymous: OnceLock::new(), idle_timeout, clock, closed }
+    }
+
+    /// The session that all users of a cluster without authentication share.
+    pub(super) fn anonymous(&self, client: &ClientConfig) -> Result<Arc<Session>, Error> {
+        self.anonymous.get_or_init(|| self.session(client.clone(), None)).clone()
+    }
+
+    /// Starts a session and returns its id.
+    pub(super) fn open(&self, user: User) -> Result<String, Error> {
+        let session = self.session(user.client, Some((user.name, user.credentials)))?;
+        let mut table = self.by_id.lock();
+        let own = || table.iter().filter(|(_, other)| other.user == session.user);
+        let oldest = own().min_by_key(|(_, other)| *other.last_used.lock()).map(|(id, _)| id.clone());
+        if own().count() >= MAX_SESSIONS_PER_USER
+            && let Some(evicted) = oldest.and_then(|id| table.remove(&id))
+        {
+            evicted.ended.cancel();
+        }
+        if table.len() >= MAX_SESSIONS {
+            return Err(Error::unavailable(format!(
+                "This node has {MAX_SESSIONS} sessions. Use another, or retry later."
+            )));
+        }
+        let id = URL_SAFE_NO_PAD.encode(runtime::random_bytes::<32>());
+        table.insert(id.clone(), session.clone());
+        let (table, key, clock, idle_timeout) = (self.by_id.clone(), id.clone(), self.clock.clone(), self.idle_timeout);
+        tokio::spawn(async move {
+            let idle = session.ended.run_until_cancelled(session.until_idle(&clock, idle_timeout));
+            // Every outcome ends the session.
+            let _ = tokio::time::timeout(user.lifetime, idle).await;
+            session.ended.cancel();
+            table.lock().remove(&key);
+        });
+        Ok(id)
+    }
+
+    /// Finds a session. `is_activity` restarts its idle time.
+    pub(super) fn find(&self, id: &str, is_activity: bool) -> Option<Arc<Session>> {
+        let session = self.by_id.lock().get(id).filter(|session| !session.ended.is_cancelled())?.clone();
+        if is_activity {
+            *session.last_used.lock() = self.clock.monotonic();
+        }
+        Some(session)
+    }
+
+    pub(crate) fn close(&self) {
+        self.closed.cancel();
+    }
+
+    fn session(&self, client: ClientConfig, user: Option<(String, Credentials)>) -> Result<Arc<Session>, Error> {
+        let (user, credentials) = user.unzip();
+        Ok(Arc::new(Session {
+            user,
+            credentials,
+            admin: Admin::new(AdminConfig::new(client.clone()))?,
+            client,
+            registry: OnceLock::new(),
+            state: State::default(),
+            ended: self.closed.child_token(),
+            last_used: Mutex::new(self.clock.monotonic()),
+        }))
+    }
+}
+
+impl Drop for Sessions {
+    fn drop(&mut self) {
+        self.close();
+    }
+}
+
+impl Session {
+    async fn until_idle(&self, clock: &Clock, timeout: Duration) {
+        loop {
+            let deadline = *self.last_used.lock() + timeout;
+            let Some(left) = deadline.checked_sub(clock.monotonic()) else { return };
+            tokio::time::sleep(left).await;
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! The table of all pages, in the order of the navigation.
+
+use crate::frame::Route;
+
+/// An entry of the navigation, and the routes that belong to it.
+pub(crate) struct Section {
+    /// The heading above the entry.
+    pub(crate) group: &'static str,
+    pub(crate) name: &'static str,
+    /// The first page, without a leading slash.
+    pub(crate) link: &'static str,
+    /// An SVG path in a square of 24 units.
+    pub(crate) icon: &'static str,
+    pub(crate) routes: fn() -> Vec<Route>,
+}
+
+pub(crate) const SECTIONS: &[Section] = &[
+    Section {
+        group: "",
+        name: "Overview",
+        link: "",
+        icon: "M3 12h4l3-8 4 16 3-8h4",
+        routes: Vec::new, // crate::overview::routes
+    },
+    Section {
+        group: "Data",
+        name: "Topics",
+        link: "topics",
+        icon: "M12 3l9 5-9 5-9-5zM3 12.5l9 5 9-5M3 16.5l9 5 9-5",
+        routes: crate::topics::routes,
+    },
+    Section {
+        group: "Data",
+        name: "Records",
+        link: "records",
+        icon: "M4 5h16M4 11h5M4 17h5M16 10a4 4 0 100 8 4 4 0 000-8zM19 17l2.5 2.5",
+        routes: Vec::new, // crate::records::routes
+    },
+    Section {
+        group: "Data",
+        name: "Consumer groups",
+        link: "groups",
+        icon: "M3 12h6M9 12c3 0 2-6 6-6M9 12c3 0 2 6 6 6M18 3a3 3 0 100 6 3 3 0 000-6zM18 15a3 3 0 100 6 3 3 0 000-6z",
+        routes: Vec::new, // crate::groups::routes
+    },
+    Section {
+        group: "Data",
+        name: "Schemas",
+        link: "schemas",
+        icon: "M9 4C6 4 7 8 6.5 10S4 12 4 12s2 0 2.5 2S6 20 9 20M15 4c3 0 2 4 2.5 6s2.5 2 2.5 2-2 0-2.5 2 .5 6-2.5 6",
+        routes: Vec::new, // crate::schemas::routes
+    },
+    Section {
+        group: "Data",
+        name: "Connect",
+        link: "connect",
+        icon: "M9 3v5M15 3v5M6 8h12v3a6 6 0 01-12 0zM12 17v4",
+        routes: Vec::new, // crate::connect::routes
+    },
+    Section {
+        group: "Cluster",
+        name: "Clients",
+        link: "clients",
+        icon: "M4 5h16v11H4zM8 20h8M12 16v4",
+        routes: Vec::new, // crate::clients::routes
+    },
+    Section {
+        group: "Cluster",
+        name: "Security",
+        link: "security",
+        icon: "M12 3l8 3v6c0 4-3 7.5-8 9-5-1.5-8-5-8-9V6zM9 12l2 2 4-4",
+        routes: Vec::new, // crate::security::routes
+    },
+    Section {
+        group: "Cluster",
+        name: "Operations",
+        link: "operations",
+        icon: "M4 7h9M19 7h1M4 17h1M11 17h9M16 4a3 3 0 100 6 3 3 0 000-6zM8 14a3 3 0 100 6 3 3 0 000-6z",
+        routes: Vec::new, // crate::operations::routes
+    },
+];

@@ -1,0 +1,5 @@
+//! The console's pages, over HTTP, against brokers inside the test's process.
+
+mod support;
+
+mod topics;
