@@ -25,7 +25,8 @@ const INCORRECTLY_PARTITIONED_TOPICS: i8 = 2;
 const MISSING_INTERNAL_TOPICS: i8 = 3;
 const SHUTDOWN_APPLICATION: i8 = 4;
 
-/// Well below the session timeout, which leaves time to find a new coordinator.
+/// Well below the default session timeout, which leaves time to find a new coordinator. `request.timeout.ms` can
+/// shorten it.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the coordinator may report missing topics before the instance stops.
 const MISSING_TOPICS_TIMEOUT: Duration = Duration::from_secs(30);
@@ -91,7 +92,8 @@ async fn heartbeat(
     member: &Member,
     request: &StreamsGroupHeartbeatRequest,
 ) -> Result<(ErrorCode, StreamsGroupHeartbeatResponse), Fault> {
-    send(&member.link, request, 0, HEARTBEAT_TIMEOUT, |response| response.error_code).await
+    let timeout = HEARTBEAT_TIMEOUT.min(member.instance.config.consumer.client.request_timeout);
+    send(&member.link, request, 0, timeout, |response| response.error_code).await
 }
 
 /// Returns whether the group is ready and has computed its assignment.
