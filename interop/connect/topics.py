@@ -5,7 +5,7 @@ from typing import Any, NamedTuple, Self
 
 import confluent_kafka
 
-from servers import VLTAVA, CheckError, Node, wait_for
+from servers import VLTAVA, CheckError, Server, wait_for
 
 
 def expect(condition: object, problem: str) -> None:
@@ -13,25 +13,25 @@ def expect(condition: object, problem: str) -> None:
         raise CheckError(problem)
 
 
-def command(node: Node, *arguments: str) -> str:
+def command(node: Server, *arguments: str) -> str:
     """Runs a subcommand of `vltava` against a node, and returns its output."""
     result = subprocess.run([VLTAVA, *arguments, "-b", node.address], capture_output=True, text=True, check=False)
     expect(result.returncode == 0, f"vltava {' '.join(arguments)} failed: {result.stderr}")
     return result.stdout
 
 
-def create_topic(node: Node, topic: str, partitions: int = 1) -> None:
+def create_topic(node: Server, topic: str, partitions: int = 1) -> None:
     command(node, "topics", "create", topic, "--partitions", str(partitions))
 
 
-def client_settings(node: Node) -> dict[str, object]:
+def client_settings(node: Server) -> dict[str, object]:
     return {"bootstrap.servers": node.address, "reconnect.backoff.max.ms": 200, "log_level": 2}
 
 
-def consumer(node: Node, group: str = "reader") -> Any:
+def consumer(node: Server, group: str = "reader", overrides: dict[str, Any] | None = None) -> Any:
     """A consumer of committed records that commits nothing by itself."""
     settings = {"group.id": group, "enable.auto.commit": False, "enable.partition.eof": True, "fetch.wait.max.ms": 100}
-    return confluent_kafka.Consumer(client_settings(node) | settings)
+    return confluent_kafka.Consumer(client_settings(node) | settings | (overrides or {}))
 
 
 def position(topic: str, partition: int, offset: int = confluent_kafka.OFFSET_INVALID) -> Any:
@@ -48,11 +48,11 @@ class Record(NamedTuple):
 class Reader:
     """Follows the committed records of a topic from its beginning, also across restarts of the broker."""
 
-    def __init__(self, node: Node, topic: str, partitions: int = 1) -> None:
+    def __init__(self, node: Server, topic: str, partitions: int = 1, overrides: dict[str, Any] | None = None) -> None:
         self.topic = topic
         self.records: list[Record] = []
         self.next_offsets = dict.fromkeys(range(partitions), 0)
-        self.consumer = consumer(node)
+        self.consumer = consumer(node, overrides=overrides)
         self.consumer.assign([position(topic, partition, 0) for partition in range(partitions)])
 
     def read(self) -> list[Record]:

@@ -1,0 +1,117 @@
+"""The library with Apache's programs: Kafka as its broker, a Java application before it, and Kafka's tools."""
+
+import re
+import subprocess
+from collections.abc import Callable
+from pathlib import Path
+
+from compare import Java
+from servers import VLTAVA
+from topics import expect
+
+from brokers import KAFKA_LIBS, SHORT_SESSIONS, Cluster, cluster
+from kills import IS_LONG, Failures
+from programs import example, java
+from words import EXACTLY_ONCE, SHORT_TIMEOUTS, WordCount, final_results, results
+
+CLASSES = {
+    "kafka-streams-groups": "org.apache.kafka.tools.streams.StreamsGroupCommand",
+    "kafka-streams-application-reset": "org.apache.kafka.tools.StreamsResetter",
+}
+
+
+def vltava_tool(nodes: Cluster, tool: str, *words: str) -> str:
+    command = [str(VLTAVA), tool, "--bootstrap-server", nodes.bootstrap, *words]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    expect(done.returncode == 0, f"{' '.join(command)} failed: {done.stderr}")
+    return done.stdout
+
+
+def count_with_failover(nodes: Cluster, name: str, group: list[str]) -> None:
+    """Two instances choose their protocol, and one takes over the tasks of the other."""
+    with WordCount(nodes, name, "counts-and-sums") as run:
+        first, _ = (run.start(example(), it, EXACTLY_ONCE | SHORT_TIMEOUTS) for it in ["first", "second"])
+        failures = Failures(run)
+        failures.catch_up()
+        failures.settle(2)
+        expect(run.group()[:2] == group, f"the group is {run.group()}, not {group}")
+        first.kill()
+        run.instances.remove(first)
+        failures.catch_up()
+        final_results(run)
+
+
+def take_over(nodes: Cluster, protocol: str) -> str:
+    """Java counts with RocksDB and stops. Rust gets no state directory, and continues each count."""
+    with WordCount(nodes, f"takeover-{protocol}", "word-count") as run:
+        settings = EXACTLY_ONCE | {"statestore.cache.max.bytes": 0}
+        run.send_random(500)
+        instance = run.start(java(nodes.folder), "java", settings | {"group.protocol": protocol})
+        run.wait_for_counts()
+        instance.stop()
+        run.wait("an empty group", lambda: run.group()[-1:] == ["Empty"])
+        internal_topics, counted = set(nodes.topics()), run.counts().total()
+        run.send_random(500)
+        instance = run.start(example(), "rust", settings)
+        run.wait_for_counts()
+        instance.stop()
+        expected = {word: list(range(1, count + 1)) for word, count in run.counts().items()}
+        expect(results(run.output) == expected, "a count is missing or repeated")
+        expect(instance.metric("restored_records") == counted, "the instance did not restore Java's changelog")
+        expect(set(nodes.topics()) == internal_topics, "the instance created other internal topics")
+    return f"Rust continues the counts of a stopped Java application that had a {protocol} group"
+
+
+def check_broker(folder: Path, report: Callable[[str], None]) -> None:
+    with cluster("kafka", folder, SHORT_SESSIONS, is_apache=True) as nodes:
+        count_with_failover(nodes, "streams", ["Streams", "streams"])
+        report("a streams group on Apache Kafka counts exactly once while an instance is killed")
+        if IS_LONG:
+            report(take_over(nodes, "classic"))
+        vltava_tool(nodes, "kafka-features", "disable", "--feature", "streams.version")
+        count_with_failover(nodes, "fallback", ["Classic", "vltava-streams"])
+        report("without streams.version, the instances fall back to a classic group and do the same")
+
+
+def check_takeover(folder: Path, report: Callable[[str], None]) -> None:
+    with cluster("takeover", folder, SHORT_SESSIONS) as nodes:
+        for protocol in ["classic", "streams"] if IS_LONG else ["classic"]:
+            report(take_over(nodes, protocol))
+
+
+def check_tools(folder: Path, report: Callable[[str], None]) -> None:
+    with cluster("tools", folder, {}) as nodes, WordCount(nodes, "app", "word-count") as run:
+        jvm = Java(KAFKA_LIBS, folder)
+        run.stack.callback(jvm.end)
+
+        def apache_tool(nodes: Cluster, tool: str, *words: str) -> str:
+            code, output, errors = jvm.run(CLASSES[tool], "--bootstrap-server", nodes.bootstrap, *words)
+            expect(code == 0, f"Apache's {tool} {' '.join(words)} failed: {output}{errors}")
+            return str(output)
+
+        run.send_random(200)
+        instance = run.start(example(), "rust", {"commit.interval.ms": 100})
+        run.wait_for_counts()
+        # The restart commits all offsets, so both tools see the same.
+        instance.stop()
+        instance.start()
+        run.wait("a stable group", lambda: run.group()[-1:] == ["Stable"])
+        describe = ["--describe", "--group", run.name]
+        for words in [["--list"], ["--list", "--state"], describe, [*describe, "--verbose"], [*describe, "--state"],
+                      [*describe, "--members"], [*describe, "--members", "--verbose"]]:
+            ours, theirs = (table(tool(nodes, "kafka-streams-groups", *words)) for tool in (vltava_tool, apache_tool))
+            expect(ours == theirs, f"kafka-streams-groups {' '.join(words)} prints {ours}, and Apache's {theirs}")
+        report("both kafka-streams-groups print the same about a running application")
+        for tool in (vltava_tool, apache_tool):
+            instance.stop()
+            run.output.read_to_end().clear()
+            tool(nodes, "kafka-streams-application-reset", "--application-id", run.name, "--input-topics", "app.input")
+            run.wait("the deletion of the topics", lambda: not any(it.startswith("app-") for it in nodes.topics()))
+            instance.start()
+            run.wait_for_counts()
+        report("after either kafka-streams-application-reset, the application discards its stores and counts again")
+
+
+def table(text: str) -> list[list[str]]:
+    """The cells of a table, without the order of its rows."""
+    return sorted(re.split(r"\s+", line.strip()) for line in text.splitlines() if line.strip())
