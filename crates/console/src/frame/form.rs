@@ -54,6 +54,12 @@ impl Form {
         !matches!(self.get(field), "" | "false")
     }
 
+    /// Whether an option of a list is selected.
+    pub(crate) fn is_selected(&self, field: &str, option: impl Display) -> bool {
+        let option = option.to_string();
+        self.get(field) == option
+    }
+
     /// A field that must not be empty.
     pub(crate) fn required(&mut self, field: &str) -> String {
         if self.get(field).is_empty() {

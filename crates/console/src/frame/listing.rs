@@ -5,6 +5,7 @@ use serde::Serialize;
 use super::{Context, Link, fmt};
 
 const PAGE_SIZE: usize = 50;
+const MAX_PAGE: usize = 1_000_000;
 
 /// The state of a list. The macros `ui::search`, `ui::sort` and `ui::pager` render it.
 #[derive(Clone, Debug, Serialize)]
@@ -34,7 +35,7 @@ impl Listing {
             search,
             sort: sort.trim_start_matches('-').to_owned(),
             is_descending: sort.starts_with('-'),
-            page: context.query("page").parse().unwrap_or(1),
+            page: context.query("page").parse().unwrap_or(1).clamp(1, MAX_PAGE),
             pages: 1,
             total: 0,
             link: context.link(),
@@ -51,13 +52,23 @@ impl Listing {
 
     /// Takes all rows in ascending order of the column `sort`, and returns those of the current page.
     pub(crate) fn page_of<T>(&mut self, mut rows: Vec<T>) -> Vec<T> {
-        self.total = rows.len();
-        self.pages = self.total.div_ceil(PAGE_SIZE).max(1);
-        self.page = self.page.clamp(1, self.pages);
+        self.set_total(rows.len());
         if self.is_descending {
             rows.reverse();
         }
-        rows.into_iter().skip((self.page - 1) * PAGE_SIZE).take(PAGE_SIZE).collect()
+        rows.into_iter().skip(self.rows().start).take(PAGE_SIZE).collect()
+    }
+
+    /// The positions of the current page's rows, for a list that the brokers page.
+    pub(crate) fn rows(&self) -> std::ops::Range<usize> {
+        (self.page - 1) * PAGE_SIZE..self.page * PAGE_SIZE
+    }
+
+    /// Sets the number of rows on all pages. A page behind the end becomes the last one.
+    pub(crate) fn set_total(&mut self, total: usize) {
+        self.total = total;
+        self.pages = total.div_ceil(PAGE_SIZE).max(1);
+        self.page = self.page.min(self.pages);
     }
 
     /// The link of a column's heading. A second click reverses the order.

@@ -1,7 +1,67 @@
-//! The pages of topics.
+//! The pages of topics: the list, a topic's partitions and configuration, and the forms that change a topic.
 
-use crate::frame::Route;
+mod configuration;
+mod create;
+mod list;
+mod manage;
+mod partitions;
+mod usage;
+
+use axum::http::StatusCode;
+use vltava_client::{AdminError, Each, ErrorCode, TopicDescription};
+
+use self::usage::until_visible;
+use crate::frame::{Context, Error, Form, Route, url};
 
 pub(crate) fn routes() -> Vec<Route> {
-    Vec::new()
+    vec![
+        Route::get("/topics", list::show),
+        Route::get("/create-topic", create::show),
+        Route::change("/create-topic", create::submit),
+        Route::get("/topics/{topic}", partitions::show),
+        Route::get("/topics/{topic}/config", configuration::show),
+        Route::change("/topics/{topic}/config", configuration::submit),
+        Route::get("/topics/{topic}/manage", manage::show),
+        Route::change("/topics/{topic}/grow", manage::grow),
+        Route::change("/topics/{topic}/empty", manage::empty),
+        Route::change("/topics/{topic}/delete", manage::delete),
+    ]
+}
+
+fn link(topic: &str) -> String {
+    format!("topics/{}", url::segment(topic))
+}
+
+/// The topic that the path names.
+async fn describe(context: &Context) -> Result<TopicDescription, Error> {
+    let name = context.name("topic");
+    only(context.admin().describe_topics([name]).await).map_err(|error| about_topic(name, error))
+}
+
+fn about_topic(name: &str, error: AdminError) -> Error {
+    match error.code() {
+        Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::InvalidTopicException) => {
+            Error::not_found(format!("The topic {name} does not exist."))
+        }
+        _ => error.into(),
+    }
+}
+
+/// The result of a call about one resource.
+fn only<K, V>(results: Each<K, V>) -> Result<V, AdminError> {
+    results.into_values().next().unwrap_or(Err(AdminError::Unanswered("change_a_topic")))
+}
+
+/// Shows the cluster's error beside a field. A missing permission is not the field's fault, and fails the request.
+fn reject(form: &mut Form, field: &str, error: AdminError) -> Result<(), Error> {
+    let text = match &error {
+        AdminError::Refused { message: Some(message), .. } => message.clone(),
+        _ => error.to_string(),
+    };
+    let error = Error::from(error);
+    if matches!(error.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
+        return Err(error);
+    }
+    form.reject(field, text);
+    Ok(())
 }

@@ -2,4 +2,6 @@
 
 mod support;
 
+mod every_route;
+mod sessions;
 mod topics;

@@ -1,0 +1,98 @@
+//! A topic's configuration with the source of each value, and the form that sets or resets one key.
+
+use askama::Template;
+use serde::Serialize;
+use vltava_client::{ConfigChange, ConfigEntry, ConfigResource, ConfigSource, DescribeConfigs, Execution};
+
+use super::{about_topic, link, only, reject};
+use crate::frame::{Context, Error, Form, Listing, Outcome, fmt};
+
+#[derive(Serialize, Template)]
+#[template(path = "topics/configuration.html")]
+struct Page {
+    name: String,
+    entries: Vec<Entry>,
+    #[serde(skip)]
+    listing: Listing,
+    /// The key that the form changes.
+    #[serde(skip)]
+    edited: Option<Entry>,
+    form: Form,
+}
+
+#[derive(Clone, Serialize)]
+struct Entry {
+    key: String,
+    /// `None` for a secret and for a key without a value.
+    value: Option<String>,
+    source: &'static str,
+    is_set_on_topic: bool,
+    documentation: String,
+}
+
+impl Entry {
+    fn new(entry: ConfigEntry) -> Entry {
+        Entry {
+            value: entry.value.filter(|_| !entry.is_sensitive),
+            key: entry.name,
+            source: match entry.source {
+                ConfigSource::DynamicTopic => "This topic",
+                ConfigSource::DynamicBroker => "Broker, dynamic",
+                ConfigSource::DynamicDefaultBroker => "Cluster default",
+                ConfigSource::StaticBroker => "Broker's file",
+                _ => "Default",
+            },
+            is_set_on_topic: entry.source == ConfigSource::DynamicTopic,
+            documentation: entry.documentation.unwrap_or_default(),
+        }
+    }
+
+    /// A time or a size in a larger unit, or nothing.
+    fn readable(&self) -> String {
+        match self.value.as_ref().and_then(|value| value.parse::<i64>().ok()) {
+            Some(i64::MAX) => "no limit".to_owned(),
+            Some(-1) if self.key.starts_with("retention.") => "no limit".to_owned(),
+            Some(millis @ 1000..) if self.key.ends_with(".ms") => fmt::duration(millis),
+            Some(bytes @ 1024..) if self.key.ends_with(".bytes") => fmt::bytes(bytes),
+            _ => String::new(),
+        }
+    }
+}
+
+pub(super) async fn show(context: Context) -> Outcome {
+    let page = load(&context, context.query("edit"), Form::default()).await?;
+    context.page(&page.name, &page)
+}
+
+pub(super) async fn submit(context: Context) -> Outcome {
+    let (name, mut form) = (context.name("topic"), context.form());
+    let key = form.get("key").to_owned();
+    let (change, done) = match form.is_checked("reset") {
+        true => (ConfigChange::delete(&key), format!("{key} is no longer set on this topic.")),
+        false => (ConfigChange::set(&key, form.get("value")), format!("{key} is now {}.", form.get("value"))),
+    };
+    let changes = [(ConfigResource::topic(name), vec![change])];
+    let Err(error) = only(context.admin().alter_configs(changes, Execution::Apply).await) else {
+        return context.redirect(format!("{}/config", link(name)), &done);
+    };
+    reject(&mut form, "value", error)?;
+    let page = load(&context, &key, form).await?;
+    match page.edited {
+        Some(_) => context.rejected(name, &page),
+        None => Err(Error::invalid(format!("Topics have no configuration key `{key}`."))),
+    }
+}
+
+async fn load(context: &Context, edited: &str, form: Form) -> Result<Page, Error> {
+    let name = context.name("topic");
+    let options = DescribeConfigs { documentation: true, ..DescribeConfigs::default() };
+    let entries = only(context.admin().describe_configs([ConfigResource::topic(name)], options).await);
+    let mut entries: Vec<Entry> =
+        entries.map_err(|error| about_topic(name, error))?.into_iter().map(Entry::new).collect();
+    let edited = entries.iter().find(|entry| entry.key == edited).cloned();
+    let form = form.or("value", edited.as_ref().and_then(|entry| entry.value.as_deref()).unwrap_or_default());
+    let listing = Listing::new(context, "");
+    entries.retain(|entry| listing.matches(&entry.key));
+    entries.sort_by_key(|entry| !entry.is_set_on_topic);
+    Ok(Page { name: name.to_owned(), entries, listing, edited, form })
+}

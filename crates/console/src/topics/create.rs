@@ -1,0 +1,80 @@
+//! The form that creates a topic.
+
+use std::collections::BTreeMap;
+
+use askama::Template;
+use serde::Serialize;
+use vltava_client::{AdminError, ErrorCode, Execution, NewTopic};
+
+use super::{link, only, reject, until_visible};
+use crate::frame::{Context, Form, Outcome};
+
+const TITLE: &str = "Create a topic";
+
+const POLICIES: &[(&str, &str)] = &[
+    ("", "Broker's default"),
+    ("delete", "Delete old records"),
+    ("compact", "Compact by key"),
+    ("compact,delete", "Compact and delete"),
+];
+
+const RETENTIONS: &[(&str, &str)] = &[
+    ("", "Broker's default"),
+    ("3600000", "1 hour"),
+    ("86400000", "1 day"),
+    ("604800000", "7 days"),
+    ("2592000000", "30 days"),
+    ("-1", "No limit"),
+];
+
+#[derive(Serialize, Template)]
+#[template(path = "topics/create.html")]
+struct Page {
+    form: Form,
+}
+
+pub(super) async fn show(context: Context) -> Outcome {
+    context.page(TITLE, &Page { form: Form::default() })
+}
+
+pub(super) async fn submit(context: Context) -> Outcome {
+    let mut form = context.form();
+    let name = form.required("name");
+    let topic = NewTopic {
+        partitions: form.number("partitions"),
+        replication_factor: form.number("replication_factor"),
+        configs: configs(&mut form),
+        ..NewTopic::with_defaults(&name)
+    };
+    if form.is_valid() {
+        let Err(error) = only(context.admin().create_topics([topic], Execution::Apply).await) else {
+            until_visible(&context, &name, |partitions| partitions > 0).await;
+            return context.redirect(link(&name), &format!("Created the topic {name}."));
+        };
+        reject(&mut form, field_of(&error), error)?;
+    }
+    context.rejected(TITLE, &Page { form })
+}
+
+fn configs(form: &mut Form) -> BTreeMap<String, String> {
+    let chosen = ["cleanup.policy", "retention.ms"].into_iter().filter(|key| !form.get(key).is_empty());
+    let mut configs: BTreeMap<_, _> = chosen.map(|key| (key.to_owned(), form.get(key).to_owned())).collect();
+    let text = form.raw("configs").to_owned();
+    for (index, line) in text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
+        match line.split_once('=') {
+            Some((key, value)) => _ = configs.insert(key.trim().to_owned(), value.trim().to_owned()),
+            None => form.reject("configs", format!("Line {} is not in the form key=value.", index + 1)),
+        }
+    }
+    configs
+}
+
+fn field_of(error: &AdminError) -> &'static str {
+    match error.code() {
+        Some(ErrorCode::TopicAlreadyExists | ErrorCode::InvalidTopicException) => "name",
+        Some(ErrorCode::InvalidPartitions) => "partitions",
+        Some(ErrorCode::InvalidReplicationFactor) => "replication_factor",
+        Some(ErrorCode::InvalidConfig) => "configs",
+        _ => "",
+    }
+}

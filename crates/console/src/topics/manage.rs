@@ -1,0 +1,82 @@
+//! The forms that add partitions, delete all records, and delete a topic.
+
+use std::collections::BTreeMap;
+
+use askama::Template;
+use serde::Serialize;
+use vltava_client::{ErrorCode, Execution, NewPartitions, TopicPartition};
+
+use super::{describe, link, only, reject, until_visible};
+use crate::frame::{Context, Error, Form, Outcome, fmt, url};
+
+/// DeleteRecords' offset for all records up to the high watermark.
+const HIGH_WATERMARK: i64 = -1;
+
+#[derive(Default, Serialize, Template)]
+#[template(path = "topics/manage.html")]
+struct Page {
+    name: String,
+    partitions: usize,
+    is_internal: bool,
+    grow: Form,
+    empty: Form,
+    delete: Form,
+}
+
+async fn load(context: &Context) -> Result<Page, Error> {
+    let topic = describe(context).await?;
+    Ok(Page { name: topic.name, partitions: topic.partitions.len(), is_internal: topic.is_internal, ..Page::default() })
+}
+
+pub(super) async fn show(context: Context) -> Outcome {
+    let page = load(&context).await?;
+    context.page(&page.name, &page)
+}
+
+pub(super) async fn grow(context: Context) -> Outcome {
+    let (name, mut form) = (context.name("topic"), context.form());
+    form.required("partitions");
+    if let Some(total) = form.number::<i32>("partitions") {
+        let topics = BTreeMap::from([(name.to_owned(), NewPartitions { total, assignments: None })]);
+        let Err(error) = only(context.admin().create_partitions(topics, Execution::Apply).await) else {
+            until_visible(&context, name, move |partitions| partitions >= total).await;
+            return context.redirect(link(name), &format!("The topic now has {}.", fmt::plural(total, "partition")));
+        };
+        reject(&mut form, "partitions", error)?;
+    }
+    context.rejected(name, &Page { grow: form, ..load(&context).await? })
+}
+
+pub(super) async fn empty(context: Context) -> Outcome {
+    let (page, mut form) = (load(&context).await?, context.form());
+    let name = context.name("topic");
+    if form.confirm(name) {
+        let ends = (0..page.partitions as i32).map(|partition| (TopicPartition::new(name, partition), HIGH_WATERMARK));
+        let results = context.admin().delete_records(ends.collect::<Vec<_>>()).await;
+        let mut errors: Vec<_> = results.into_values().filter_map(Result::err).collect();
+        let failed = errors.len();
+        match errors.pop() {
+            None => return context.redirect(link(name), &format!("Deleted all records of {name}.")),
+            Some(error) if error.code() == Some(ErrorCode::PolicyViolation) => {
+                form.fail("A topic can be emptied only if its cleanup.policy includes delete.");
+            }
+            Some(error) if failed < page.partitions => {
+                form.fail(format!("{failed} of {} partitions may still have their records: {error}", page.partitions));
+            }
+            Some(error) => reject(&mut form, "", error)?,
+        }
+    }
+    context.rejected(name, &Page { empty: form, ..page })
+}
+
+pub(super) async fn delete(context: Context) -> Outcome {
+    let (name, mut form) = (context.name("topic"), context.form());
+    if form.confirm(name) {
+        let Err(error) = only(context.admin().delete_topics([name]).await) else {
+            until_visible(&context, name, |partitions| partitions == 0).await;
+            return context.redirect("topics", &format!("Deleted the topic {name}."));
+        };
+        reject(&mut form, "", error)?;
+    }
+    context.rejected(name, &Page { delete: form, ..load(&context).await? })
+}
