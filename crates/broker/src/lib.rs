@@ -8,6 +8,7 @@
 //!
 //! [`Server::start`] brings a node up in the order that `lifecycle` describes, [`Server::stop`] takes it down cleanly.
 
+mod activity;
 mod api;
 mod authentication;
 mod authorization;

@@ -12,6 +12,7 @@ use storage::StorageError;
 use tokio::time::Instant;
 use types::{ErrorCode, NO_TIMESTAMP, NodeId, Str, TimestampMs, Uuid};
 
+use crate::activity::RecentActivity;
 use crate::authentication::{Door, Tokens};
 use crate::authorization::Authorization;
 use crate::cluster::Cluster;
@@ -64,6 +65,7 @@ pub(crate) struct Node {
     pub(crate) doors: Arc<[Arc<Door>]>,
     pub(crate) loggers: Loggers,
     pub(crate) metrics: Metrics,
+    pub(crate) activity: RecentActivity,
     pub(crate) cluster: Cluster,
     pub(crate) kraft: Kraft,
     pub(crate) controller: Arc<ControllerLink>,

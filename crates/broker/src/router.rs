@@ -50,7 +50,7 @@ impl Service for Router {
     }
 
     fn connected(&self, info: ConnectionInfo) -> Arc<Session> {
-        Arc::new(Session::new(info, self.door.clone(), self.for_controllers, self.node.clock.monotonic()))
+        Session::new(&self.node, info, self.door.clone(), self.for_controllers)
     }
 
     fn is_admitted(&self, session: &Session) -> bool {
@@ -81,7 +81,7 @@ impl Service for Router {
 
     fn call(&self, session: &Arc<Session>, frame: Bytes) -> Reply {
         let started = self.node.clock.monotonic();
-        session.note_arrival();
+        let is_first = session.note_arrival();
         if session.authentication().takes_bare_tokens() {
             return self.bare_token(session, &frame, started);
         }
@@ -97,6 +97,9 @@ impl Service for Router {
                 return Box::pin(std::future::ready(Answer::Close));
             }
         };
+        if is_first {
+            session.usage().set_client_id(header.client_id.as_deref().unwrap_or(""));
+        }
         let version = header.request_api_version;
         if let Some(reason) = not_now(session.authentication(), api, started) {
             if reason == SESSION_ENDED {

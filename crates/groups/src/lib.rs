@@ -34,6 +34,7 @@ mod events;
 mod list;
 mod offsets;
 mod options;
+mod overview;
 mod record;
 mod room;
 mod soft;

@@ -137,6 +137,8 @@ async fn every_version_of_every_api_is_answered() {
         DescribeUserScramCredentialsRequest,
         AlterUserScramCredentialsRequest,
     );
+    // It is advertised only to Vltava's own client.
+    exercise::<wire::DescribeActivityRequest>(broker.address(), &[(ApiKey::DescribeActivity.code(), 0..=0)]).await;
     exercise_tamed::<wire::FetchRequest>(broker.address(), &served, |request| request.max_wait_ms = 0).await;
     exercise_tamed::<wire::JoinGroupRequest>(broker.address(), &served, |request| request.session_timeout_ms = 0).await;
     exercise_tamed::<ApiVersionsRequest>(broker.address(), &served, |request| {

@@ -85,7 +85,7 @@ fn every_crate_depends_on_lower_levels_only() {
 const BROKER_LAYERS: &[&[&str]] = &[
     &["tasks", "format_scram", "live_config", "memory", "metrics", "pace", "authentication", "authorization", "quotas"],
     &["cluster", "partition"],
-    &["peers", "directories", "fetch_sessions"],
+    &["activity", "peers", "directories", "fetch_sessions"],
     &["kraft", "log_manager"],
     &["controller_link", "format"],
     &["coordinator", "fetchers", "isr", "moves", "producer_ids"],

@@ -6,6 +6,7 @@ use std::any::Any;
 use metadata::ClusterImage;
 use wire::{ApiKey, MetadataRequest, OffsetFetchRequest, metadata_request};
 
+use super::cluster::describe_activity;
 use crate::memory::NAMED_BYTES;
 use crate::node::Node;
 
@@ -27,6 +28,7 @@ pub(super) fn answer_bytes(node: &Node, api: ApiKey, request: &dyn Any, named: u
         OffsetFetch | ListGroups => 2 * groups().offset_bytes(),
         DescribeGroups | ConsumerGroupDescribe | StreamsGroupDescribe => 2 * groups().member_bytes(),
         DescribeTransactions | ListTransactions => 2 * node.broker().markers.remembered().get(),
+        DescribeActivity => request.downcast_ref().map_or(0, |it| describe_activity::response_bytes(node, it)),
         DescribeProducers => node.memory.logs.producer_bytes(),
         DescribeAcls
         | DeleteAcls

@@ -141,6 +141,7 @@ rows! {
     UpdateRaftVoter => local(quorum::voters::update),
     StreamsGroupHeartbeat => local(groups::streams_group_heartbeat::handle),
     StreamsGroupDescribe => local(groups::streams_group_describe::handle),
+    DescribeActivity => local(cluster::describe_activity::handle),
 }
 
 /// The row of an API, if it is served.

@@ -16,6 +16,7 @@ mod hosted;
 mod markers;
 mod options;
 mod place;
+mod rebalances;
 mod remote_markers;
 #[cfg(test)]
 mod tests;
@@ -33,7 +34,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::groups::{Census, Command, DeletedTopic, GroupCoordinator, Usage};
+use ::groups::{Census, Command, DeletedTopic, GroupCoordinator, Soft, Usage};
 use ::transactions::{TransactionCoordinator, TransactionState};
 use metadata::ClusterImage;
 use parking_lot::RwLock;
@@ -184,6 +185,27 @@ impl GroupCoordinators {
         let mut all = Census::default();
         self.all().iter().for_each(|host| all += host.look(GroupCoordinator::census));
         all
+    }
+
+    /// Whether a coordinator is still reading its partition.
+    pub(crate) fn is_loading(&self) -> bool {
+        self.all().iter().any(|host| host.phase() == "loading")
+    }
+
+    /// Visits the ids of all groups, in no particular order.
+    pub(crate) fn for_each_group_id(&self, visit: &mut dyn FnMut(&Str)) {
+        self.all().iter().for_each(|host| host.look(|ledger, _| ledger.group_ids().for_each(&mut *visit)));
+    }
+
+    /// Reads from a group's coordinator, if it is on this node and loaded. `partitions` is how many the topic has.
+    pub(crate) fn look_at<T>(
+        &self,
+        group_id: &str,
+        partitions: usize,
+        look: impl FnOnce(&GroupCoordinator, &Soft) -> Option<T>,
+    ) -> Option<T> {
+        let host = self.hosts.read().get(&partition_of(group_id, partitions)).cloned()?;
+        host.look(look)
     }
 
     /// What the groups of all of them take.

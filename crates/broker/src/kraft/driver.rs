@@ -275,6 +275,9 @@ impl Driver {
             }
             Output::LeaderChanged { epoch, leader_id } => {
                 self.notes.leader_changed(leader_id, self.parts.clock.monotonic(), self.parts.kraft.status());
+                if let Some(leader) = leader_id {
+                    self.parts.kraft.status().history.quorum_leader(leader, epoch, self.parts.clock.now_ms());
+                }
                 if let Some(leader) = leader_id.filter(|&id| id != self.parts.quorum.local_id()) {
                     tracing::info!(target: "quorum", epoch, leader, "following the leader of the metadata quorum");
                 }

@@ -16,6 +16,7 @@ mod driver;
 mod events;
 mod fetched;
 mod foreign;
+mod history;
 mod liveness;
 mod log;
 mod network;

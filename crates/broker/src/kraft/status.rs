@@ -10,6 +10,8 @@ use parking_lot::Mutex;
 use quorum::{Quorum, RoleName, SnapshotFacts};
 use types::{LeaderEpoch, NodeId, Offset, TimestampMs};
 
+use super::history::History;
+
 /// What the driver lets others see of itself.
 #[derive(Debug, Default)]
 pub(crate) struct Status {
@@ -48,6 +50,8 @@ pub(crate) struct Status {
     pub(crate) unclean_elections: Counter,
     /// Leaders that were out of the in-sync set and lack nothing (KIP-966).
     pub(crate) eligible_elections: Counter,
+    /// Recent elections and ISR changes.
+    pub(crate) history: History,
 }
 
 /// How things stood after the last piece of work.

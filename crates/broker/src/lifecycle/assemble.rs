@@ -17,6 +17,7 @@ use types::{NO_TIMESTAMP, Uuid};
 
 use super::start::{ServerOptions, StartError};
 use super::{identity, open};
+use crate::activity::RecentActivity;
 use crate::authentication::{Door, Tokens};
 use crate::authorization::Authorization;
 use crate::cluster::Cluster;
@@ -77,6 +78,7 @@ pub(crate) fn assemble(
         cluster_id: identity.cluster_id.as_str().into(),
         incarnation_id: Uuid::from_random(options.random.next_16()),
         directory_id: opened.metadata_directory.id(),
+        activity: RecentActivity::new(&clock),
         clock,
         authorization,
         tokens: Arc::new(Tokens::new(&settings)),

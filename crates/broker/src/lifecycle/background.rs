@@ -74,7 +74,10 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &Group) {
         log_memory::close_segments(node);
         log_memory::warn_of_segments(node);
     });
-    repeat_blocking(node, group, FLUSH_CHECK, spare_descriptors);
+    repeat_blocking(node, group, FLUSH_CHECK, |node| {
+        spare_descriptors(node);
+        node.broker.iter().for_each(|it| node.activity.rates.sample_if_due(&it.partitions, &node.metrics.requests));
+    });
     repeat_blocking(node, group, MEMORY_CHECK, |node| {
         log_memory::forget_producers(node);
         node.broker.iter().for_each(|broker| broker.groups.counted().decisions.warn_of_memory());

@@ -25,14 +25,13 @@ use observe::{Counter, Registry};
 pub(crate) use conversions::Conversion;
 pub(crate) use delayed::Delayed;
 pub(crate) use replication::Replication;
-pub(crate) use requests::Answered;
+pub(crate) use requests::{Answered, Requests};
 pub(crate) use software::{Introduced, Software};
 pub(crate) use topics::TopicCounts;
 
 use conversions::Conversions;
 use logins::Logins;
 use refusals::Refusals;
-use requests::Requests;
 use verifications::Verifications;
 
 /// What is counted while the node works.

@@ -116,6 +116,17 @@ impl Requests {
         all
     }
 
+    /// The total times of Produce requests, including the wait for replicas.
+    pub(crate) fn produce_times(&self) -> Summary {
+        let counts = self.0.get(ApiKey::Produce.code() as usize).and_then(OnceLock::get);
+        counts.map(|counts| together(&counts.at_once, &counts.waited[0])).unwrap_or_default()
+    }
+
+    /// The times of the Fetch requests of clients, without the wait for new records.
+    pub(crate) fn consumer_fetch_times(&self) -> Summary {
+        self.1[0].get().map(|counts| together(&counts.at_once, &counts.waited[1])).unwrap_or_default()
+    }
+
     /// Prints what is known of each API that was asked for.
     pub(crate) fn print(&self, page: &mut Page) {
         for counts in self.0.iter().filter_map(OnceLock::get) {

@@ -63,6 +63,11 @@ impl Introduced {
     pub(crate) fn name(&self) -> &str {
         &self.name
     }
+
+    /// The version, shortened. It is empty if there are too many kinds of clients.
+    pub(crate) fn version(&self) -> &Str {
+        &self.kind.version
+    }
 }
 
 impl Drop for Introduced {

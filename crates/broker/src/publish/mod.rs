@@ -68,6 +68,10 @@ impl Publisher {
         let (began, before) = (self.clock.monotonic(), Arc::clone(&self.cluster.image()));
         let changes = Changes::between(&before, &image);
         self.kraft.status().count_elections(&changes, &before, &image);
+        // The first image is the replayed log, whose changes happened before this node started.
+        if self.cluster.published_offset() != types::NO_OFFSET {
+            self.kraft.status().history.follow(&changes, &before, &image, self.clock.now_ms());
+        }
         self.authorization.follow(&changes, &image);
         self.tokens.follow(&changes, &image);
         self.quotas.follow(&changes, &image);

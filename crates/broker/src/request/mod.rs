@@ -15,6 +15,7 @@ pub(crate) use session::Session;
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use metadata::Command;
@@ -24,6 +25,9 @@ use wire::{ApiKey, RequestHeader};
 
 use crate::authorization::{Asked, Audit, Question};
 use crate::node::Node;
+
+/// The denials of one request that are kept for DescribeActivity. A request can name many thousands of resources.
+const MAX_KEPT_DENIALS: usize = 10;
 
 /// A request on its way: where it came from, what it is.
 pub(crate) struct Context {
@@ -36,6 +40,7 @@ pub(crate) struct Context {
     pub(crate) memory: usize,
     started: Duration,
     audit: Audit,
+    denials: AtomicUsize,
     /// The client, if a broker has forwarded the request.
     forwarded: Option<Arc<Forwarded>>,
     /// Why the request could not be forwarded to the active controller.
@@ -64,6 +69,7 @@ impl Context {
             memory: bytes,
             started,
             audit,
+            denials: AtomicUsize::new(0),
             forwarded: None,
             forwarding_error: None,
         }
@@ -138,7 +144,13 @@ impl Context {
         let question = Question { principal, host: self.host(), operation, resource, times, api: self.api };
         // The cache belongs to the connection's principal, and the forwarded requests of many clients share a connection.
         let is_own = self.forwarded.is_none() || types::canary::planted("forwarded-requests-share-permissions");
-        self.node.authorization.allows(&question, asked, is_own.then(|| self.session.decisions()), &self.audit)
+        let node = &self.node;
+        let allowed =
+            node.authorization.allows(&question, asked, is_own.then(|| self.session.decisions()), &self.audit);
+        if !allowed && asked == Asked::ToDo && self.denials.fetch_add(1, Ordering::Relaxed) < MAX_KEPT_DENIALS {
+            node.activity.denials.add(&question, &node.authorization.now(), node.clock.now_ms());
+        }
+        allowed
     }
 
     /// May the connection's user do this to any resource of a kind?

@@ -93,7 +93,10 @@ impl Finish {
         }
         match pause.is_zero() {
             true => self.encode(outcome, pause),
-            false => Answer::Pause(Box::new(self.encode(outcome, pause)), pause),
+            false => {
+                self.session.usage().add_throttle(pause, self.node.clock.now_ms());
+                Answer::Pause(Box::new(self.encode(outcome, pause)), pause)
+            }
         }
     }
 

@@ -3,7 +3,7 @@
 use std::future::poll_fn;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -11,11 +11,14 @@ use net::ConnectionInfo;
 use parking_lot::Mutex;
 use security::DecisionCache;
 use tokio::sync::Notify;
+use wire::describe_activity_response::Client;
 
 use super::peer::PeerState;
 use super::rejected_batches::RejectedBatches;
+use crate::activity::{ClientUsage, Connected, Registration, shortened};
 use crate::authentication::{Authentication, Door};
 use crate::metrics::{Introduced, Software};
+use crate::node::Node;
 use crate::partition::{Partition, Precedence};
 
 /// What the node remembers of a connection.
@@ -44,6 +47,8 @@ pub(crate) struct Session {
     was_throttled: AtomicBool,
     peer: PeerState,
     rejected_batches: RejectedBatches,
+    usage: ClientUsage,
+    _registration: Registration,
 }
 
 /// A request that begins later than the connection has started it. Dropped when it has begun.
@@ -58,9 +63,11 @@ impl Drop for Postponed<'_> {
 }
 
 impl Session {
-    pub(crate) fn new(info: ConnectionInfo, door: Arc<Door>, for_controllers: bool, now: Duration) -> Session {
-        Session {
-            authentication: Authentication::new(&door, info.certificate.as_deref(), now),
+    pub(crate) fn new(node: &Node, info: ConnectionInfo, door: Arc<Door>, for_controllers: bool) -> Arc<Session> {
+        Arc::new_cyclic(|session: &Weak<Session>| Session {
+            authentication: Authentication::new(&door, info.certificate.as_deref(), node.clock.monotonic()),
+            usage: ClientUsage::new(node.clock.now_ms()),
+            _registration: node.activity.clients.register(info.id, session.clone()),
             info,
             for_controllers,
             door,
@@ -75,7 +82,7 @@ impl Session {
             was_throttled: AtomicBool::new(false),
             peer: PeerState::default(),
             rejected_batches: RejectedBatches::default(),
-        }
+        })
     }
 
     /// No further request of this connection is started while this lives.
@@ -109,6 +116,10 @@ impl Session {
         &self.rejected_batches
     }
 
+    pub(crate) fn usage(&self) -> &ClientUsage {
+        &self.usage
+    }
+
     pub(crate) fn id(&self) -> u64 {
         self.info.id
     }
@@ -133,9 +144,11 @@ impl Session {
         self.arrivals.load(Ordering::SeqCst)
     }
 
-    pub(crate) fn note_arrival(&self) {
-        self.arrivals.fetch_add(1, Ordering::SeqCst);
+    /// Returns whether this is the connection's first request.
+    pub(crate) fn note_arrival(&self) -> bool {
+        let earlier = self.arrivals.fetch_add(1, Ordering::SeqCst);
         self.arrived.notify_waiters();
+        earlier == 0
     }
 
     /// Returns when more than `seen` requests have arrived.
@@ -210,6 +223,21 @@ impl Session {
     /// From where.
     pub(crate) fn host(&self) -> IpAddr {
         self.info.peer.ip()
+    }
+}
+
+impl Connected for Session {
+    fn client(&self) -> Option<Client> {
+        Some(Client {
+            principal: shortened(&self.authentication.principal()?.to_string()).into(),
+            host: self.host().to_canonical().to_string().into(),
+            listener: self.listener().into(),
+            software_name: shortened(self.software().unwrap_or("")).into(),
+            software_version: self.software.get().map(Introduced::version).cloned().unwrap_or_default(),
+            is_node: self.peer.is_peer(),
+            requests: self.arrivals() as i64,
+            ..self.usage.to_client()
+        })
     }
 }
 

@@ -173,6 +173,6 @@ impl Turn<'_> {
 }
 
 /// Where one side does not know the id, the name decides.
-fn is_same_topic(committed: Uuid, asked: Uuid) -> bool {
+pub(crate) fn is_same_topic(committed: Uuid, asked: Uuid) -> bool {
     committed.is_zero() || asked.is_zero() || committed == asked
 }

@@ -1,5 +1,6 @@
 //! Clusters of several nodes in one process, over loopback TCP.
 
+mod activity;
 mod bad_input;
 mod clients;
 mod controller_only;

@@ -13,6 +13,9 @@ use crate::api::ROWS;
 use crate::peers::{SOFTWARE_NAME, VLTAVA_TAG};
 use crate::request::{Context, Outcome};
 
+/// Vltava's client library. Other clients see exactly the APIs that Apache Kafka has.
+const CLIENT_SOFTWARE_NAME: &str = "vltava-client";
+
 pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> ApiVersionsResponse {
     let version = context.version();
     if version >= 3 && !(is_plain(&request.client_software_name) && is_plain(&request.client_software_version)) {
@@ -33,6 +36,7 @@ pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> Api
         api_keys: ROWS
             .iter()
             .filter(|row| row.is_served_on(context.session.is_for_controllers()))
+            .filter(|row| !row.api.is_vltava_only() || request.client_software_name == CLIENT_SOFTWARE_NAME)
             .map(|row| range(row.api, row.advertised()))
             .collect(),
         supported_features: supported

@@ -1,0 +1,190 @@
+//! Rates from counters: the last hour of the broker, and the last seconds of each topic.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use observe::Summary;
+use parking_lot::Mutex;
+use runtime::Clock;
+use types::{TimestampMs, Uuid};
+use wire::describe_activity_response::Sample;
+
+use crate::metrics::{Requests, TopicCounts};
+use crate::partition::Partitions;
+
+pub(crate) const SAMPLE_INTERVAL_MS: TimestampMs = 10_000;
+/// One hour.
+const MAX_SAMPLES: usize = 360;
+/// A rate is never computed for a shorter time, so that a single request does not look like a peak.
+const MIN_WINDOW: Duration = Duration::from_secs(1);
+
+/// The samples of a broker.
+#[derive(Debug)]
+pub(crate) struct Rates {
+    clock: Clock,
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    samples: VecDeque<Sample>,
+    /// The counters at the last two samples. Before there are two, the counters at the start.
+    last: Arc<Reading>,
+    before_last: Arc<Reading>,
+}
+
+/// The counters at one time.
+#[derive(Debug, Default)]
+struct Reading {
+    at: Duration,
+    at_ms: TimestampMs,
+    all: Traffic,
+    /// The topics that had any traffic, in the order of their ids.
+    topics: Vec<(Uuid, Traffic)>,
+    produce_times: Summary,
+    fetch_times: Summary,
+}
+
+/// Bytes in, bytes out and records in.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Traffic([u64; 3]);
+
+impl Traffic {
+    fn of(counts: &TopicCounts) -> Traffic {
+        Traffic([counts.bytes_in.value(), counts.bytes_out.value(), counts.messages_in.value()])
+    }
+
+    fn per_second_since(self, earlier: Traffic, window: Duration) -> [f64; 3] {
+        let seconds = window.max(MIN_WINDOW).as_secs_f64();
+        std::array::from_fn(|index| self.0[index].saturating_sub(earlier.0[index]) as f64 / seconds)
+    }
+}
+
+impl Rates {
+    pub(super) fn new(clock: Clock) -> Rates {
+        let start = Arc::new(Reading { at: clock.monotonic(), at_ms: clock.now_ms(), ..Reading::default() });
+        let state = State { samples: VecDeque::new(), last: start.clone(), before_last: start };
+        Rates { clock, state: Mutex::new(state) }
+    }
+
+    /// Takes a sample if a new interval has begun. Intervals follow the wall clock, so all brokers share them.
+    pub(crate) fn sample_if_due(&self, partitions: &Partitions, requests: &Requests) {
+        let last = self.state.lock().last.clone();
+        if self.clock.now_ms() / SAMPLE_INTERVAL_MS == last.at_ms / SAMPLE_INTERVAL_MS {
+            return;
+        }
+        let reading = self.read(partitions, requests);
+        let sample = reading.sample_since(&last, partitions);
+        let mut state = self.state.lock();
+        if state.samples.len() == MAX_SAMPLES {
+            state.samples.pop_front();
+        }
+        state.samples.push_back(sample);
+        (state.before_last, state.last) = (last, Arc::new(reading));
+    }
+
+    /// The samples, oldest first. Until the first is due, there is one for the time since the start.
+    pub(crate) fn history(&self, partitions: &Partitions, requests: &Requests) -> Vec<Sample> {
+        let state = self.state.lock();
+        if !state.samples.is_empty() {
+            return state.samples.iter().cloned().collect();
+        }
+        let start = state.last.clone();
+        drop(state);
+        vec![self.read(partitions, requests).sample_since(&start, partitions)]
+    }
+
+    /// A topic's bytes in, bytes out and records in per second, during the last one to two intervals.
+    pub(crate) fn of_topic(&self, id: Uuid, counts: &TopicCounts) -> [f64; 3] {
+        let earlier = self.state.lock().before_last.clone();
+        let index = earlier.topics.binary_search_by_key(&id, |(id, _)| *id);
+        let traffic = index.map_or(Traffic::default(), |index| earlier.topics[index].1);
+        Traffic::of(counts).per_second_since(traffic, self.clock.monotonic().saturating_sub(earlier.at))
+    }
+
+    fn read(&self, partitions: &Partitions, requests: &Requests) -> Reading {
+        let topics = partitions.topics().into_iter().map(|topic| (topic.id(), Traffic::of(topic.counts())));
+        let mut topics: Vec<(Uuid, Traffic)> = topics.filter(|(_, traffic)| *traffic != Traffic::default()).collect();
+        topics.shrink_to_fit();
+        Reading {
+            at: self.clock.monotonic(),
+            at_ms: self.clock.now_ms(),
+            all: Traffic::of(&partitions.counts_of_all()),
+            topics,
+            produce_times: requests.produce_times(),
+            fetch_times: requests.consumer_fetch_times(),
+        }
+    }
+}
+
+impl Reading {
+    fn sample_since(&self, earlier: &Reading, partitions: &Partitions) -> Sample {
+        let [bytes_in_per_sec, bytes_out_per_sec, records_in_per_sec] =
+            self.all.per_second_since(earlier.all, self.at.saturating_sub(earlier.at));
+        let quantiles = |times: Summary| {
+            if times.count() == 0 { [-1; 2] } else { [0.5, 0.99].map(|quantile| times.quantile(quantile) as i64) }
+        };
+        let [produce_p50_micros, produce_p99_micros] = quantiles(self.produce_times.since(&earlier.produce_times));
+        let [fetch_p50_micros, fetch_p99_micros] = quantiles(self.fetch_times.since(&earlier.fetch_times));
+        Sample {
+            at_ms: self.at_ms,
+            bytes_in_per_sec,
+            bytes_out_per_sec,
+            records_in_per_sec,
+            produce_p50_micros,
+            produce_p99_micros,
+            fetch_p50_micros,
+            fetch_p99_micros,
+            log_bytes: partitions.all().iter().map(|partition| partition.size_on_disk() as i64).sum(),
+            ..Sample::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wire::ApiKey;
+
+    use super::*;
+    use crate::metrics::Answered;
+
+    const INTERVAL: Duration = Duration::from_millis(SAMPLE_INTERVAL_MS as u64);
+
+    #[test]
+    fn a_sample_covers_only_its_interval_and_one_hour_is_kept() {
+        let (clock, partitions, requests) = (Clock::manual(0), Partitions::default(), Requests::default());
+        let rates = Rates::new(clock.clone());
+        let next = || {
+            clock.advance(INTERVAL);
+            rates.sample_if_due(&partitions, &requests);
+            rates.sample_if_due(&partitions, &requests);
+            rates.history(&partitions, &requests)
+        };
+        partitions.elsewhere().bytes_in.add(500);
+        let took = Duration::from_micros(3);
+        requests
+            .answered(ApiKey::Produce, &Answered { version: 9, bytes: 1, took, worked: None, pause: Duration::ZERO });
+        next();
+        let rows: Vec<_> = next().iter().map(|it| (it.at_ms, it.bytes_in_per_sec, it.produce_p99_micros)).collect();
+        assert_eq!(rows, [(10_000, 50.0, 3), (20_000, 0.0, -1)]);
+        (2..MAX_SAMPLES).for_each(|_| drop(next()));
+        let history = next();
+        assert_eq!((history.len(), history[0].at_ms), (MAX_SAMPLES, 20_000));
+    }
+
+    #[test]
+    fn a_topics_rate_falls_to_zero_after_two_intervals() {
+        let (clock, partitions, requests) = (Clock::manual(0), Partitions::default(), Requests::default());
+        let (rates, id) = (Rates::new(clock.clone()), Uuid::from_random([7; 16]));
+        partitions.enter(&"orders".into(), id, Vec::new());
+        let topic = partitions.topic_by_id(id).unwrap();
+        topic.counts().messages_in.add(30);
+        let next = || {
+            clock.advance(INTERVAL);
+            rates.sample_if_due(&partitions, &requests);
+            rates.of_topic(id, topic.counts())
+        };
+        assert_eq!([next(), next()], [[0.0, 0.0, 3.0], [0.0; 3]]);
+    }
+}

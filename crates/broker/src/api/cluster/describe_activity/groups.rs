@@ -1,0 +1,83 @@
+//! The groups section: the groups that this broker coordinates, with their offsets and recent rebalances.
+
+use groups::{GroupCoordinator, Soft};
+use security::{Operation, Resource};
+use types::{CONSUMER_OFFSETS, Str};
+use wire::DescribeActivityRequest;
+use wire::describe_activity_response::{CommittedOffset, Group};
+
+use super::page::Selection;
+use crate::request::Context;
+
+/// Committed offsets in one response. Groups whose offsets do not fit are marked.
+const MAX_OFFSETS: usize = 100_000;
+
+/// The number of selected groups, and the requested page of them.
+pub(super) fn list(
+    context: &Context,
+    request: &DescribeActivityRequest,
+    selection: &Selection<'_>,
+) -> (i32, Vec<Group>) {
+    let (node, coordinators) = (&context.node, &context.node.broker().groups);
+    let Some(partitions) = node.cluster.image().topic(CONSUMER_OFFSETS).map(|topic| topic.partitions.len()) else {
+        return (0, Vec::new());
+    };
+    let mut page = selection.page();
+    let mut consider = |id: &Str| {
+        if selection.matches(id) && context.would_allow(Operation::Describe, Resource::group(id)) {
+            page.add(id);
+        }
+    };
+    match &selection.names {
+        Some(ids) => {
+            let exists = |id: &Str| coordinators.look_at(id, partitions, |ledger, soft| ledger.overview(soft, id));
+            ids.iter().filter(|id| exists(id).is_some()).for_each(|id| consider(id));
+        }
+        None => coordinators.for_each_group_id(&mut consider),
+    }
+    let (count, ids) = page.finish();
+    let rebalances = match request.include_rebalances {
+        true => {
+            coordinators.counted().decisions.log.rebalances.of_groups(&ids, node.clock.monotonic(), node.clock.now_ms())
+        }
+        false => vec![Vec::new(); ids.len()],
+    };
+    let mut offsets_left = MAX_OFFSETS;
+    let groups = ids.iter().zip(rebalances).filter_map(|(id, rebalances)| {
+        coordinators.look_at(id, partitions, |ledger, soft| {
+            let mut group = Group { rebalances, ..describe(ledger, soft, id)? };
+            if request.include_offsets {
+                add_offsets(context, ledger, soft, &mut group, offsets_left);
+                offsets_left -= group.committed_offsets.len();
+            }
+            Some(group)
+        })
+    });
+    (count, groups.collect())
+}
+
+fn describe(ledger: &GroupCoordinator, soft: &Soft, id: &Str) -> Option<Group> {
+    let (listed, members) = ledger.overview(soft, id)?;
+    Some(Group {
+        group_id: listed.group_id,
+        group_type: Str::from_static(listed.group_type.name()),
+        protocol_type: listed.protocol_type,
+        state: Str::from_static(listed.state),
+        member_count: members as i32,
+        ..Group::default()
+    })
+}
+
+fn add_offsets(context: &Context, ledger: &GroupCoordinator, soft: &Soft, group: &mut Group, limit: usize) {
+    let offsets = ledger.committed_offsets(soft, &group.group_id);
+    let mut visible = offsets.filter(|(topic, ..)| context.would_allow(Operation::Describe, Resource::topic(topic)));
+    let offsets = visible.by_ref().take(limit).map(|(topic, partition, committed)| CommittedOffset {
+        topic: topic.clone(),
+        partition,
+        offset: committed.offset,
+        committed_at_ms: committed.commit_timestamp,
+        ..CommittedOffset::default()
+    });
+    group.committed_offsets = offsets.collect();
+    group.is_offset_list_truncated = visible.next().is_some();
+}

@@ -1,0 +1,133 @@
+//! DescribeActivity (10000), version 0: Vltava's own API for the web console. `wire/schema/protocol.txt` describes the
+//! sections.
+//!
+//! Authorization: Describe on the cluster for status, history, clients, denials, events and open transactions. Topics
+//! and groups without Describe are omitted, and so are the committed offsets of such topics.
+
+mod groups;
+mod page;
+mod topics;
+
+use security::{Operation, Resource};
+use types::{ErrorCode, Str};
+use wire::describe_activity_response::{Client, LogDir, OpenTransaction, Status};
+use wire::{DescribeActivityRequest, DescribeActivityResponse};
+
+use self::page::Selection;
+use crate::activity::SAMPLE_INTERVAL_MS;
+use crate::memory::NAMED_BYTES;
+use crate::node::Node;
+use crate::request::Context;
+
+pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -> DescribeActivityResponse {
+    let needs_cluster = request.include_status
+        || request.include_history
+        || request.include_clients
+        || request.include_denials
+        || request.include_events
+        || request.include_open_transactions;
+    if needs_cluster && !context.allows(Operation::Describe, Resource::CLUSTER) {
+        let error_code = ErrorCode::ClusterAuthorizationFailed.code();
+        return DescribeActivityResponse { error_code, ..DescribeActivityResponse::default() };
+    }
+    let (node, selection) = (&context.node, Selection::of(&request));
+    let mut response = DescribeActivityResponse {
+        now_at_ms: node.clock.now_ms(),
+        started_at_ms: node.activity.started_ms,
+        sample_interval_ms: SAMPLE_INTERVAL_MS as i32,
+        ..DescribeActivityResponse::default()
+    };
+    if request.include_status {
+        response.status = status(node);
+    }
+    if request.include_history {
+        response.samples = node.activity.rates.history(&node.broker().partitions, &node.metrics.requests);
+    }
+    if request.include_clients {
+        (response.client_count, response.clients) = clients(node, &selection);
+    }
+    if request.include_denials {
+        response.denials = node.activity.denials.list();
+    }
+    if request.include_events {
+        response.events = node.kraft.status().history.list();
+    }
+    if request.include_open_transactions {
+        response.open_transactions = open_transactions(node);
+    }
+    if request.include_topics {
+        (response.topic_count, response.topics) = topics::list(&context, &request, &selection);
+    }
+    if request.include_groups {
+        response.is_loading_groups = node.broker().groups.is_loading();
+        (response.group_count, response.groups) = groups::list(&context, &request, &selection);
+    }
+    response
+}
+
+/// About how much memory the response and the work on it can take.
+pub(crate) fn response_bytes(node: &Node, request: &DescribeActivityRequest) -> usize {
+    let (image, groups) = (node.cluster.image(), node.broker().groups.usage());
+    let rows = [
+        (request.include_topics, Selection::rows(request).min(image.topic_count())),
+        (request.include_replicas || request.include_open_transactions, image.partition_count()),
+        (request.include_clients, node.activity.clients.connection_count()),
+    ];
+    let rows: usize = rows.iter().filter(|(is_included, _)| *is_included).map(|(_, count)| count).sum();
+    rows * NAMED_BYTES + if request.include_groups { 2 * groups.offset_bytes() } else { 0 }
+}
+
+fn status(node: &Node) -> Status {
+    let image = node.cluster.image();
+    let is_cordoned = |id| image.broker(node.id).is_some_and(|broker| broker.cordoned_log_dirs.contains(&id));
+    let log_dirs = node.directories.iter().map(|directory| {
+        let space = directory.space().ok();
+        LogDir {
+            path: directory.path().display().to_string().into(),
+            is_offline: directory.is_offline(),
+            is_cordoned: is_cordoned(directory.id()),
+            total_bytes: space.map_or(-1, |space| space.total as i64),
+            usable_bytes: space.map_or(-1, |space| space.available as i64),
+            ..LogDir::default()
+        }
+    });
+    let mut status = Status {
+        version: Str::from_static(env!("CARGO_PKG_VERSION")),
+        topic_count: image.topic_count() as i32,
+        partition_count: image.partition_count() as i32,
+        connection_count: node.activity.clients.connection_count() as i32,
+        log_dirs: log_dirs.collect(),
+        ..Status::default()
+    };
+    for partition in image.topics().flat_map(|topic| topic.partitions.values()) {
+        let is_displaced = partition.has_leader() && partition.preferred_leader() != Some(partition.leader);
+        status.non_preferred_leader_count += i32::from(is_displaced);
+        status.replica_count += i32::from(partition.replicas.contains(&node.id));
+        status.leader_count += i32::from(partition.leader == node.id);
+    }
+    status
+}
+
+/// `Names` and `After` do not apply to clients.
+fn clients(node: &Node, selection: &Selection<'_>) -> (i32, Vec<Client>) {
+    let mut clients = node.activity.clients.list();
+    clients.retain(|it| {
+        let texts = [&it.principal, &it.client_id, &it.host, &it.listener, &it.software_name, &it.software_version];
+        texts.into_iter().any(|text| selection.matches(text))
+    });
+    (clients.len() as i32, clients.into_iter().skip(selection.skip).take(selection.limit).collect())
+}
+
+fn open_transactions(node: &Node) -> Vec<OpenTransaction> {
+    let open = node.all_partitions().into_iter().filter_map(|partition| {
+        let (high_watermark, last_stable_offset) = (partition.high_watermark(), partition.log().last_stable_offset());
+        (last_stable_offset < high_watermark && partition.is_leader()).then(|| OpenTransaction {
+            topic: partition.topic_name().into(),
+            partition: partition.number(),
+            last_stable_offset,
+            high_watermark,
+            ..OpenTransaction::default()
+        })
+    });
+    open.collect()
+}

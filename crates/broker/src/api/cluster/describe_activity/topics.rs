@@ -1,0 +1,85 @@
+//! The topics section: the state of each topic from the metadata, and this broker's part of its size and rates.
+
+use metadata::image::{Partition, Topic as Described};
+use security::{Operation, Resource};
+use types::Str;
+use wire::DescribeActivityRequest;
+use wire::describe_activity_response::{Replica, Topic};
+
+use super::page::Selection;
+use crate::node::Node;
+use crate::request::Context;
+
+/// The number of selected topics, and the requested page of them.
+pub(super) fn list(
+    context: &Context,
+    request: &DescribeActivityRequest,
+    selection: &Selection<'_>,
+) -> (i32, Vec<Topic>) {
+    let image = context.node.cluster.image();
+    let is_unhealthy = |name: &str| {
+        let needs_attention = |it: &Partition| !it.has_leader() || is_under_replicated(it) || it.is_reassigning();
+        image.topic(name).is_some_and(|topic| topic.partitions.values().any(|it| needs_attention(it)))
+    };
+    let mut page = selection.page();
+    let mut consider = |name: &Str| {
+        if selection.matches(name)
+            && !(request.exclude_internal_topics && types::is_internal(name))
+            && (!request.only_unhealthy_topics || is_unhealthy(name))
+            && context.would_allow(Operation::Describe, Resource::topic(name))
+        {
+            page.add(name);
+        }
+    };
+    match &selection.names {
+        Some(names) => names.iter().filter(|name| image.topic_id(name).is_some()).for_each(|name| consider(name)),
+        None => image.topic_names().for_each(consider),
+    }
+    let (count, names) = page.finish();
+    let topics = names.iter().filter_map(|name| image.topic(name));
+    (count, topics.map(|topic| describe(&context.node, topic, request.include_replicas)).collect())
+}
+
+/// Replicas that a reassignment is still copying do not count.
+fn is_under_replicated(partition: &Partition) -> bool {
+    partition.replicas.iter().any(|id| !partition.isr.contains(id) && !partition.adding_replicas.contains(id))
+}
+
+fn describe(node: &Node, described: &Described, include_replicas: bool) -> Topic {
+    let mut topic = Topic {
+        name: described.name.clone(),
+        topic_id: described.id,
+        is_internal: types::is_internal(&described.name),
+        partition_count: described.partitions.len() as i32,
+        replication_factor: described.replication_factor() as i32,
+        ..Topic::default()
+    };
+    for partition in described.partitions.values() {
+        topic.offline_count += i32::from(!partition.has_leader());
+        topic.under_replicated_count += i32::from(partition.has_leader() && is_under_replicated(partition));
+        topic.reassigning_count += i32::from(partition.is_reassigning());
+    }
+    let Some(local) = node.broker().partitions.topic_by_id(described.id) else { return topic };
+    [topic.bytes_in_per_sec, topic.bytes_out_per_sec, topic.records_in_per_sec] =
+        node.activity.rates.of_topic(described.id, local.counts());
+    for partition in local.partitions() {
+        let replica = Replica {
+            partition: partition.number(),
+            is_leader: partition.is_leader(),
+            size_bytes: partition.size_on_disk() as i64,
+            log_start_offset: partition.log_start(),
+            high_watermark: partition.high_watermark(),
+            log_end_offset: partition.log_end(),
+            ..Replica::default()
+        };
+        topic.replica_bytes += replica.size_bytes;
+        if replica.is_leader {
+            topic.leader_bytes += replica.size_bytes;
+            topic.records = topic.records.saturating_add((replica.high_watermark - replica.log_start_offset).max(0));
+        }
+        if include_replicas {
+            topic.replicas.push(replica);
+        }
+    }
+    topic
+}

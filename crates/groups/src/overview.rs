@@ -1,0 +1,43 @@
+//! Read-only views of single groups, so that a caller can page through many groups without describing them all.
+
+use types::{Str, Uuid};
+
+use crate::classic::{CONSUMER, GroupState};
+use crate::{GroupCoordinator, GroupType, ListedGroup, OffsetAndMetadata, Soft};
+
+impl GroupCoordinator {
+    /// The ids of all groups.
+    pub fn group_ids(&self) -> impl Iterator<Item = &Str> {
+        self.groups.keys().chain(self.consumers.keys()).chain(self.streams.keys())
+    }
+
+    /// A group as ListGroups shows it, and the number of its members.
+    pub fn overview(&self, soft: &Soft, group_id: &Str) -> Option<(ListedGroup, usize)> {
+        let (group_type, protocol_type, state, members) = if let Some(group) = self.consumers.get(group_id) {
+            (GroupType::Consumer, Str::from_static(CONSUMER), group.state().name(), group.len())
+        } else if let Some(group) = self.streams.get(group_id) {
+            (GroupType::Streams, Str::from_static(GroupType::Streams.name()), group.state().name(), group.len())
+        } else {
+            let stored = self.groups.get(group_id)?;
+            let (state, protocol_type, members) = match soft.groups.get(group_id.as_str()) {
+                Some(living) => (living.state(), &living.protocol_type, living.members.len()),
+                None => (GroupState::Empty, &stored.protocol_type, 0),
+            };
+            (GroupType::Classic, protocol_type.clone().unwrap_or_default(), state.name(), members)
+        };
+        Some((ListedGroup { group_id: group_id.clone(), protocol_type, group_type, state }, members))
+    }
+
+    /// The committed offsets of a group by topic and partition, without those of an earlier topic of the same name.
+    pub fn committed_offsets<'a>(
+        &'a self,
+        soft: &'a Soft,
+        group_id: &str,
+    ) -> impl Iterator<Item = (&'a Str, i32, &'a OffsetAndMetadata)> + use<'a> {
+        self.offsets.group(group_id).into_iter().flatten().flat_map(|(topic, offsets)| {
+            let present = soft.topics.topic(topic).map_or(Uuid::ZERO, |topic| topic.id);
+            let current = offsets.iter().filter(move |(_, it)| crate::offsets::is_same_topic(it.topic_id, present));
+            current.map(move |(&partition, offset)| (topic, partition, offset))
+        })
+    }
+}
