@@ -36,6 +36,9 @@
 mod frame;
 mod sections;
 
+mod connect;
+mod groups;
+mod security;
 mod topics;
 
 use std::sync::Arc;

@@ -41,7 +41,7 @@ pub(crate) const SECTIONS: &[Section] = &[
         name: "Consumer groups",
         link: "groups",
         icon: "M3 12h6M9 12c3 0 2-6 6-6M9 12c3 0 2 6 6 6M18 3a3 3 0 100 6 3 3 0 000-6zM18 15a3 3 0 100 6 3 3 0 000-6z",
-        routes: Vec::new, // crate::groups::routes
+        routes: crate::groups::routes,
     },
     Section {
         group: "Data",
@@ -55,7 +55,7 @@ pub(crate) const SECTIONS: &[Section] = &[
         name: "Connect",
         link: "connect",
         icon: "M9 3v5M15 3v5M6 8h12v3a6 6 0 01-12 0zM12 17v4",
-        routes: Vec::new, // crate::connect::routes
+        routes: crate::connect::routes,
     },
     Section {
         group: "Cluster",
@@ -69,7 +69,7 @@ pub(crate) const SECTIONS: &[Section] = &[
         name: "Security",
         link: "security",
         icon: "M12 3l8 3v6c0 4-3 7.5-8 9-5-1.5-8-5-8-9V6zM9 12l2 2 4-4",
-        routes: Vec::new, // crate::security::routes
+        routes: crate::security::routes,
     },
     Section {
         group: "Cluster",

@@ -2,6 +2,9 @@
 
 mod support;
 
+mod connect;
 mod every_route;
+mod groups;
+mod security;
 mod sessions;
 mod topics;

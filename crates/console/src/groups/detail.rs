@@ -1,0 +1,191 @@
+//! The tabs of one group: offsets and lag, members, and recent rebalances.
+
+use std::collections::BTreeMap;
+
+use askama::Template;
+use serde::Serialize;
+use vltava_client::{ErrorCode, GroupDescription, GroupKind, GroupMember, TopicPartition};
+use wire::DescribeActivityRequest;
+
+use super::lag::{self, Lag, Position, Positions};
+use super::trend::{History, Trend};
+use super::{Head, describe, selection};
+use crate::frame::{Context, Listing, Outcome, fmt, url};
+
+#[derive(Serialize, Template)]
+#[template(path = "groups/offsets.html")]
+struct Offsets {
+    group: Head,
+    lag: Lag,
+    trend: Trend,
+    partition_count: usize,
+    partitions: Vec<PartitionRow>,
+    listing: Listing,
+}
+
+#[derive(Serialize)]
+struct PartitionRow {
+    topic: String,
+    partition: i32,
+    #[serde(flatten)]
+    position: Position,
+    /// The client id and the host of the member that reads the partition.
+    client_id: Option<String>,
+    host: Option<String>,
+}
+
+impl PartitionRow {
+    fn time_text(&self) -> String {
+        lag::time_text(self.position.lag_ms)
+    }
+}
+
+async fn positions_of(context: &Context, group: &GroupDescription) -> Vec<Positions> {
+    let assigned: Vec<TopicPartition> = group.members.iter().flat_map(|it| &it.assignment).cloned().collect();
+    lag::in_records(context, std::slice::from_ref(&group.group_id), &assigned).await
+}
+
+pub(super) async fn offsets(context: Context) -> Outcome {
+    let group = describe(&context).await?;
+    let mut positions = positions_of(&context, &group).await;
+    lag::add_time(&context, &mut positions).await;
+    let positions = positions.pop().unwrap_or_default();
+
+    let mut listing = Listing::new(&context, "topic");
+    let mut rows: Vec<_> = positions.iter().filter(|(partition, _)| listing.matches(&partition.topic)).collect();
+    match listing.sort.as_str() {
+        "lag" => rows.sort_by_key(|(_, position)| position.lag),
+        "time" => rows.sort_by_key(|(_, position)| position.lag_ms),
+        _ => {}
+    }
+    let owners: BTreeMap<&TopicPartition, &GroupMember> =
+        group.members.iter().flat_map(|member| member.assignment.iter().map(move |it| (it, member))).collect();
+    let row = |(partition, position): (&TopicPartition, &Position)| PartitionRow {
+        topic: partition.topic.to_string(),
+        partition: partition.partition,
+        position: *position,
+        client_id: owners.get(partition).map(|member| member.client_id.clone()),
+        host: owners.get(partition).map(|member| member.host.trim_start_matches('/').to_owned()),
+    };
+    let partitions = listing.page_of(rows).into_iter().map(row).collect();
+    let lag = Lag::of(&positions);
+    let trend = context.of_session::<History>().record(&group.group_id, &lag, context.now_ms());
+    let head = Head::new(&group, "offsets");
+    let page = Offsets { group: head, lag, trend, partition_count: positions.len(), partitions, listing };
+    context.page(&group.group_id, &page)
+}
+
+#[derive(Serialize, Template)]
+#[template(path = "groups/members.html")]
+struct Members {
+    group: Head,
+    members: Vec<MemberRow>,
+    listing: Listing,
+}
+
+#[derive(Serialize)]
+struct MemberRow {
+    id: String,
+    instance_id: Option<String>,
+    client_id: String,
+    host: String,
+    epoch: Option<i32>,
+    lag: Option<i64>,
+    /// One line for each topic, such as `orders: 0-3, 7`.
+    assignment: Vec<String>,
+    /// The target assignment, while it differs from the current one.
+    target: Option<Vec<String>>,
+    /// The standby tasks of a member of a streams group, by subtopology.
+    standby_tasks: Vec<String>,
+}
+
+pub(super) async fn members(context: Context) -> Outcome {
+    let group = describe(&context).await?;
+    let positions = positions_of(&context, &group).await.pop().unwrap_or_default();
+    let mut standby_tasks = standby_tasks(&context, &group).await;
+    let mut listing = Listing::new(&context, "client");
+    let matches = |it: &&GroupMember| listing.matches(&format!("{} {} {}", it.member_id, it.client_id, it.host));
+    let mut members: Vec<&GroupMember> = group.members.iter().filter(matches).collect();
+    members.sort_by_key(|member| (&member.client_id, &member.member_id));
+    let row = |member: &GroupMember| {
+        let assignment = by_topic(&member.assignment);
+        MemberRow {
+            id: member.member_id.clone(),
+            instance_id: member.instance_id.clone(),
+            client_id: member.client_id.clone(),
+            host: member.host.trim_start_matches('/').to_owned(),
+            epoch: member.epoch,
+            lag: member.assignment.iter().filter_map(|it| positions.get(it)?.lag).reduce(i64::saturating_add),
+            target: member.target.as_deref().map(by_topic).filter(|target| *target != assignment),
+            standby_tasks: standby_tasks.remove(&member.member_id).unwrap_or_default(),
+            assignment,
+        }
+    };
+    let members = listing.page_of(members).into_iter().map(row).collect();
+    context.page(&group.group_id, &Members { group: Head::new(&group, "members"), members, listing })
+}
+
+fn by_topic(partitions: &[TopicPartition]) -> Vec<String> {
+    let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+    for partition in partitions {
+        topics.entry(&partition.topic).or_default().push(partition.partition);
+    }
+    topics.into_iter().map(|(topic, numbers)| format!("{topic}: {}", selection::ranges(numbers))).collect()
+}
+
+/// By member id. Empty unless the group is a streams group.
+async fn standby_tasks(context: &Context, group: &GroupDescription) -> BTreeMap<String, Vec<String>> {
+    if group.kind != GroupKind::Streams {
+        return BTreeMap::new();
+    }
+    let described = context.admin().describe_streams_groups([&group.group_id]).await.remove(&group.group_id);
+    let described = described.and_then(|it| context.partial("The standby tasks", it));
+    let line = |(subtopology, tasks)| format!("subtopology {subtopology}: {}", selection::ranges(tasks));
+    let members = described.into_iter().flat_map(|group| group.members);
+    members.map(|member| (member.member_id, member.assignment.standby.into_iter().map(line).collect())).collect()
+}
+
+#[derive(Serialize, Template)]
+#[template(path = "groups/rebalances.html")]
+struct Rebalances {
+    group: Head,
+    /// Newest first. `None` if the coordinator has not reported them.
+    rebalances: Option<Vec<Rebalance>>,
+}
+
+#[derive(Serialize)]
+struct Rebalance {
+    at_ms: i64,
+    epoch: i32,
+    member_id: Option<String>,
+    reason: String,
+}
+
+pub(super) async fn rebalances(context: Context) -> Outcome {
+    let group = describe(&context).await?;
+    let rebalances = recent_rebalances(&context, &group).await;
+    context.page(&group.group_id, &Rebalances { group: Head::new(&group, "rebalances"), rebalances })
+}
+
+async fn recent_rebalances(context: &Context, group: &GroupDescription) -> Option<Vec<Rebalance>> {
+    let request = DescribeActivityRequest {
+        include_groups: true,
+        include_rebalances: true,
+        names: Some(vec![group.group_id.as_str().into()]),
+        ..DescribeActivityRequest::default()
+    };
+    let coordinator = group.coordinator?;
+    let response = context.admin().describe_activity(&[coordinator], &request).await.remove(&coordinator)?;
+    if response.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::UnsupportedVersion)) {
+        context.missing(format!("Broker {coordinator} does not report rebalances. Upgrade it to this Vltava version."));
+        return None;
+    }
+    let group = context.partial("The rebalances", response)?.groups.pop()?;
+    let rebalances = group.rebalances.into_iter().map(|it| Rebalance {
+        at_ms: it.at_ms,
+        epoch: it.epoch,
+        member_id: it.member_id.map(Into::into),
+        reason: it.reason.into(),
+    });
+    Some(rebalances.collect())
+}

@@ -1,0 +1,121 @@
+//! The list of groups, with the lag of those on the page.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use askama::Template;
+use futures_util::future::join;
+use serde::Serialize;
+
+use super::lag::{self, Lag, Positions};
+use super::summaries::{self, Summary};
+use super::trend::{History, Trend};
+use crate::frame::{Context, Error, Link, Listing, Outcome, fmt};
+
+const PAGE_SIZE: usize = 50;
+/// Sorting by lag reads the offsets of every group that matches the search, up to this number.
+const MAX_SORTED_GROUPS: usize = 1_000;
+const SHOWN_TOPICS: usize = 2;
+
+#[derive(Serialize, Template)]
+#[template(path = "groups/list.html")]
+struct Page {
+    groups: Vec<Row>,
+    /// The groups that match the search, on all pages.
+    total: usize,
+    next: Option<Link>,
+    #[serde(skip)]
+    first: Option<Link>,
+    #[serde(skip)]
+    listing: Listing,
+    #[serde(skip)]
+    is_by_lag: bool,
+}
+
+#[derive(Serialize)]
+struct Row {
+    #[serde(flatten)]
+    group: Summary,
+    topics: Vec<String>,
+    lag: Lag,
+    trend: Trend,
+}
+
+impl Row {
+    fn link(&self) -> String {
+        super::link(&self.group.id)
+    }
+
+    fn label(&self) -> &str {
+        super::label(&self.group.id)
+    }
+
+    fn tone(&self) -> &'static str {
+        super::tone(&self.group.state)
+    }
+
+    /// The group's protocol, or its protocol type if the members are not consumers.
+    fn kind(&self) -> &str {
+        match self.group.protocol_type.as_str() {
+            "" | "consumer" => &self.group.kind,
+            other => other,
+        }
+    }
+
+    fn topics_text(&self) -> String {
+        match self.topics.split_at_checked(SHOWN_TOPICS) {
+            Some((shown, rest)) if !rest.is_empty() => format!("{} and {} more", shown.join(", "), rest.len()),
+            _ => self.topics.join(", "),
+        }
+    }
+}
+
+/// The parameter `page` is the last id of the previous page.
+pub(super) async fn show(context: Context) -> Outcome {
+    let (listing, query) = (Listing::new(&context, "id"), context.form());
+    let is_by_lag = listing.sort == "lag";
+    let after = Some(query.raw("page")).filter(|id| !id.is_empty() && !is_by_lag);
+    let (mut groups, mut positions, total, next) = if is_by_lag {
+        let (groups, positions, total) = furthest_behind(&context, &listing.search).await?;
+        (groups, positions, total, None)
+    } else {
+        let mut found = summaries::page(&context, &listing.search, after, PAGE_SIZE + 1).await?;
+        let has_more = found.groups.len() > PAGE_SIZE;
+        found.groups.truncate(PAGE_SIZE);
+        let next = found.groups.last().filter(|_| has_more).map(|last| context.link().with("page", &last.id));
+        let positions = positions_of(&context, &found.groups).await;
+        (found.groups, positions, found.total, next)
+    };
+    join(summaries::count_members(&context, &mut groups), lag::add_time(&context, &mut positions)).await;
+
+    let (history, now_ms) = (context.of_session::<History>(), context.now_ms());
+    let row = |(group, positions): (Summary, Positions)| {
+        let lag = Lag::of(&positions);
+        let topics: BTreeSet<&str> = positions.keys().map(|partition| &*partition.topic).collect();
+        let topics = topics.into_iter().map(str::to_owned).collect();
+        Row { trend: history.record(&group.id, &lag, now_ms), group, topics, lag }
+    };
+    let groups = groups.into_iter().zip(positions).map(row).collect();
+    let first = after.map(|_| context.link().with("page", ""));
+    context.page("Consumer groups", &Page { groups, total, next, first, listing, is_by_lag })
+}
+
+async fn positions_of(context: &Context, groups: &[Summary]) -> Vec<Positions> {
+    let ids: Vec<String> = groups.iter().map(|group| group.id.clone()).collect();
+    lag::in_records(context, &ids, &[]).await
+}
+
+/// One page of the groups with the largest lag, their positions, and the number of groups that match the search.
+async fn furthest_behind(context: &Context, search: &str) -> Result<(Vec<Summary>, Vec<Positions>, usize), Error> {
+    let mut found = summaries::all(context, search).await?;
+    if found.total > MAX_SORTED_GROUPS {
+        let limit = fmt::count(MAX_SORTED_GROUPS);
+        context.missing(format!("Only the first {limit} groups are sorted by lag. Narrow the search to see others."));
+        found.groups.truncate(MAX_SORTED_GROUPS);
+    }
+    let positions = positions_of(context, &found.groups).await;
+    let mut rows: Vec<(Summary, Positions)> = found.groups.into_iter().zip(positions).collect();
+    rows.sort_by_cached_key(|(_, positions)| Reverse(Lag::of(positions).records));
+    let (groups, positions) = rows.into_iter().take(PAGE_SIZE).unzip();
+    Ok((groups, positions, found.total))
+}

@@ -1,0 +1,102 @@
+//! The pages of consumer groups: lag, members, rebalances, offset reset and deletion.
+
+mod delete;
+mod detail;
+mod lag;
+mod list;
+mod reset;
+mod selection;
+mod summaries;
+mod trend;
+
+use serde::Serialize;
+use vltava_client::{AdminError, ErrorCode, GroupDescription};
+
+use crate::frame::{Context, Error, Route, url};
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        Route::get("/groups", list::show),
+        Route::get("/groups/{group}", detail::offsets),
+        Route::get("/groups/{group}/members", detail::members),
+        Route::get("/groups/{group}/rebalances", detail::rebalances),
+        Route::get("/groups/{group}/reset", reset::preview),
+        Route::change("/groups/{group}/reset", reset::apply),
+        Route::get("/groups/{group}/delete", delete::show),
+        Route::change("/groups/{group}/delete", delete::submit),
+    ]
+}
+
+fn link(id: &str) -> String {
+    format!("groups/{}", url::segment(id))
+}
+
+/// A group id as the text of a link or a heading. Kafka allows the empty id.
+fn label(id: &str) -> &str {
+    if id.trim().is_empty() { "(blank id)" } else { id }
+}
+
+/// The CSS class of a group's state.
+fn tone(state: &str) -> &'static str {
+    match state {
+        "Stable" => "ok",
+        "Empty" | "Dead" | "" => "",
+        _ => "warn",
+    }
+}
+
+/// Describes the group in the request's path.
+async fn describe(context: &Context) -> Result<GroupDescription, Error> {
+    let id = context.name("group");
+    let described = context.admin().describe_groups([id]).await.remove(id);
+    described.unwrap_or(Err(AdminError::Unanswered("describe_groups"))).map_err(|error| match error.code() {
+        Some(ErrorCode::GroupIdNotFound) => Error::not_found(format!("The group {id} does not exist.")),
+        _ => error.into(),
+    })
+}
+
+/// What every page of one group shows at its top.
+#[derive(Serialize)]
+struct Head {
+    id: String,
+    kind: &'static str,
+    protocol_type: String,
+    state: String,
+    assignor: String,
+    coordinator: Option<i32>,
+    epoch: Option<i32>,
+    member_count: usize,
+    #[serde(skip)]
+    link: String,
+    #[serde(skip)]
+    tab: &'static str,
+}
+
+impl Head {
+    fn new(group: &GroupDescription, tab: &'static str) -> Head {
+        Head {
+            id: group.group_id.clone(),
+            kind: group.kind.name(),
+            protocol_type: group.protocol_type.clone(),
+            state: group.state.clone(),
+            assignor: group.assignor.clone(),
+            coordinator: group.coordinator,
+            epoch: group.epoch,
+            member_count: group.members.len(),
+            link: link(&group.group_id),
+            tab,
+        }
+    }
+
+    fn label(&self) -> &str {
+        label(&self.id)
+    }
+
+    fn tone(&self) -> &'static str {
+        tone(&self.state)
+    }
+
+    fn link_to(&self, page: &str) -> String {
+        format!("{}/{page}", self.link)
+    }
+}

@@ -1,0 +1,117 @@
+//! Finds the groups of one page of the list.
+//!
+//! With DescribeActivity each broker searches and pages its own groups, so the responses do not grow with the number of
+//! groups. Brokers without that API return all their groups with ListGroups.
+
+use serde::Serialize;
+use vltava_client::{ErrorCode, GroupFilter};
+use wire::DescribeActivityRequest;
+
+use crate::frame::{Context, Error};
+
+/// A group without its offsets.
+#[derive(Serialize)]
+pub(super) struct Summary {
+    pub(super) id: String,
+    pub(super) kind: String,
+    pub(super) protocol_type: String,
+    pub(super) state: String,
+    pub(super) member_count: Option<usize>,
+}
+
+/// Groups in the order of their ids.
+pub(super) struct Found {
+    pub(super) groups: Vec<Summary>,
+    /// The groups that match the search, on all pages.
+    pub(super) total: usize,
+}
+
+/// The first `limit` groups whose ids contain `search` and sort after `after`.
+pub(super) async fn page(context: &Context, search: &str, after: Option<&str>, limit: usize) -> Result<Found, Error> {
+    let mut found = match paged_by_brokers(context, search, after, limit).await? {
+        Some(found) => found,
+        None => all(context, search).await?,
+    };
+    found.groups.retain(|group| after.is_none_or(|after| group.id.as_str() > after));
+    found.groups.truncate(limit);
+    Ok(found)
+}
+
+/// Returns `None` if a broker does not support DescribeActivity.
+async fn paged_by_brokers(
+    context: &Context,
+    search: &str,
+    after: Option<&str>,
+    limit: usize,
+) -> Result<Option<Found>, Error> {
+    let admin = context.admin();
+    let brokers: Vec<i32> = admin.nodes().await?.iter().map(|node| node.id).collect();
+    let request = DescribeActivityRequest {
+        include_groups: true,
+        filter: search.into(),
+        after: after.map(Into::into),
+        limit: i32::try_from(limit).unwrap_or(i32::MAX),
+        ..DescribeActivityRequest::default()
+    };
+    let responses = admin.describe_activity(&brokers, &request).await;
+    if responses.values().any(|it| it.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::UnsupportedVersion)))
+    {
+        return Ok(None);
+    }
+    let mut found = Found { groups: Vec::new(), total: 0 };
+    for (broker, response) in responses {
+        let Some(response) = context.partial(&groups_of(broker), response) else { continue };
+        if response.is_loading_groups {
+            context.missing(format!("Broker {broker} is still loading some of its groups."));
+        }
+        found.total += usize::try_from(response.group_count).unwrap_or(0);
+        found.groups.extend(response.groups.into_iter().map(|group| Summary {
+            id: group.group_id.into(),
+            kind: group.group_type.to_lowercase(),
+            protocol_type: group.protocol_type.into(),
+            state: group.state.into(),
+            member_count: usize::try_from(group.member_count).ok(),
+        }));
+    }
+    found.groups.sort_by(|a, b| a.id.cmp(&b.id));
+    // While a coordinator moves, two brokers may report the same group.
+    found.groups.dedup_by(|a, b| a.id == b.id);
+    Ok(Some(found))
+}
+
+/// All groups whose ids contain `search`, without the numbers of their members.
+pub(super) async fn all(context: &Context, search: &str) -> Result<Found, Error> {
+    let listed = context.admin().list_groups(&GroupFilter::default()).await?;
+    for (broker, error) in &listed.failed {
+        context.missing(format!("{}: {error}", groups_of(*broker)));
+    }
+    let search = search.to_lowercase();
+    let matching = listed.found.into_iter().filter(|group| group.group_id.to_lowercase().contains(&search));
+    let summaries = matching.map(|group| Summary {
+        id: group.group_id,
+        kind: group.kind.name().to_lowercase(),
+        protocol_type: group.protocol_type,
+        state: group.state,
+        member_count: None,
+    });
+    let groups: Vec<Summary> = summaries.collect();
+    Ok(Found { total: groups.len(), groups })
+}
+
+/// Adds the numbers of members that ListGroups does not return.
+pub(super) async fn count_members(context: &Context, groups: &mut [Summary]) {
+    for group in groups.iter_mut().filter(|group| group.state == "Empty") {
+        group.member_count = Some(0);
+    }
+    let unknown: Vec<String> = groups.iter().filter(|it| it.member_count.is_none()).map(|it| it.id.clone()).collect();
+    let described = context.admin().describe_groups(unknown).await;
+    for group in groups {
+        if let Some(Ok(description)) = described.get(&group.id) {
+            group.member_count = Some(description.members.len());
+        }
+    }
+}
+
+fn groups_of(broker: i32) -> String {
+    format!("The groups that broker {broker} coordinates")
+}

@@ -1,0 +1,161 @@
+//! Lists, creates and deletes SCRAM users, and changes their passwords. No page or JSON value has a password.
+
+use std::collections::BTreeMap;
+
+use askama::Template;
+use security::sasl::{DEFAULT_ITERATIONS, MAX_ITERATIONS, MIN_ITERATIONS};
+use serde::Serialize;
+use vltava_client::{ErrorCode, ScramChange, ScramMechanism};
+
+use super::succeeded;
+use crate::frame::{Context, Error, Form, Link, Listing, Outcome, fmt, url};
+
+#[derive(Serialize)]
+struct User {
+    name: String,
+    /// The iterations of each mechanism that the user has a password for.
+    credentials: BTreeMap<&'static str, u32>,
+}
+
+impl User {
+    fn new(name: String, credentials: BTreeMap<ScramMechanism, u32>) -> User {
+        User { name, credentials: credentials.into_iter().map(|(it, iterations)| (it.name(), iterations)).collect() }
+    }
+
+    async fn find(context: &Context, name: &str) -> Result<Option<User>, Error> {
+        match context.admin().describe_scram_credentials([name]).await?.remove(name).transpose() {
+            Err(error) if error.code() == Some(ErrorCode::ResourceNotFound) => Ok(None),
+            found => Ok(found?.map(|credentials| User::new(name.to_owned(), credentials))),
+        }
+    }
+
+    /// The user in the request's path.
+    async fn named(context: &Context) -> Result<User, Error> {
+        let name = context.name("user");
+        User::find(context, name).await?.ok_or_else(|| Error::not_found(format!("{name} has no SCRAM credentials.")))
+    }
+
+    fn mechanisms(&self) -> Vec<ScramMechanism> {
+        self.credentials.keys().filter_map(|name| ScramMechanism::named(name)).collect()
+    }
+
+    fn link(&self) -> String {
+        format!("security/users/{}", url::segment(&self.name))
+    }
+
+    fn acls_link(&self) -> Link {
+        Link::to("security/acls").with("q", format!("User:{}", self.name))
+    }
+}
+
+#[derive(Serialize, Template)]
+#[template(path = "security/users.html")]
+struct List {
+    users: Vec<User>,
+    listing: Listing,
+}
+
+pub(super) async fn list(context: Context) -> Outcome {
+    let mut listing = Listing::new(&context, "name");
+    let described = context.admin().describe_scram_credentials(Vec::<String>::new()).await?;
+    let matching = described.into_iter().filter(|(name, _)| listing.matches(name));
+    let users = matching.filter_map(|(name, it)| Some(User::new(name, context.partial("A user", it)?))).collect();
+    context.page("Users", &List { users: listing.page_of(users), listing })
+}
+
+#[derive(Serialize, Template)]
+#[template(path = "security/user.html")]
+struct Page {
+    /// `None` for a new user.
+    user: Option<User>,
+    form: Form,
+}
+
+impl Page {
+    /// The password form starts with the user's mechanisms, or with both.
+    fn with_defaults(user: Option<User>, form: Form) -> Page {
+        let mechanisms = user.as_ref().map_or(ScramMechanism::ALL.to_vec(), User::mechanisms);
+        let iterations = user.as_ref().and_then(|user| user.credentials.values().max().copied());
+        let form = mechanisms.into_iter().fold(form, |form, mechanism| form.or(mechanism.name(), true));
+        Page { user, form: form.or("iterations", iterations.unwrap_or(DEFAULT_ITERATIONS)) }
+    }
+
+    fn action(&self) -> String {
+        self.user.as_ref().map_or("security/create-user".to_owned(), User::link)
+    }
+
+    fn respond(&self, context: &Context) -> Outcome {
+        let title = self.user.as_ref().map_or("Create a user", |user| &user.name);
+        if self.form.is_valid() { context.page(title, self) } else { context.rejected(title, self) }
+    }
+
+    /// Sets the password for the checked mechanisms. It removes the other credentials, so the old password stops working.
+    async fn set_password(&mut self, context: &Context, name: &str) -> Result<bool, Error> {
+        let form = &mut self.form;
+        let checked: Vec<_> = ScramMechanism::ALL.into_iter().filter(|it| form.is_checked(it.name())).collect();
+        if checked.is_empty() {
+            form.reject("mechanisms", "Choose at least one mechanism.");
+        }
+        let iterations = form.number::<u32>("iterations");
+        if iterations.is_some_and(|it| !(MIN_ITERATIONS..=MAX_ITERATIONS).contains(&it)) {
+            form.reject("iterations", format!("Enter a number from {MIN_ITERATIONS} to {MAX_ITERATIONS}."));
+        }
+        let password = form.raw("password").to_owned();
+        if password.is_empty() {
+            form.reject("password", "This field is required.");
+        } else if password != form.raw("repeat") {
+            form.reject("repeat", "The passwords differ. Enter both again.");
+        }
+        if !form.is_valid() {
+            return Ok(false);
+        }
+        let unchecked = self.user.iter().flat_map(User::mechanisms).filter(|it| !checked.contains(it));
+        let set = |&mechanism| ScramChange::Set { mechanism, password: password.clone().into(), iterations };
+        // The client applies the changes from the last to the first, so the user always has a credential.
+        let changes: Vec<ScramChange> = unchecked.map(ScramChange::Delete).chain(checked.iter().map(set)).collect();
+        alter(context, name, changes, form).await
+    }
+}
+
+async fn alter(context: &Context, name: &str, changes: Vec<ScramChange>, form: &mut Form) -> Result<bool, Error> {
+    let changes: Vec<(String, ScramChange)> = changes.into_iter().map(|change| (name.to_owned(), change)).collect();
+    succeeded(context.admin().alter_scram_credentials(changes).await, form)
+}
+
+pub(super) async fn show_new(context: Context) -> Outcome {
+    Page::with_defaults(None, Form::default()).respond(&context)
+}
+
+pub(super) async fn create(context: Context) -> Outcome {
+    let mut page = Page { user: None, form: context.form() };
+    let name = page.form.required("name");
+    if !name.is_empty() && User::find(&context, &name).await?.is_some() {
+        page.form.reject("name", "This user exists. Change the password on the user's page.");
+    }
+    match page.set_password(&context, &name).await? {
+        true => context.redirect("security", &format!("Created the user {name}.")),
+        false => page.respond(&context),
+    }
+}
+
+pub(super) async fn show(context: Context) -> Outcome {
+    Page::with_defaults(Some(User::named(&context).await?), Form::default()).respond(&context)
+}
+
+pub(super) async fn change_password(context: Context) -> Outcome {
+    let (mut page, name) =
+        (Page { user: Some(User::named(&context).await?), form: context.form() }, context.name("user"));
+    match page.set_password(&context, name).await? {
+        true => context.redirect("security", &format!("Changed the password of {name}.")),
+        false => page.respond(&context),
+    }
+}
+
+pub(super) async fn delete(context: Context) -> Outcome {
+    let (user, mut form) = (User::named(&context).await?, context.form());
+    let changes = user.mechanisms().into_iter().map(ScramChange::Delete).collect();
+    if form.confirm(&user.name) && alter(&context, &user.name, changes, &mut form).await? {
+        return context.redirect("security", &format!("Deleted the user {}.", user.name));
+    }
+    Page::with_defaults(Some(user), form).respond(&context)
+}
