@@ -46,6 +46,9 @@ pub use self::runtime::{
 };
 pub use data::{Data, Nullable, Windowed};
 pub use error::{BoxError, ErrorAction, ErrorHandler, Failure, FailureKind, StoreError, TaskError, TopologyError};
+/// Schemas and the Schema Registry's client, for [`codec::Registered`].
+#[cfg(feature = "registry")]
+pub use formats;
 pub use operators::*;
 pub use store::{
     KeyValueQuery, KeyValueStore, Materialized, QueryError, SessionQuery, SessionStore, StateStore, Stores,

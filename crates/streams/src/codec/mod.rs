@@ -8,6 +8,8 @@
 
 mod basic;
 mod bound;
+#[cfg(feature = "registry")]
+mod registered;
 mod windowed;
 
 use std::pin::Pin;
@@ -15,6 +17,8 @@ use std::sync::Arc;
 
 pub use basic::{Bool, Empty, F32, F64, I16, I32, I64, Ignore, Json, Opt, Raw, Str};
 pub(crate) use bound::{Serde, SharedCodec};
+#[cfg(feature = "registry")]
+pub use registered::Registered;
 pub use windowed::{SessionWindowed, TimeWindowed};
 pub(crate) use windowed::{WindowStoreKey, put_session_suffix, put_window_suffix};
 
@@ -103,6 +107,9 @@ pub enum CodecError {
     /// The codec needs data that it must fetch first. Create it with [`CodecError::not_ready`].
     #[error("the codec is not ready; it must load what it needs for stores and output topics in `prepare`")]
     NotReady(Box<dyn FnOnce() -> Fetch + Send + Sync>),
+    /// The codec cannot work, and the record is not at fault. The task stops, and the error handler cannot skip it.
+    #[error("{0}")]
+    Unavailable(BoxError),
 }
 
 impl CodecError {

@@ -30,6 +30,7 @@ mod table_aggregate;
 mod table_filter;
 mod table_join;
 mod table_map;
+mod table_transform;
 mod time_window;
 mod to_stream;
 mod to_table;

@@ -1,5 +1,6 @@
 //! The processor API: user code with its own state, stores and timers (Java's punctuation).
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -184,6 +185,16 @@ impl<K, V> ProcessorContext<'_, K, V> {
     pub(crate) fn connected(&mut self, store: StoreId) -> Result<&mut Context, StoreError> {
         if self.stores.contains(&store) { Ok(self.cx) } else { Err(StoreError::NotConnected) }
     }
+}
+
+/// Lends `run` a context that cannot forward, and whose timers never fire. Its changes to the headers stay.
+pub(super) fn with_silent_context<T>(
+    cx: &mut Context,
+    next: &StreamPort<Infallible, Infallible>,
+    stores: &[StoreId],
+    run: impl FnOnce(&mut ProcessorContext<'_, Infallible, Infallible>) -> T,
+) -> T {
+    run(&mut ProcessorContext { cx, next, stores, timers: &mut Timers::default(), result: Ok(()) })
 }
 
 struct Operator<K, V, T: Processor<K, V>> {

@@ -193,7 +193,8 @@ impl<K: Data, V: Data> Table<Windowed<K>, V> {
     /// [`Windows::emit_on_close`](crate::Windows::emit_on_close) does the same without a second store.
     pub fn suppress_until_window_closes(&self, store: &str) -> Table<Windowed<K>, V> {
         if self.close_delay.is_none() {
-            self.topology.reject(format!("suppression buffer {store} must follow a windowed aggregation"));
+            self.topology
+                .reject(format!("suppression buffer {store} must follow a windowed aggregation whose windows close"));
         }
         let limits = Suppress { wait: self.close_delay.unwrap_or(0), ..Suppress::until_time_limit(Duration::ZERO) };
         self.buffer(store, limits, Some(|key| key.end))

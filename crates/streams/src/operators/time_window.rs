@@ -1,5 +1,5 @@
-//! Tumbling and hopping windows. A window is `[start, start + size)`, and is open while its end is after the close
-//! time.
+//! Tumbling, hopping and unlimited windows. A window is `[start, start + size)`, and is open while its end is after
+//! the close time.
 
 use std::sync::Arc;
 
@@ -36,5 +36,24 @@ impl<K: Data, A: Data> Aggregator<K, A> for TimeAggregator<K, A> {
         }
         self.state.emit_closed(cx, close_time)?;
         Ok(is_in_time)
+    }
+}
+
+pub(super) struct UnlimitedAggregator<K, A> {
+    pub state: Arc<WindowState<K, A>>,
+    pub start: i64,
+}
+
+impl<K: Data, A: Data> Aggregator<K, A> for UnlimitedAggregator<K, A> {
+    fn drops_null_values(&self) -> bool {
+        false
+    }
+
+    fn add(&self, cx: &mut Context, _: &K, key: &mut Vec<u8>, fold: Fold<'_, A>) -> Flow<bool> {
+        if cx.timestamp() < self.start {
+            return Ok(false);
+        }
+        put_window_suffix(key, self.start, 0);
+        self.state.writer.update(cx, key, None, fold).map(|()| true)
     }
 }

@@ -20,7 +20,7 @@ pub(super) fn stored_table<K: Data, V: Data>(
     codecs: Codecs<K, V>,
 ) -> (Table<K, V>, Arc<RowWriter<K, V>>) {
     let (layout, retention) = options.key_value_layout();
-    let store = topology.add_store(Some(node), options, layout, retention, Some(Box::new(codecs.clone())));
+    let store = topology.add_store(Some(node), options, layout, retention, Some(codecs.erased()));
     let rows = Rows::new(topology, &store, codecs.key.clone(), codecs.value.clone(), !store.is_global);
     let port = Port::new();
     let writer = RowWriter::new(topology, node, options, rows.clone(), Some(port.clone()));

@@ -6,7 +6,7 @@ use super::aggregate::{Adder, Aggregation, Aggregator, Initializer, adder, initi
 use super::session_window::SessionAggregator;
 use super::sliding_window::SlidingAggregator;
 use super::table::{Need, View};
-use super::time_window::TimeAggregator;
+use super::time_window::{TimeAggregator, UnlimitedAggregator};
 use super::window_close::WindowState;
 use super::windows::{Shape, WindowSpec};
 use crate::codec::{Codec, I64, SessionWindowed, SharedCodec, TimeWindowed, WindowStoreKey};
@@ -121,16 +121,16 @@ impl<K: Data, V: Data> WindowedStream<K, V, Sessions> {
 
 /// Returns the layout of a windowed store, the codec of its keys in topics, and the codec of its changelog keys.
 fn formats<K: Data>(shape: Shape, inner: &SharedCodec<K>) -> (Layout, [SharedCodec<Windowed<K>>; 2]) {
-    match shape {
-        Shape::Hopping { size, .. } | Shape::Sliding { difference: size } => {
-            let codec = TimeWindowed { inner: inner.clone(), size };
-            (Layout::Window { size }, [SharedCodec::new(codec.clone()), SharedCodec::new(WindowStoreKey(codec))])
-        }
+    let size = match shape {
+        Shape::Hopping { size, .. } | Shape::Sliding { difference: size } => size,
+        Shape::Unlimited { .. } => i64::MAX,
         Shape::Session { .. } => {
             let codec = SharedCodec::new(SessionWindowed(inner.clone()));
-            (Layout::Session, [codec.clone(), codec])
+            return (Layout::Session, [codec.clone(), codec]);
         }
-    }
+    };
+    let codec = TimeWindowed { inner: inner.clone(), size };
+    (Layout::Window { size }, [SharedCodec::new(codec.clone()), SharedCodec::new(WindowStoreKey(codec))])
 }
 
 impl<K: Data, A: Data> Aggregation<K, A> {
@@ -151,21 +151,23 @@ impl<K: Data, A: Data> Aggregation<K, A> {
         let (layout, keys) = formats(spec.shape, &self.key);
         let [key, store_key] = keys.map(|codec| codec.bound(codecs.key.field.clone()));
         let retention = topology.window_retention(&options, spec.minimum_retention());
-        let store = topology.add_store(Some(node), &options, layout, retention, Some(Box::new(codecs.clone())));
-        let rows =
-            Rows::new(topology, &store, store_key, codecs.value.clone(), matches!(spec.shape, Shape::Hopping { .. }));
+        let store = topology.add_store(Some(node), &options, layout, retention, Some(codecs.erased()));
+        let is_unlimited = matches!(spec.shape, Shape::Unlimited { .. });
+        let is_cacheable = is_unlimited || matches!(spec.shape, Shape::Hopping { .. });
+        let rows = Rows::new(topology, &store, store_key, codecs.value.clone(), is_cacheable);
         let port = Port::new();
         let writer =
             RowWriter::new(topology, node, &options, rows.clone(), (!spec.emits_on_close).then(|| port.clone()));
         let state = WindowState::new(topology, node, &store, spec, codecs.key.clone(), writer, port.clone());
         let aggregator: Arc<dyn Aggregator<K, A>> = match spec.shape {
             Shape::Hopping { size, advance } => Arc::new(TimeAggregator { state, size, advance }),
+            Shape::Unlimited { start } => Arc::new(UnlimitedAggregator { state, start }),
             Shape::Sliding { difference } => Arc::new(SlidingAggregator { state, difference }),
             Shape::Session { gap } => Arc::new(SessionAggregator { state, gap, initial: self.initial.clone(), merge }),
         };
         self.connect(node, &codecs.key, aggregator);
         let view: Arc<dyn View<Windowed<K>, A>> = if spec.emits_on_close { Arc::new(FinalResults(rows)) } else { rows };
-        let (topology, close_delay) = (topology.clone(), Some(spec.close_delay()));
+        let (topology, close_delay) = (topology.clone(), (!is_unlimited).then(|| spec.close_delay()));
         Table { topology, node, port, view, key, value: Some(codecs.value), close_delay }
     }
 }

@@ -3,9 +3,9 @@
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use crate::data::millis;
+use crate::data::{MAX_TIMESTAMP, millis};
 
-/// Marks tumbling, hopping and sliding [`Windows`].
+/// Marks tumbling, hopping, sliding and unlimited [`Windows`].
 #[derive(Clone, Copy, Debug)]
 pub struct FixedSize;
 
@@ -29,6 +29,7 @@ pub(super) enum Shape {
     Hopping { size: i64, advance: i64 },
     Sliding { difference: i64 },
     Session { gap: i64 },
+    Unlimited { start: i64 },
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -53,6 +54,12 @@ impl Windows<FixedSize> {
     /// One window for each distinct set of a key's records that are at most `difference` apart.
     pub fn sliding(difference: Duration) -> Self {
         Windows::of(Shape::Sliding { difference: millis(difference) })
+    }
+
+    /// One window that starts at `start`, in milliseconds since 1970, and never closes. Its end is `i64::MAX`. Earlier
+    /// records are late.
+    pub fn unlimited(start: i64) -> Self {
+        Windows::of(Shape::Unlimited { start })
     }
 }
 
@@ -105,6 +112,7 @@ impl WindowSpec {
             Shape::Hopping { size, .. } => size,
             Shape::Sliding { difference } => difference + 1,
             Shape::Session { .. } => 1,
+            Shape::Unlimited { .. } => millis(Duration::MAX),
         }
     }
 
@@ -113,6 +121,7 @@ impl WindowSpec {
             Shape::Hopping { size, .. } => size + self.grace,
             Shape::Sliding { difference } => 2 * difference + self.grace,
             Shape::Session { gap } => gap + self.grace,
+            Shape::Unlimited { .. } => self.span(),
         }
     }
 
@@ -121,6 +130,11 @@ impl WindowSpec {
             Shape::Hopping { size: 0, .. } => Some("the size must be at least 1 ms"),
             Shape::Hopping { size, advance } if advance == 0 || advance > size => {
                 Some("the advance must be at least 1 ms and at most the size")
+            }
+            Shape::Unlimited { start: ..0 } => Some("the start must not be negative"),
+            Shape::Unlimited { start } if start > MAX_TIMESTAMP => Some("the start is out of range"),
+            Shape::Unlimited { .. } if self.emits_on_close => {
+                Some("an unlimited window never closes; emit its updates")
             }
             _ => None,
         }

@@ -23,6 +23,8 @@ use std::any::Any;
 use std::sync::Arc;
 
 pub(crate) use backend::{Backend, BackendProvider};
+#[cfg(test)]
+pub(crate) use backend::{Visitor, WriteBatch};
 pub(crate) use bytes::{ByteStore, TimedEntry};
 pub(crate) use disk::Disk;
 pub(crate) use layout::Layout;
@@ -53,8 +55,16 @@ pub(crate) struct StoreInfo {
     pub in_memory: bool,
     /// Whether all tasks share one copy, which holds all partitions of a topic.
     pub is_global: bool,
-    /// The store's [`Codecs`], if it can be queried.
-    pub codecs: Option<Box<dyn Any + Send + Sync>>,
+    /// `None` if the store cannot be queried.
+    pub codecs: Option<ErasedCodecs>,
+}
+
+/// The codecs of a store without their types.
+pub(crate) struct ErasedCodecs {
+    /// The [`Codecs`].
+    pub both: Box<dyn Any + Send + Sync>,
+    /// The `Serde` of the keys, for callers that do not know the type of the values.
+    pub key: Box<dyn Any + Send + Sync>,
 }
 
 impl StoreInfo {

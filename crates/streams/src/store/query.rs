@@ -81,7 +81,7 @@ impl Stores {
     ) -> Result<Query<K, V>, QueryError> {
         let info = self.infos.iter().find(|info| info.name == name && info.codecs.is_some());
         let info = info.ok_or_else(|| QueryError::UnknownStore(name.to_owned()))?;
-        let codecs = info.codecs.as_ref().and_then(|codecs| codecs.downcast_ref::<Codecs<K, V>>());
+        let codecs = info.codecs.as_ref().and_then(|codecs| codecs.both.downcast_ref::<Codecs<K, V>>());
         let codecs = codecs.filter(|_| fits(info.layout)).ok_or_else(|| QueryError::WrongType {
             store: name.to_owned(),
             expected: format!("{kind} store from {} to {}", std::any::type_name::<K>(), std::any::type_name::<V>()),

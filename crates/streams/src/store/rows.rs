@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::cache::Cache;
 use super::{Layout, Materialized, Row, StoreId, StoreInfo};
 use crate::Data;
-use crate::codec::Serde;
+use crate::codec::{Codec, Serde};
 use crate::error::Flow;
 use crate::operators::{Change, Need, TablePort, View};
 use crate::task::{Context, Slot};
@@ -163,6 +163,8 @@ impl<K: Data, V: Data> RowWriter<K, V> {
         }
         let timestamp = record.timestamp.max(if entry.value.is_some() { entry.record.timestamp } else { -1 });
         fold(&mut entry.value);
+        // The store would not keep an aggregate that is written as null, so the cache must not either.
+        entry.value.take_if(|value| rows.value.codec.is_null(value));
         entry.record.copy_from(record, timestamp);
         cache.sequence += 1;
         entry.sequence = cache.sequence;

@@ -4,7 +4,7 @@ use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{ByteStore, Layout, Materialized, StoreId, TimedEntry};
+use super::{ByteStore, ErasedCodecs, Layout, Materialized, StoreId, TimedEntry};
 use crate::codec::{Codec, Serde, SharedCodec, put_session_suffix, put_window_suffix};
 use crate::data::millis;
 use crate::error::Flow;
@@ -19,6 +19,10 @@ pub(crate) struct Codecs<K, V> {
 }
 
 impl<K: Data, V: Data> Codecs<K, V> {
+    pub(crate) fn erased(&self) -> ErasedCodecs {
+        ErasedCodecs { both: Box::new(self.clone()), key: Box::new(self.key.clone()) }
+    }
+
     /// Reads a row. `time` selects the version in a versioned store.
     pub(crate) fn get(&self, store: &mut ByteStore, key: &K, time: i64) -> Flow<Option<V>> {
         let Some(key) = self.key.to_vec(Some(key))? else { return Ok(None) };
@@ -192,7 +196,7 @@ impl Topology {
             ));
         }
         let codecs = self.store_codecs(&options.name, key, value);
-        (self.add_store(None, options, layout, retention, Some(Box::new(codecs.clone()))).id, Arc::new(codecs))
+        (self.add_store(None, options, layout, retention, Some(codecs.erased())).id, Arc::new(codecs))
     }
 }
 

@@ -7,6 +7,7 @@ use std::task::Waker;
 
 use super::records::{Destination, Headers, RecordQueue, RecordRef, Route};
 use super::{Counters, TaskConfig};
+use crate::codec::CodecError;
 use crate::error::Flow;
 use crate::store::{ByteStore, Layout, StoreId};
 use crate::topology::{Plan, TopicId};
@@ -14,6 +15,9 @@ use crate::{BoxError, ErrorAction, Failure, FailureKind, StoreError, TaskError};
 
 /// The maximum number of topics that one task writes, including those that are chosen at run time.
 const MAX_TOPICS: usize = 100_000;
+
+/// The longest changelog key of a store on disk. It leaves room for the store's name and a time in fjall's 65,535 bytes.
+const MAX_DISK_KEY_BYTES: usize = 65_000;
 
 /// The encoded header `v` = 3, by which Java recognizes the format of a suppression buffer's changelog.
 const SUPPRESS_HEADERS: &[u8] = b"\0\0\0\x01v\0\0\0\x01\x03";
@@ -217,6 +221,10 @@ impl Context {
 
     /// Writes an entry with the current timestamp to a store and to its changelog.
     pub fn put(&mut self, store: StoreId, key: &[u8], value: Option<&[u8]>) -> Flow {
+        // The disk would reject the key only after the commit, and then again in each restoration.
+        if key.len() > MAX_DISK_KEY_BYTES && !self.store(store)?.info.in_memory {
+            return Err(self.key_too_long(key));
+        }
         let timestamp = self.timestamp();
         self.needs_commit = true;
         let store = self.store(store)?;
@@ -228,6 +236,12 @@ impl Context {
             self.output.push(destination, RecordRef { key: Some(key), value, timestamp, headers });
         }
         Ok(())
+    }
+
+    #[cold]
+    fn key_too_long(&self, key: &[u8]) -> TaskError {
+        let problem = format!("a key of {} bytes is too long for a store on disk; keep the store in memory", key.len());
+        self.fatal(FailureKind::Process, problem.into())
     }
 
     /// Appends an output record with the current timestamp and headers.
@@ -275,6 +289,9 @@ impl Context {
     /// Passes an error of the current record to the error handler. `Ok` means that the operator skips the record.
     #[cold]
     pub fn fail(&mut self, kind: FailureKind, error: BoxError) -> Flow {
+        if matches!(error.downcast_ref::<CodecError>(), Some(CodecError::Unavailable(_))) {
+            return Err(self.fatal(kind, error));
+        }
         let failure = self.failure(kind, error);
         match self.config.error_handler.decide(&failure) {
             ErrorAction::Stop => return Err(TaskError::Record(Box::new(failure))),

@@ -65,6 +65,7 @@ impl Input {
                 }
                 Err(CodecError::NotReady(fetch)) => return Ok(Some(Pause::Codec(fetch()))),
                 Err(CodecError::Invalid(error)) => error,
+                Err(CodecError::Unavailable(error)) => return Err(cx.fatal(FailureKind::Decode, error)),
             };
             self.enter(cx, offset, &record, record.timestamp);
             cx.fail(FailureKind::Decode, error)?;

@@ -9,7 +9,6 @@ mod graph;
 mod plan;
 mod port;
 
-use std::any::Any;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -22,7 +21,7 @@ pub(crate) use port::Port;
 
 use crate::codec::{Codec, Field, Serde, SharedCodec};
 use crate::error::Flow;
-use crate::store::{Codecs, Layout, Materialized, StoreId, StoreInfo};
+use crate::store::{Codecs, ErasedCodecs, Layout, Materialized, StoreId, StoreInfo};
 use crate::task::{Clock, Context, Slot};
 use crate::{Data, TopologyError};
 
@@ -142,7 +141,7 @@ impl Topology {
         options: &Materialized,
         layout: Layout,
         retention: i64,
-        codecs: Option<Box<dyn Any + Send + Sync>>,
+        codecs: Option<ErasedCodecs>,
     ) -> Arc<StoreInfo> {
         let changelog = self.changelog_name(&options.name);
         let mut graph = self.edit();

@@ -1,0 +1,149 @@
+//! The codec for Avro, Protobuf and JSON Schema in the wire format of a Schema Registry.
+
+use std::sync::{LazyLock, mpsc};
+use std::time::Duration;
+
+use formats::client::{Client, ResolvedSchema};
+use formats::{Decoder, Encoder, EncoderOptions, Error, Lookup, Selection, Writer};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::runtime::{Builder, Runtime};
+use tokio::time::Instant;
+
+use super::{Codec, CodecError, Fetch, Field};
+
+/// How long a request is retried while the registry is unavailable.
+const RETRY_TIMEOUT: Duration = Duration::from_mins(1);
+const RETRY_BACKOFF: Duration = Duration::from_millis(500);
+
+/// Runs the requests of all codecs. Their callers are synchronous, and may be on the only thread of another runtime.
+static REQUESTS: LazyLock<std::io::Result<Runtime>> =
+    LazyLock::new(|| Builder::new_multi_thread().worker_threads(1).thread_name("streams-schemas").enable_all().build());
+
+/// Serde types as Avro, Protobuf or JSON Schema, in the format of Confluent's serdes. It needs the feature `registry`.
+///
+/// It reads records of any schema. It writes with its own schema, which it registers at the start under
+/// `<topic>-key` or `<topic>-value`, also for changelogs and repartition topics. The first record with another schema
+/// blocks its thread for one request.
+///
+/// A record whose schema the registry does not have goes to the [`ErrorHandler`](crate::ErrorHandler). If the registry
+/// denies access or is unavailable for a minute, the instance stops, so that no valid record is skipped.
+#[derive(Clone, Debug)]
+pub struct Registered {
+    client: Client,
+    decoder: Decoder,
+    schema: Option<ResolvedSchema>,
+    can_write: bool,
+    /// For values and for keys.
+    encoders: [Encoder; 2],
+}
+
+impl Registered {
+    /// Reads any schema, and writes with `schema`.
+    pub fn new(client: &Client, schema: ResolvedSchema) -> Registered {
+        Registered { schema: Some(schema), ..Registered::reader(client) }.options(EncoderOptions::default())
+    }
+
+    /// Reads any schema. It cannot write, unless its [`options`](Registered::options) select a registered schema.
+    pub fn reader(client: &Client) -> Registered {
+        let encoders = [(); 2].map(|()| Encoder::new(client.clone(), EncoderOptions::default()));
+        let (client, decoder) = (client.clone(), Decoder::new(client.clone()));
+        Registered { client, decoder, schema: None, can_write: false, encoders }
+    }
+
+    /// Sets the subject names, the choice of the schema and the Protobuf message. `is_key` follows from where the codec
+    /// is used, and `guid_in_header` has no effect.
+    #[must_use]
+    pub fn options(self, options: EncoderOptions) -> Registered {
+        let can_write = self.schema.is_some() || matches!(options.selection, Selection::Latest | Selection::Id(_));
+        let encoders = [false, true].map(|is_key| {
+            let mut options = options.clone();
+            (options.is_key, options.guid_in_header) = (is_key, false);
+            Encoder::new(self.client.clone(), options)
+        });
+        Registered { can_write, encoders, ..self }
+    }
+
+    fn fetch_writer(&self, field: &Field) -> impl Future<Output = Result<Writer, Error>> + Send + use<> {
+        let encoder = self.encoders[usize::from(field.is_key)].clone();
+        let (topic, schema) = (field.topic.clone(), self.schema.clone());
+        retried(move || {
+            let (encoder, topic, schema) = (encoder.clone(), topic.clone(), schema.clone());
+            async move { encoder.fetch(&topic, schema.as_ref()).await }
+        })
+    }
+
+    fn writer(&self, field: &Field) -> Result<Writer, CodecError> {
+        if !self.can_write {
+            let problem = format!("the codec has no schema to write {} with; use `Registered::new`", field.topic);
+            return Err(stop(Error::Config(problem)));
+        }
+        let cached = self.encoders[usize::from(field.is_key)].cached(&field.topic, self.schema.as_ref());
+        cached.map_or_else(|| wait(self.fetch_writer(field)).map_err(stop), Ok)
+    }
+
+    fn open<'a>(&self, bytes: &'a [u8]) -> Result<formats::Payload<'a>, CodecError> {
+        loop {
+            let id = match self.decoder.open_cached(bytes, None).map_err(CodecError::invalid)? {
+                Lookup::Ready(payload) => return Ok(payload),
+                Lookup::Missing(id) => id,
+            };
+            let decoder = self.decoder.clone();
+            let fetched = wait(retried(move || {
+                let decoder = decoder.clone();
+                async move { decoder.fetch(id).await }
+            }));
+            fetched.map_err(|error| match error {
+                Error::UnknownSchema(_) | Error::InvalidSchema(_) => CodecError::invalid(error),
+                error => stop(error),
+            })?;
+        }
+    }
+}
+
+impl<T: Serialize + DeserializeOwned> Codec<T> for Registered {
+    fn encode(&self, field: &Field, value: &T, out: &mut Vec<u8>) -> Result<(), CodecError> {
+        self.writer(field)?.encode(value, out).map_err(CodecError::invalid)
+    }
+
+    fn decode(&self, _: &Field, bytes: &[u8]) -> Result<T, CodecError> {
+        self.open(bytes)?.decode().map_err(CodecError::invalid)
+    }
+
+    fn prepare(&self, field: &Field) -> Option<Fetch> {
+        let (fetch, topic) =
+            ((field.is_written && self.can_write).then(|| self.fetch_writer(field))?, field.topic.clone());
+        Some(Box::pin(async move {
+            let fetched = requests()?.spawn(fetch).await?;
+            fetched.map(drop).map_err(|error| format!("cannot get the schema to write {topic} with: {error}").into())
+        }))
+    }
+}
+
+fn stop(error: Error) -> CodecError {
+    CodecError::Unavailable(error.into())
+}
+
+fn requests() -> Result<&'static Runtime, Error> {
+    REQUESTS.as_ref().map_err(|error| Error::Unavailable(format!("cannot start a thread: {error}")))
+}
+
+async fn retried<T, F: Future<Output = Result<T, Error>>>(request: impl Fn() -> F) -> Result<T, Error> {
+    let started = Instant::now();
+    loop {
+        match request().await {
+            Err(error) if error.is_retriable() && started.elapsed() < RETRY_TIMEOUT => {
+                tracing::warn!(%error, "retrying")
+            }
+            result => return result,
+        }
+        tokio::time::sleep(RETRY_BACKOFF).await;
+    }
+}
+
+/// Blocks the thread until a request has finished.
+fn wait<T: Send + 'static>(request: impl Future<Output = Result<T, Error>> + Send + 'static) -> Result<T, Error> {
+    let (sender, receiver) = mpsc::sync_channel(1);
+    requests()?.spawn(async move { sender.send(request.await).is_ok() });
+    receiver.recv().unwrap_or_else(|_| Err(Error::Unavailable("the request has panicked".to_owned())))
+}

@@ -1,0 +1,52 @@
+//! Replaces the values of a table with a function that uses stores and the record's context.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use super::Change;
+use super::process::with_silent_context;
+use super::table::NoStore;
+use crate::topology::Port;
+use crate::{BoxError, Data, FailureKind, ProcessorContext, StateStore, Table, TaskError};
+
+impl<K: Data, V: Data> Table<K, V> {
+    /// Replaces each value with the result of `transform`, which may use `stores` and read the record's timestamp and
+    /// headers. `None` is a deleted row, as argument and as result. The context cannot forward or run timers.
+    ///
+    /// `transform` runs once for each change. Java also runs it for look-ups and for old values; here, an operator that
+    /// needs those must follow [`materialize`](Table::materialize). An error goes to the
+    /// [`ErrorHandler`](crate::ErrorHandler).
+    pub fn transform_values<V2: Data>(
+        &self,
+        stores: &[&dyn StateStore],
+        transform: impl Fn(
+            &mut ProcessorContext<'_, Infallible, Infallible>,
+            &K,
+            Option<&V>,
+        ) -> Result<Option<V2>, BoxError>
+        + Send
+        + Sync
+        + 'static,
+    ) -> Table<K, V2> {
+        let node = self.topology.add_node("table-transform-values", &[self.node]);
+        let stores: Vec<_> = stores.iter().map(|store| store.handle().0).collect();
+        stores.iter().for_each(|store| self.topology.connect_store(node, *store));
+        let table = self.derive(node, Arc::new(NoStore), None);
+        let (next, unused) = (table.port.clone(), Port::new());
+        self.connect(move |cx, key, change| {
+            cx.with_buffer(|cx, headers| {
+                headers.clone_from(&cx.record.headers);
+                match with_silent_context(cx, &unused, &stores, |cx| transform(cx, key, change.new)) {
+                    Ok(new) => next.send(cx, key, Change { new: new.as_ref(), old: None, is_latest: change.is_latest }),
+                    Err(error) => match error.downcast::<TaskError>() {
+                        Ok(fatal) => Err(*fatal),
+                        Err(error) => cx.fail(FailureKind::Process, error),
+                    },
+                }?;
+                std::mem::swap(headers, &mut cx.record.headers);
+                Ok(())
+            })
+        });
+        table
+    }
+}
