@@ -1,7 +1,5 @@
 //! Real-time analytics: sums the sales of each product, and serves the totals at `GET /totals/{product}`.
 
-use std::sync::Arc;
-
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::{StatusCode, Uri};
@@ -49,18 +47,18 @@ fn topology() -> Topology {
     topology
 }
 
-fn routes(streams: Arc<Streams>) -> Router {
+fn routes(streams: Streams) -> Router {
     Router::new().route("/totals/{product}", get(get_total)).with_state(streams)
 }
 
-async fn get_total(State(streams): State<Arc<Streams>>, Path(product): Path<String>, uri: Uri) -> Response {
+async fn get_total(State(streams): State<Streams>, Path(product): Path<String>, uri: Uri) -> Response {
     query(&streams, product, &uri)
         .unwrap_or_else(|error| (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")).into_response())
 }
 
 /// Reads the local store, or redirects to the instance that has the product's partition.
 fn query(streams: &Streams, product: String, uri: &Uri) -> Result<Response, BoxError> {
-    let location = streams.locate("totals", &product, Str)?;
+    let location = streams.locate_key("totals", &product)?;
     if !location.is_local {
         let server = location.active.ok_or("the group is rebalancing; retry")?;
         return Ok(Redirect::temporary(&format!("http://{server}{}", uri.path())).into_response());

@@ -1,7 +1,6 @@
 //! Runs a demo: creates its topics, starts its topology, produces its input and prints its results until Ctrl-C.
 
 use std::io::Write;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -29,7 +28,7 @@ pub struct Demo {
     /// Generates the records of one tick.
     pub generate: fn(&mut Generator),
     /// The HTTP routes to serve at `application.server`.
-    pub routes: Option<fn(Arc<Streams>) -> Router>,
+    pub routes: Option<fn(Streams) -> Router>,
 }
 
 pub async fn run(demo: &Demo, properties: &[(&str, &str)]) -> Result<(), BoxError> {
@@ -44,7 +43,7 @@ pub async fn run(demo: &Demo, properties: &[(&str, &str)]) -> Result<(), BoxErro
     skip_earlier_results(&mut consumer, demo).await?;
 
     let address = config.application_server.clone();
-    let streams = Arc::new(Streams::start(topology, config).await?);
+    let streams = Streams::start(topology, config).await?;
     let outcome = tokio::select! {
         result = tokio::signal::ctrl_c() => result.map_err(BoxError::from),
         result = streams.stopped() => result.map_err(BoxError::from),

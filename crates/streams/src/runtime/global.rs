@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
-use vltava_client::{Admin, Consumer, IsolationLevel, OffsetReset, ProducerConfig, TopicPartition};
+use vltava_client::{IsolationLevel, OffsetReset, ProducerConfig, TopicPartition};
 
+use super::clients::{Admin, Consumer};
 use super::error::Fault;
 use super::hosted::{Hosted, IDLE_TICK, POSITION_TICK, Wakeup, by_partition};
 use super::instance::Instance;

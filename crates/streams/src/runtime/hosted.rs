@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use runtime::Clock;
 use tokio::sync::Notify;
-use vltava_client::{ConsumerRecord, ConsumerRecords, TopicPartition};
+use vltava_client::{ConsumerRecord, TopicPartition};
 
+use super::clients::ConsumerRecords;
 use super::error::Fault;
 use super::{Metrics, TaskState};
 use crate::codec::{CodecError, Fetch};
@@ -40,6 +41,8 @@ pub(super) struct Input {
     /// `None` if the topic has fewer partitions than the sub-topology has tasks.
     pub partition: Option<TopicPartition>,
     pub is_paused: bool,
+    /// The end offset when the task started. It gives the lag until a fetch response does.
+    pub end: Option<i64>,
 }
 
 pub(super) struct Changelog {
@@ -73,7 +76,7 @@ impl Hosted {
         Hosted {
             task,
             state,
-            inputs: inputs.map(|partition| Input { partition, is_paused: false }).collect(),
+            inputs: inputs.map(|partition| Input { partition, is_paused: false, end: None }).collect(),
             changelogs: Vec::new(),
             start_offsets: Vec::new(),
             lag: None,

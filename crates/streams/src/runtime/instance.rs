@@ -10,8 +10,9 @@ use parking_lot::Mutex;
 use runtime::Clock;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
-use vltava_client::{Admin, AdminConfig};
+use vltava_client::AdminConfig;
 
+use super::clients::Admin;
 use super::error::Fault;
 use super::global::Globals;
 use super::routing::Routes;
@@ -63,16 +64,13 @@ pub(super) struct Instance {
 }
 
 impl Instance {
-    pub fn start(topology: &Topology, config: StreamsConfig) -> Result<Arc<Instance>, StreamsError> {
-        let (id, plan) = (topology.application_id(), topology.plan()?);
-        config.check(&id)?;
-        let directory = StateDirectory::lock(config.state_dir.join(&id))?;
+    pub fn new(id: String, process_id: String, plan: Arc<Plan>, config: StreamsConfig, clock: Clock) -> Arc<Instance> {
         let threads = if plan.subtopologies.is_empty() { 0 } else { config.threads };
-        let instance = Arc::new(Instance {
+        Arc::new(Instance {
             id,
-            process_id: directory.process_id.clone(),
+            process_id,
             subtopologies: topics::describe(&plan, &config),
-            clock: Clock::system(),
+            clock,
             stores: Stores::new(&plan.stores),
             routes: Mutex::default(),
             status: watch::Sender::new(Status { state: State::Rebalancing, has_started: false, error: None }),
@@ -80,7 +78,14 @@ impl Instance {
             reports: Mutex::new(vec![(State::Rebalancing, Metrics::default()); threads + 1]),
             config,
             plan,
-        });
+        })
+    }
+
+    pub fn start(topology: &Topology, config: StreamsConfig) -> Result<Arc<Instance>, StreamsError> {
+        let (id, plan) = (topology.application_id(), topology.plan()?);
+        config.check(&id)?;
+        let directory = StateDirectory::lock(config.state_dir.join(&id))?;
+        let instance = Instance::new(id, directory.process_id.clone(), plan, config, Clock::system());
         let supervised = instance.clone();
         spawn("streams-main", move || {
             let error = supervise(&supervised, directory).err().map(Fault::into_error);
@@ -229,7 +234,7 @@ impl Supervisor<'_> {
         for preparation in instance.plan.prepare_codecs() {
             preparation.await.map_err(|error| TaskError::Codec(CodecError::Invalid(error)))?;
         }
-        let mut storage = Storage::new(self.disk.clone());
+        let mut storage = Storage::new(self.disk.clone().map(|disk| disk as _));
         let mut globals = Globals::open(instance, &admin, &mut storage).await?;
         drop(admin);
         instance.status.send_modify(|status| status.has_started = true);

@@ -13,6 +13,14 @@
 //! There is one way to recover from a failed commit, a lost membership or a crash: drop the tasks, fence the old
 //! producer, read the committed offsets, and replay the changelogs from the offsets that the stores have saved.
 
+/// The clients. In the crate's unit tests they are the simulation's, so tests with brokers are in `tests/streams`.
+mod clients {
+    #[cfg(not(test))]
+    pub(super) use vltava_client::{Admin, Consumer, ConsumerRecords, CoordinatorLink, Producer};
+
+    #[cfg(test)]
+    pub(super) use super::simulation::{Admin, Consumer, ConsumerRecords, CoordinatorLink, Producer};
+}
 mod config;
 mod error;
 mod global;
@@ -23,10 +31,10 @@ mod metrics;
 mod output;
 mod properties;
 mod routing;
+#[cfg(test)]
+mod simulation;
 mod storage;
 mod tasks;
-#[cfg(test)]
-mod tests;
 mod topics;
 mod worker;
 
@@ -58,8 +66,8 @@ pub enum State {
 
 /// One running instance of an application (Java's `KafkaStreams`). Instances with the same application id share the work.
 ///
-/// It has its own threads and works with any async runtime. Dropping it has the effect of [`abort`](Streams::abort),
-/// so call [`close`](Streams::close) first.
+/// It has its own threads and works with any async runtime. Clones refer to the same instance. Dropping the last one
+/// has the effect of [`abort`](Streams::abort), so call [`close`](Streams::close) first.
 ///
 /// ```no_run
 /// # async fn run(topology: vltava_streams::Topology) -> Result<(), vltava_streams::StreamsError> {
@@ -69,14 +77,19 @@ pub enum State {
 /// streams.run_until(tokio::signal::ctrl_c()).await
 /// # }
 /// ```
+#[derive(Clone)]
 pub struct Streams {
     instance: Arc<Instance>,
+    _guard: Arc<AbortOnDrop>,
 }
+
+struct AbortOnDrop(Arc<Instance>);
 
 impl Streams {
     /// Locks the state directory, checks the source topics and starts the threads. It does not wait for an assignment.
     pub async fn start(topology: Topology, config: StreamsConfig) -> Result<Streams, StreamsError> {
-        let streams = Streams { instance: Instance::start(&topology, config)? };
+        let instance = Instance::start(&topology, config)?;
+        let streams = Streams { _guard: Arc::new(AbortOnDrop(instance.clone())), instance };
         match streams.instance.wait_for(|status| status.has_started).await {
             status if status.has_started => Ok(streams),
             status => status.error.map_or(Ok(streams), Err),
@@ -98,11 +111,18 @@ impl Streams {
         self.instance.wait_for(|_| false).await.error.map_or(Ok(()), Err)
     }
 
-    /// Runs until `shutdown` finishes or the instance fails, and then closes it.
+    /// Runs until `shutdown` finishes or the instance fails, and then closes it. [`run_with`](Streams::run_with) also
+    /// returns the future's output.
     pub async fn run_until(&self, shutdown: impl Future) -> Result<(), StreamsError> {
+        self.run_with(shutdown).await.map(drop)
+    }
+
+    /// Runs together with `work`, such as a server, and closes the instance when `work` finishes. Returns the output
+    /// of `work`, or `None` if the instance was stopped first.
+    pub async fn run_with<T>(&self, work: impl Future<Output = T>) -> Result<Option<T>, StreamsError> {
         tokio::select! {
-            result = self.stopped() => result,
-            _ = shutdown => self.close().await,
+            result = self.stopped() => result.map(|()| None),
+            output = work => self.close().await.map(|()| Some(output)),
         }
     }
 
@@ -130,9 +150,9 @@ impl Streams {
     }
 }
 
-impl Drop for Streams {
+impl Drop for AbortOnDrop {
     fn drop(&mut self) {
-        self.instance.signal(Signal::Abort);
+        self.0.signal(Signal::Abort);
     }
 }
 

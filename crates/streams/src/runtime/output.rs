@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use foldhash::HashMap;
 use vltava_client::{
-    CommittedOffset, ConsumerGroupMetadata, Producer, ProducerConfig, ProducerRecord, RecordMetadata, SendError,
-    TopicPartition,
+    CommittedOffset, ConsumerGroupMetadata, ProducerConfig, ProducerRecord, RecordMetadata, SendError, TopicPartition,
 };
 
+use super::clients::Producer;
 use super::error::Fault;
 use crate::task::Task;
 use crate::topology::TopicId;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use streams_plan::{Assignment, TaskId};
 
 use super::Streams;
-use crate::codec::{Codec, Field, SharedCodec};
+use crate::codec::{Codec, Field, Serde, SharedCodec};
 use crate::store::StoreInfo;
 use crate::task::Route;
 use crate::{Data, QueryError, TaskError};
@@ -35,13 +35,22 @@ pub struct KeyLocation {
 }
 
 impl Streams {
-    /// Finds the instances that have `key` of a store. `codec` is that of the store's keys, without a window. The input
-    /// topic must have been partitioned by Kafka's default partitioner.
+    /// Finds the instances that have `key` of a store. For a windowed store, this is the key without a window. The
+    /// input topic must have been partitioned by Kafka's default partitioner.
+    pub fn locate_key<K: Data>(&self, store: &str, key: &K) -> Result<KeyLocation, QueryError> {
+        let codecs = self.find_store(store)?.0.codecs.as_ref();
+        let codecs = codecs.ok_or_else(|| QueryError::UnknownStore(store.to_owned()))?;
+        let serde = codecs.key.downcast_ref::<Serde<K>>().ok_or_else(|| QueryError::WrongType {
+            store: store.to_owned(),
+            expected: format!("store with keys of type {}", std::any::type_name::<K>()),
+        })?;
+        self.locate_route(store, route(serde, key)?)
+    }
+
+    /// Like [`locate_key`](Streams::locate_key), with another codec than the store's.
     pub fn locate<K: Data>(&self, store: &str, key: &K, codec: impl Codec<K>) -> Result<KeyLocation, QueryError> {
         let field = Field::key(&format!("{}-{store}-changelog", self.instance.id)).written();
-        let serde = SharedCodec::new(codec).bound(field);
-        let encoded = serde.to_vec(Some(key)).map_err(TaskError::from)?;
-        self.locate_route(store, Route::of_key(encoded.as_ref().map(|key| serde.codec.partition_key(key))))
+        self.locate_route(store, route(&SharedCodec::new(codec).bound(field), key)?)
     }
 
     fn locate_route(&self, store: &str, route: Route) -> Result<KeyLocation, QueryError> {
@@ -87,4 +96,9 @@ impl Streams {
         let info = info.ok_or_else(|| QueryError::UnknownStore(name.to_owned()))?;
         Ok((info, plan.subtopologies.iter().position(|it| !info.is_global && it.stores.contains(&info.id))))
     }
+}
+
+fn route<K: Data>(serde: &Serde<K>, key: &K) -> Result<Route, TaskError> {
+    let encoded = serde.to_vec(Some(key))?;
+    Ok(Route::of_key(encoded.as_ref().map(|key| serde.codec.partition_key(key))))
 }

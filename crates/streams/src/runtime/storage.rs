@@ -84,17 +84,46 @@ fn read_or_create_id(file: &mut File) -> io::Result<Uuid> {
     Ok(id)
 }
 
+/// What the tasks need of [`Disk`]. The simulation has another implementation.
+pub(super) trait Database: Send + Sync {
+    fn open(
+        self: Arc<Self>,
+        store: &str,
+        partition: i32,
+        origin: [u8; 16],
+        must_reset: bool,
+    ) -> Result<Arc<dyn Backend>, StoreError>;
+
+    fn corruption(&self) -> Option<&String>;
+}
+
+impl Database for Disk {
+    fn open(
+        self: Arc<Self>,
+        store: &str,
+        partition: i32,
+        origin: [u8; 16],
+        must_reset: bool,
+    ) -> Result<Arc<dyn Backend>, StoreError> {
+        self.store(store, partition, origin, must_reset)
+    }
+
+    fn corruption(&self) -> Option<&String> {
+        Disk::corruption(self)
+    }
+}
+
 /// The stores of an instance.
 pub(super) struct Storage {
     /// `None` if the topology keeps all stores in memory.
-    pub disk: Option<Arc<Disk>>,
+    disk: Option<Arc<dyn Database>>,
     /// The backends of the global tables.
     pub globals: BTreeMap<StoreId, Arc<dyn Backend>>,
     claimed: Arc<Mutex<BTreeSet<TaskId>>>,
 }
 
 impl Storage {
-    pub fn new(disk: Option<Arc<Disk>>) -> Storage {
+    pub fn new(disk: Option<Arc<dyn Database>>) -> Storage {
         Storage { disk, globals: BTreeMap::new(), claimed: Arc::default() }
     }
 
@@ -107,7 +136,7 @@ impl Storage {
         must_reset: bool,
     ) -> Result<Arc<dyn Backend>, StoreError> {
         match self.disk.as_ref().filter(|_| !store.in_memory) {
-            Some(disk) => disk.store(&store.name, partition, origin, must_reset),
+            Some(disk) => disk.clone().open(&store.name, partition, origin, must_reset),
             None => Ok(Arc::new(MemoryBackend::default())),
         }
     }

@@ -2,7 +2,8 @@
 //!
 //! An active task is opened in this order, which exactly-once processing depends on:
 //!
-//! 1. Fetch the committed offsets. This waits until the previous owner's pending transaction has ended.
+//! 1. Fetch the committed offsets. This waits until the previous owner's pending transaction has ended. An input
+//!    without one gets its start offset now, so that every commit has offsets and the group can reject a zombie's.
 //! 2. Fetch the changelogs' high watermarks. They are now past everything that the previous owner has committed.
 //! 3. Read the changelogs up to there with `read_committed`.
 
@@ -13,15 +14,17 @@ use std::time::Duration;
 
 use streams_plan::{Assignment, TaskId};
 use vltava_client::{
-    Consumer, ConsumerConfig, ConsumerError, ConsumerRecords, IsolationLevel, OffsetReset, OffsetSpec, TopicPartition,
+    CommittedOffset, ConsumerConfig, ConsumerError, IsolationLevel, OffsetReset, OffsetSpec, TopicPartition,
 };
 
+use super::clients::{Consumer, ConsumerRecords};
 use super::error::Fault;
 use super::hosted::{Changelog, Hosted, IDLE_TICK, by_partition};
 use super::instance::Instance;
 use super::storage::{Claim, Storage};
 use super::topics::{self, Topics};
-use super::{Metrics, TaskState};
+use super::{Metrics, StreamsConfig, TaskState};
+use crate::data::millis;
 use crate::task::{InputOffset, Task, TaskConfig};
 use crate::topology::TopicId;
 
@@ -46,6 +49,7 @@ pub(super) struct Tasks {
     restorer: Consumer,
     inputs: Readers,
     changelogs: Readers,
+    polls_changelogs_first: bool,
     instance: Arc<Instance>,
     storage: Arc<Storage>,
     waker: Waker,
@@ -57,14 +61,30 @@ pub(super) fn reader_config(instance: &Instance) -> ConsumerConfig {
     ConsumerConfig { group_id: None, auto_commit: false, allow_auto_create_topics: false, ..base }
 }
 
+fn main_isolation(config: &StreamsConfig) -> IsolationLevel {
+    if config.is_exactly_once() { IsolationLevel::ReadCommitted } else { config.consumer.isolation_level }
+}
+
 impl Tasks {
     pub fn new(instance: Arc<Instance>, storage: Arc<Storage>, waker: Waker) -> Result<Tasks, Fault> {
         let committed = reader_config(&instance).isolation_level(IsolationLevel::ReadCommitted);
-        let main = if instance.config.is_exactly_once() { committed.clone() } else { reader_config(&instance) };
+        let main = reader_config(&instance).isolation_level(main_isolation(&instance.config));
         let consumer = Consumer::new(main.in_group(instance.id.clone()))?;
         let restorer = Consumer::new(committed.offset_reset(OffsetReset::None))?;
-        let (hosted, claims, assigned, inputs, changelogs) = Default::default();
-        Ok(Tasks { hosted, claims, assigned, consumer, restorer, inputs, changelogs, instance, storage, waker })
+        let (hosted, claims, assigned, inputs, changelogs, polls_changelogs_first) = Default::default();
+        Ok(Tasks {
+            hosted,
+            claims,
+            assigned,
+            consumer,
+            restorer,
+            inputs,
+            changelogs,
+            polls_changelogs_first,
+            instance,
+            storage,
+            waker,
+        })
     }
 
     pub fn running(&mut self) -> impl Iterator<Item = (&TaskId, &mut Hosted)> {
@@ -92,6 +112,26 @@ impl Tasks {
     /// Drops all tasks with their uncommitted work. They stay assigned, so [`Tasks::open`] opens them again.
     pub fn drop_all(&mut self) -> Result<(), Fault> {
         self.hosted.clear();
+        self.assign_partitions()
+    }
+
+    /// Whether a running task has an input topic that lacks the task's partition.
+    pub fn has_absent_inputs(&mut self) -> bool {
+        self.running().any(|(_, hosted)| hosted.inputs.iter().any(|input| input.partition.is_none()))
+    }
+
+    /// Drops the tasks whose absent partitions have been created, so that they open again with them. The
+    /// assignment does not change for that. The tasks must have committed.
+    pub async fn drop_grown(&mut self) -> Result<(), Fault> {
+        let Instance { plan, subtopologies, .. } = &*self.instance;
+        let names = subtopologies.iter().flat_map(topics::inputs).cloned().collect();
+        let topics = topics::look_up(self.consumer.admin(), names, |_| false).await?;
+        self.hosted.retain(|id, hosted| {
+            let exists =
+                |topic: TopicId| topics.get(&*plan.topics[topic.0].name).is_some_and(|it| id.partition < it.partitions);
+            let mut inputs = hosted.inputs.iter().zip(&plan.subtopologies[id.subtopology].sources);
+            !inputs.any(|(input, (topic, _))| input.partition.is_none() && exists(*topic))
+        });
         self.assign_partitions()
     }
 
@@ -158,7 +198,7 @@ impl Tasks {
         let subtopology = &plan.subtopologies[id.subtopology];
         let info = |topic: TopicId| topics.get(&*plan.topics[topic.0].name);
         let partition = |topic: TopicId| TopicPartition::new(plan.topics[topic.0].name.clone(), id.partition);
-        let max_idle_ms = config.max_task_idle.map_or(-1, crate::data::millis);
+        let max_idle_ms = config.max_task_idle.map_or(-1, millis);
         let options =
             TaskConfig { cache_bytes: config.cache_bytes, max_idle_ms, error_handler: config.error_handler.clone() };
         let (claim, storage) = (self.claims.get_mut(&id).expect("the task is claimed"), &self.storage);
@@ -187,6 +227,11 @@ impl Tasks {
             return Ok(());
         }
         let mut committed = self.consumer.committed(&partitions).await?;
+        let uncommitted: Vec<_> = partitions.into_iter().filter(|it| !committed.contains_key(it)).collect();
+        if !uncommitted.is_empty() {
+            let found = self.reset_offsets(uncommitted).await?;
+            committed.extend(found.into_iter().map(|(partition, offset)| (partition, CommittedOffset::new(offset))));
+        }
         for hosted in opened {
             for (input, partition) in hosted.inputs.iter().map(|input| input.partition.as_ref()).enumerate() {
                 if let Some(found) = partition.and_then(|partition| committed.remove(partition)) {
@@ -195,6 +240,31 @@ impl Tasks {
             }
         }
         Ok(())
+    }
+
+    /// Applies `auto.offset.reset` to source topics. A repartition topic is always read from its start, because other
+    /// tasks may have written to it already.
+    async fn reset_offsets(&self, partitions: Vec<TopicPartition>) -> Result<BTreeMap<TopicPartition, i64>, Fault> {
+        let Instance { config, clock, subtopologies, .. } = &*self.instance;
+        let is_source =
+            |it: &TopicPartition| subtopologies.iter().flat_map(|it| &it.source_topics).any(|name| **name == *it.topic);
+        let mut requests = Vec::new();
+        for partition in partitions {
+            let spec = match if is_source(&partition) { config.consumer.offset_reset } else { OffsetReset::Earliest } {
+                OffsetReset::Earliest => OffsetSpec::Earliest,
+                OffsetReset::Latest => OffsetSpec::Latest,
+                OffsetReset::ByDuration(age) => OffsetSpec::Timestamp((clock.now_ms() - millis(age)).max(0)),
+                OffsetReset::None => return Err(ConsumerError::NoOffset { partition }.into()),
+            };
+            requests.push((partition, spec));
+        }
+        // The ends come first. If no record has the time yet, the task then misses none that arrives in between.
+        let without_time = requests.iter().filter(|(_, spec)| matches!(spec, OffsetSpec::Timestamp(_)));
+        let mut offsets = self.consumer.end_offsets(without_time.map(|(it, _)| it.clone()).collect::<Vec<_>>()).await?;
+        for (partition, found) in self.consumer.admin().list_offsets(requests, main_isolation(config)).await {
+            offsets.extend(found?.offset.map(|offset| (partition, offset)));
+        }
+        Ok(offsets)
     }
 
     async fn fetch_changelog_ends(&self, opened: &mut [Hosted]) -> Result<(), Fault> {
@@ -238,6 +308,21 @@ impl Tasks {
         Ok(started.iter().flatten().try_for_each(|(partition, offset)| self.consumer.seek(partition, *offset))?)
     }
 
+    /// Fetches the end offsets for the tasks that have just started. The consumer's fetch session may still have a
+    /// partition from an earlier task, and the broker then reports nothing about it until it gets a new record.
+    pub async fn fetch_input_ends(&mut self) -> Result<(), Fault> {
+        let inputs = self.running().flat_map(|(_, hosted)| &hosted.inputs).filter(|input| input.end.is_none());
+        let partitions: Vec<_> = inputs.filter_map(|input| input.partition.clone()).collect();
+        if partitions.is_empty() {
+            return Ok(());
+        }
+        let ends = self.consumer.end_offsets(partitions).await?;
+        for input in self.hosted.values_mut().flat_map(|hosted| &mut hosted.inputs) {
+            input.end = input.partition.as_ref().and_then(|partition| ends.get(partition).copied()).or(input.end);
+        }
+        Ok(())
+    }
+
     /// Pauses the inputs whose buffers are full, and resumes the others.
     pub fn limit_buffers(&mut self) -> Result<(), Fault> {
         for Hosted { task, inputs, .. } in self.hosted.values_mut() {
@@ -256,9 +341,18 @@ impl Tasks {
 
     /// Waits for records of either consumer. Cancelling it loses nothing.
     pub async fn poll(&mut self) -> Polled {
+        let mut inputs = (&mut self.consumer, !self.inputs.is_empty(), Polled::Inputs as fn(_) -> _);
+        let mut changelogs = (&mut self.restorer, !self.changelogs.is_empty(), Polled::Changelogs as fn(_) -> _);
+        // The consumers take turns at being polled first, so that neither starves.
+        self.polls_changelogs_first = !self.polls_changelogs_first;
+        let (first, second) = match self.polls_changelogs_first {
+            true => (&mut changelogs, &mut inputs),
+            false => (&mut inputs, &mut changelogs),
+        };
         tokio::select! {
-            polled = self.consumer.poll(IDLE_TICK), if !self.inputs.is_empty() => Polled::Inputs(polled),
-            polled = self.restorer.poll(IDLE_TICK), if !self.changelogs.is_empty() => Polled::Changelogs(polled),
+            biased;
+            polled = first.0.poll(IDLE_TICK), if first.1 => first.2(polled),
+            polled = second.0.poll(IDLE_TICK), if second.1 => second.2(polled),
             else => std::future::pending().await,
         }
     }
@@ -310,7 +404,12 @@ impl Tasks {
         for hosted in self.hosted.values_mut().filter(|hosted| hosted.state == TaskState::Running) {
             hosted.lag = Some(0);
             for (index, input) in hosted.inputs.iter().enumerate() {
-                let lag = input.partition.as_ref().map_or(Some(0), |partition| self.consumer.current_lag(partition));
+                let at_start =
+                    |partition: &TopicPartition| Some((input.end? - positions.get(partition)?.offset).max(0));
+                let lag = input
+                    .partition
+                    .as_ref()
+                    .map_or(Some(0), |it| self.consumer.current_lag(it).or_else(|| at_start(it)));
                 hosted.task.set_lag(index, lag);
                 hosted.lag = hosted.lag.zip(lag).map(|(sum, lag)| sum + lag);
                 if let Some(position) = input.partition.as_ref().and_then(|partition| positions.get(partition)) {

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use streams_plan::{InternalTopic, Subtopology};
-use vltava_client::{Admin, ErrorCode};
+use vltava_client::ErrorCode;
 
 use super::StreamsConfig;
+use super::clients::Admin;
 use super::error::Fault;
 use crate::topology::{Plan, TopicId, TopicKind};
 

@@ -47,6 +47,8 @@ pub(super) struct Worker {
     /// The committed offsets of repartition topics since the last purge.
     purgeable: BTreeMap<TopicPartition, i64>,
     next_purge: Instant,
+    /// When to look for new partitions of the input topics that have fewer than their sub-topology has tasks.
+    next_input_check: Instant,
 }
 
 impl Worker {
@@ -93,6 +95,7 @@ impl Worker {
             failing: None,
             purgeable: BTreeMap::new(),
             next_purge: Instant::now() + instance.config.purge_interval,
+            next_input_check: Instant::now() + instance.config.consumer.client.metadata_max_age,
             instance,
             storage,
             thread,
@@ -127,23 +130,30 @@ impl Worker {
         if self.grant.is_suspended {
             self.report();
             tokio::select! {
+                biased;
                 () = self.membership.changed() => {}
                 _ = self.stop.changed() => {}
             }
             return Ok(());
         }
         self.output.init().await?;
+        if Instant::now() >= self.next_input_check && self.tasks.has_absent_inputs() {
+            self.commit().await?;
+            self.tasks.drop_grown().await?;
+            self.next_input_check = Instant::now() + self.instance.config.consumer.client.metadata_max_age;
+        }
         if self.tasks.is_incomplete() {
             // Opening can take longer than a transaction may stay open.
             self.commit().await?;
             self.tasks.open().await?;
         }
+        self.tasks.fetch_input_ends().await?;
         let mut wait = self.process().await?;
         if self.tasks.running().any(|(_, hosted)| hosted.task.needs_commit()) {
             let limit = self.instance.config.uncommitted_bytes / self.instance.config.threads;
             let uncommitted: usize = self.tasks.running().map(|(_, hosted)| hosted.task.uncommitted_bytes()).sum();
             match self.next_commit.checked_duration_since(Instant::now()) {
-                Some(remaining) if uncommitted <= limit => wait = wait.min(remaining),
+                Some(remaining) if !remaining.is_zero() && uncommitted <= limit => wait = wait.min(remaining),
                 _ => wait = self.commit().await.map(|()| Duration::ZERO)?,
             }
         }
@@ -184,6 +194,7 @@ impl Worker {
     async fn fetch(&mut self, wait: Duration) -> Result<(), Fault> {
         self.tasks.limit_buffers()?;
         let polled = tokio::select! {
+            biased;
             polled = self.tasks.poll() => Some(polled),
             () = tokio::time::sleep(wait) => None,
             () = self.wakeup.0.notified() => None,

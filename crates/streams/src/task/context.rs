@@ -16,7 +16,7 @@ use crate::{BoxError, ErrorAction, Failure, FailureKind, StoreError, TaskError};
 /// The maximum number of topics that one task writes, including those that are chosen at run time.
 const MAX_TOPICS: usize = 100_000;
 
-/// The longest changelog key of a store on disk. It leaves room for the store's name and a time in fjall's 65,535 bytes.
+/// The longest changelog key of a store on disk. The store's name and a time must also fit in 65,535 bytes.
 const MAX_DISK_KEY_BYTES: usize = 65_000;
 
 /// The encoded header `v` = 3, by which Java recognizes the format of a suppression buffer's changelog.

@@ -155,6 +155,8 @@ impl Task {
     pub fn resume(&mut self, committed: &InputOffset) {
         let input = &mut self.inputs[committed.input];
         input.position = Some(committed.offset);
+        // An offset without metadata may come from `auto.offset.reset`. A restart must not apply `latest` again.
+        self.cx.needs_commit |= committed.metadata.is_empty();
         let Some(metadata) = CommitMetadata::decode(&committed.metadata) else { return };
         input.time = metadata.partition_time.clamp(-1, MAX_TIMESTAMP);
         self.cx.stream_time = self.cx.stream_time.max(input.time);

@@ -10,10 +10,11 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use streams_plan::{Assignment, TaskId};
 use tokio::time::Instant;
-use vltava_client::{Admin, AdminConfig, CoordinatorLink, ErrorCode, Execution, NewTopic};
+use vltava_client::{AdminConfig, ErrorCode, Execution, NewTopic};
 use wire::{HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, SyncGroupRequest};
 
 use super::{MAX_RETRY_BACKOFF, Member, millis, send};
+use crate::runtime::clients::{Admin, CoordinatorLink};
 use crate::runtime::error::Fault;
 use crate::runtime::topics;
 

@@ -13,10 +13,11 @@ use std::time::Duration;
 use streams_plan::Assignment;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
-use vltava_client::{CommittedOffset, ConsumerGroupMetadata, CoordinatorLink, ErrorCode, TopicPartition};
+use vltava_client::{CommittedOffset, ConsumerGroupMetadata, ErrorCode, TopicPartition};
 use wire::offset_commit_request::{Partition, Topic};
 use wire::{OffsetCommitRequest, OffsetCommitResponse, Request};
 
+use super::clients::CoordinatorLink;
 use super::error::Fault;
 use super::instance::Instance;
 use super::{GroupProtocol, StreamsError};
@@ -176,6 +177,18 @@ async fn send<R: Request>(
     timeout: Duration,
     code: fn(&R::Response) -> i16,
 ) -> Result<(ErrorCode, R::Response), Fault> {
+    send_counted(link, request, max_version, timeout, code, &mut 0).await
+}
+
+/// Like [`send`], and counts the retries. The coordinator may have applied any of the earlier attempts.
+async fn send_counted<R: Request>(
+    link: &CoordinatorLink,
+    request: &R,
+    max_version: i16,
+    timeout: Duration,
+    code: fn(&R::Response) -> i16,
+    retries: &mut u64,
+) -> Result<(ErrorCode, R::Response), Fault> {
     let mut backoff = RETRY_BACKOFF / 4;
     loop {
         match link.send(request, max_version, timeout).await.map_err(Fault::from) {
@@ -187,6 +200,7 @@ async fn send<R: Request>(
             Err(Fault::Retry(reason)) => tracing::debug!(reason, "cannot reach the group coordinator"),
             Err(fault) => return Err(fault),
         }
+        *retries += 1;
         tokio::time::sleep(backoff).await;
         backoff = MAX_RETRY_BACKOFF.min(backoff * 2);
     }
@@ -213,6 +227,7 @@ impl Member {
             std::future::pending().await
         };
         let leaves: bool = tokio::select! {
+            biased;
             leaves = serve => leaves,
             request = must_leave => request.is_ok(),
         };
@@ -267,6 +282,7 @@ impl Member {
     /// Sleeps until the next heartbeat is due, or until the thread acknowledges a grant.
     async fn wait(&mut self, interval: Duration) {
         tokio::select! {
+            biased;
             Ok(()) = self.acknowledged.changed() => {}
             () = tokio::time::sleep(interval) => {}
         }

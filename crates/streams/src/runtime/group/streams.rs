@@ -7,12 +7,16 @@ use std::time::Duration;
 
 use streams_plan::{Assignment, Subtopology, TaskId};
 use tokio::time::Instant;
-use vltava_client::{Admin, AdminConfig, ConfigChange, ConfigResource, CoordinatorError, ErrorCode, Execution};
+use vltava_client::{AdminConfig, ConfigChange, ConfigResource, CoordinatorError, ErrorCode, Execution};
 use wire::streams_group_heartbeat_request as request;
-use wire::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
+use wire::{
+    StreamsGroupDescribeRequest, StreamsGroupDescribeResponse, StreamsGroupHeartbeatRequest,
+    StreamsGroupHeartbeatResponse,
+};
 
-use super::{Member, RETRY_BACKOFF, send};
+use super::{Member, RETRY_BACKOFF, send, send_counted};
 use crate::runtime::StreamsError;
+use crate::runtime::clients::Admin;
 use crate::runtime::error::Fault;
 use crate::runtime::routing::Hosts;
 use crate::runtime::topics;
@@ -55,7 +59,8 @@ pub(super) async fn run(member: &mut Member) -> Result<String, Fault> {
         owned.active.extend(&tasks.active);
         owned.standby.extend(&tasks.standby);
         owned.standby.retain(|task| !owned.active.contains(task));
-        let (code, response) = heartbeat(member, &heartbeat_request(member, epoch, endpoint_epoch, &owned)).await?;
+        let (request, mut retries) = (heartbeat_request(member, epoch, endpoint_epoch, &owned), 0);
+        let (code, response) = heartbeat(member, &request, &mut retries).await?;
         let message = response.error_message.as_deref().unwrap_or_default();
         match code {
             ErrorCode::None => {}
@@ -71,11 +76,21 @@ pub(super) async fn run(member: &mut Member) -> Result<String, Fault> {
         }
         (epoch, endpoint_epoch) = (response.member_epoch, response.endpoint_information_epoch);
         let is_settled = check_statuses(&response, &mut missing_since)?;
+        // Apache Kafka sends changed tasks only once, and that response may have been lost.
+        let assigned = match assigned_tasks(&response) {
+            None if retries > 0 => described_tasks(member).await?,
+            assigned => Some(assigned.unwrap_or(tasks)),
+        };
+        let Some(assigned) = assigned else {
+            member.lose(ErrorCode::UnknownMemberId).await;
+            epoch = JOIN;
+            continue;
+        };
         member.grant.send_if_modified(|grant| {
             (grant.member_id, grant.epoch) = (member.id.clone(), epoch);
             false
         });
-        member.assign(assigned_tasks(&response).unwrap_or(tasks), is_settled);
+        member.assign(assigned, is_settled);
         update_hosts(member, &response);
         if std::mem::take(&mut member.configures_group) {
             configure_standbys(member)?;
@@ -85,15 +100,29 @@ pub(super) async fn run(member: &mut Member) -> Result<String, Fault> {
 }
 
 pub(super) async fn leave(member: &Member) -> Result<(), Fault> {
-    heartbeat(member, &heartbeat_request(member, LEAVE, 0, &Assignment::default())).await.map(drop)
+    heartbeat(member, &heartbeat_request(member, LEAVE, 0, &Assignment::default()), &mut 0).await.map(drop)
 }
 
 async fn heartbeat(
     member: &Member,
     request: &StreamsGroupHeartbeatRequest,
+    retries: &mut u64,
 ) -> Result<(ErrorCode, StreamsGroupHeartbeatResponse), Fault> {
     let timeout = HEARTBEAT_TIMEOUT.min(member.instance.config.consumer.client.request_timeout);
-    send(&member.link, request, 0, timeout, |response| response.error_code).await
+    send_counted(&member.link, request, 0, timeout, |response| response.error_code, retries).await
+}
+
+/// Returns the member's tasks from the description of the group, or `None` if the member is not in it.
+async fn described_tasks(member: &Member) -> Result<Option<Assignment>, Fault> {
+    let request = StreamsGroupDescribeRequest { group_ids: vec![(&member.instance.id).into()], ..Default::default() };
+    let code = |response: &StreamsGroupDescribeResponse| response.groups.first().map_or(0, |group| group.error_code);
+    let (_, response) = send(&member.link, &request, 0, HEARTBEAT_TIMEOUT, code).await?;
+    let ids = |subtopology: &str, partitions: &[i32]| task_ids(subtopology.parse().ok(), partitions);
+    let mut members = response.groups.iter().flat_map(|group| &group.members);
+    Ok(members.find(|it| *it.member_id == *member.id).map(|found| Assignment {
+        active: found.assignment.active_tasks.iter().flat_map(|it| ids(&it.subtopology_id, &it.partitions)).collect(),
+        standby: found.assignment.standby_tasks.iter().flat_map(|it| ids(&it.subtopology_id, &it.partitions)).collect(),
+    }))
 }
 
 /// Returns whether the group is ready and has computed its assignment.

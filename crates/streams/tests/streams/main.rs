@@ -1,6 +1,8 @@
-//! Tests of the public API in the test driver. The comparison with Kafka Streams is in the example `vectors`.
+//! Tests of the public API: `cluster` uses brokers, and the other modules use the test driver. The comparison with
+//! Kafka Streams is in the example `vectors`.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod cluster;
 mod failures;
 mod processors;
 mod tables;

@@ -1,7 +1,7 @@
 //! Wrong topics, a locked directory, records that fail, and panics.
 
 use super::*;
-use crate::{ErrorHandler, State};
+use vltava_streams::{ErrorHandler, State};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn start_names_missing_topics_unequal_partitions_and_a_locked_directory() {

@@ -1,10 +1,11 @@
-//! Runs applications against brokers, through the public interface. `BOOTSTRAP` selects an external cluster.
+//! Runs applications against brokers. `BOOTSTRAP` selects an external cluster.
 #![allow(clippy::disallowed_methods, reason = "the tests read the environment and corrupt state files")]
 
 mod bad_input;
 mod failures;
 mod groups;
 mod processing;
+mod schemas;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,8 +17,8 @@ use vltava_client::{
     Producer, ProducerConfig, ProducerRecord, TopicPartition,
 };
 
-use crate::codec::{I64, Ignore, Str};
-use crate::{GroupProtocol, Materialized, Streams, StreamsConfig, StreamsError, TaskState, Topology};
+use vltava_streams::codec::{I64, Ignore, Str};
+use vltava_streams::{GroupProtocol, Materialized, Streams, StreamsConfig, StreamsError, TaskState, Topology};
 
 const TIMEOUT: Duration = Duration::from_mins(1);
 

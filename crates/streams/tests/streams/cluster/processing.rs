@@ -1,7 +1,7 @@
 //! The order of inputs, global tables, asynchronous calls, early commits and timers.
 
 use super::*;
-use crate::{BoxError, Processor, ProcessorContext, Schedule, Timer};
+use vltava_streams::{BoxError, Processor, ProcessorContext, Schedule, Timer};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn joins_see_tables_in_timestamp_order_and_global_tables_loaded() {
@@ -101,4 +101,25 @@ async fn timers_fire_without_input_and_a_busy_thread_stays_in_the_group() {
     app.read("out", |records| records.iter().any(|record| text(record.key.as_deref()) == "slow")).await;
     streams.close().await.unwrap();
     assert_eq!((streams.metrics().processed, streams.metrics().recoveries), (1, 0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn offset_reset_applies_once_and_only_to_source_topics() {
+    use vltava_client::OffsetReset::{ByDuration, Latest};
+
+    for (reset, kept) in [(Latest, &["new"][..]), (ByDuration(Duration::from_hours(1)), &["recent", "new"][..])] {
+        let app = App::new().await;
+        app.create(&[("lines", 1), ("totals", 1)]).await;
+        app.produce("lines", &[("k", b"old", -7_200_000), ("k", b"recent", 0)]).await;
+        let mut config = app.config("a");
+        config.consumer.offset_reset = reset;
+        let streams = Streams::start(app.word_count("counts".into()), config.clone()).await.unwrap();
+        eventually("the tasks run", async || tasks(&streams, TaskState::Running) == 2).await;
+        streams.close().await.unwrap();
+
+        app.produce_lines(&["new"]).await;
+        let streams = Streams::start(app.word_count("counts".into()), config).await.unwrap();
+        app.expect_totals(kept).await;
+        streams.close().await.unwrap();
+    }
 }

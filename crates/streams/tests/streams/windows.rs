@@ -85,3 +85,24 @@ fn windows_and_sessions_can_be_queried() {
     let error = driver.stores().key_value::<String, i64>("windows").err().unwrap();
     assert!(error.to_string().starts_with("store windows is not a key-value store"), "{error}");
 }
+
+#[test]
+fn an_unlimited_window_takes_every_record_from_its_start() {
+    let topology = Topology::new("app");
+    let windowed = topology.stream("in", Str, Str).group_by_key(Str, Str).windowed_by(Windows::unlimited(10));
+    windowed.late_records().to("late", Str, Str);
+    write(&windowed.count("counts"));
+    let mut driver = TestDriver::new(&topology).unwrap();
+    send(&mut driver, "in", "a=x@9 a=x@9000000000000");
+    driver.restart().unwrap();
+    send(&mut driver, "in", "a=x@10");
+    assert_eq!(read(&mut driver, "out"), format!("a:10-{0}=1@9000000000000 a:10-{0}=2@9000000000000", i64::MAX));
+    assert_eq!(read(&mut driver, "late"), "a=x@9");
+    let stored = driver.stores().window::<String, i64>("counts").unwrap().fetch_all(0, i64::MAX).unwrap();
+    assert_eq!(stored, [(Windowed { key: "a".to_owned(), start: 10, end: i64::MAX }, 2)]);
+
+    let topology = Topology::new("app");
+    let grouped = topology.stream("in", Str, Str).group_by_key(Str, Str);
+    grouped.windowed_by(Windows::unlimited(0).emit_on_close()).count("counts");
+    assert!(topology.validate().unwrap_err().to_string().contains("never closes"));
+}

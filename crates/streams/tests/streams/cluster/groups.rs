@@ -1,7 +1,7 @@
 //! Both group protocols: a word count, scaling out, standbys, routing and failover.
 
 use super::*;
-use crate::State;
+use vltava_streams::State;
 
 async fn counts_words_and_restarts(app: App, protocol: GroupProtocol) {
     app.create(&[("lines", 3), ("totals", 2)]).await;
@@ -94,4 +94,40 @@ async fn streams_group_scales_out_and_promotes_standbys() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn classic_group_scales_out_and_promotes_standbys() {
     scales_out_and_fails_over(GroupProtocol::Classic).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_clone_keeps_the_instance_running_and_returns_the_output_of_its_work() {
+    let app = App::new().await;
+    app.create(&[("lines", 4), ("totals", 1)]).await;
+    let first = Streams::start(app.word_count("counts".into()), app.config("a")).await.unwrap();
+    let (streams, word) = (first.clone(), "be".to_owned());
+    drop(first);
+    let work = async {
+        app.produce_lines(&["to be"]).await;
+        app.expect_totals(&["to be"]).await;
+        assert_eq!(streams.locate_key("counts", &word).unwrap(), streams.locate("counts", &word, Str).unwrap());
+        streams.locate_key("counts", &7).unwrap_err().to_string()
+    };
+    let output = streams.run_with(work).await.unwrap().unwrap();
+    assert!(output.starts_with("store counts is not a store with keys of type i32"), "{output}");
+    assert_eq!(streams.run_with(std::future::pending::<()>()).await.unwrap(), None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_task_reads_a_partition_that_is_added_to_its_smaller_input() {
+    let app = App::new().await;
+    app.create(&[("wide", 2), ("narrow", 1), ("out", 1)]).await;
+    let topology = Topology::new(&app.id);
+    topology.stream(vec![app.topic("wide"), app.topic("narrow")], Str, Str).to(&app.topic("out"), Str, Str);
+    let mut config = app.config("a");
+    config.consumer.client.metadata_max_age = Duration::from_millis(100);
+    let streams = Streams::start(topology, config).await.unwrap();
+    eventually("the tasks run", async || tasks(&streams, TaskState::Running) == 2).await;
+    let grown = [(app.topic("narrow"), vltava_client::NewPartitions { total: 2, assignments: None })];
+    app.admin().create_partitions(grown.into(), Execution::Apply).await.into_values().for_each(Result::unwrap);
+    let keys: Vec<String> = (0..20).map(|key| key.to_string()).collect();
+    app.produce("narrow", &keys.iter().map(|key| (key.as_str(), &b"v"[..], 0)).collect::<Vec<_>>()).await;
+    app.read("out", |records| records.len() == keys.len()).await;
+    streams.close().await.unwrap();
 }

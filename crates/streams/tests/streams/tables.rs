@@ -127,3 +127,54 @@ fn full_suppression_buffer_can_stop_the_task() {
     let error = driver.send(&TestTopic::new("in", Str, Str), "b", "x", 2).unwrap_err();
     assert_eq!(error.to_string(), "suppression buffer held is full; raise its limit or let it emit early");
 }
+
+#[test]
+fn transformed_values_use_a_store_once_for_each_change() {
+    let topology = Topology::new("app");
+    let previous = topology.key_value_store::<String, String>("previous", Str, Str);
+    let rows = topology.table::<String, String>("in", "rows", Str, Str);
+    let steps = rows.transform_values(&[&previous.clone()], move |cx, key, value| {
+        let Some(value) = value else { return Ok(None) };
+        let before = previous.get(cx, key)?.unwrap_or_default();
+        previous.put(cx, key, value)?;
+        Ok(Some(format!("{before}>{value}")))
+    });
+    steps.to("out", Str, Str);
+    let probes = topology.stream::<String, String>("probes", Str, Str);
+    probes.join_table(&steps.materialize("steps", Str), |_, step| step.clone()).to("found", Str, Str);
+    let mut driver = TestDriver::new(&topology).unwrap();
+    send(&mut driver, "in", "a=x@1 a=y@2 b=z@3 b=-@4");
+    send(&mut driver, "probes", "a=?@5 a=?@6 b=?@7");
+    assert_eq!(read(&mut driver, "out"), "a=>x@1 a=x>y@2 b=>z@3 b=-@4");
+    assert_eq!(read(&mut driver, "found"), "a=x>y@5 a=x>y@6");
+}
+
+#[test]
+fn a_null_aggregate_starts_again_with_and_without_a_cache() {
+    for cache_bytes in [0, 1 << 20] {
+        let topology = Topology::new("app");
+        let add = |text: &mut Option<String>, _: &String, value: &String| {
+            *text = text.take().filter(|_| value != "end").map(|text| text + value);
+        };
+        let grouped = topology.stream("in", Str, Str).group_by_key(Str, Str);
+        grouped.aggregate("texts", Opt(Str), || Some(String::new()), add);
+        let options = TestOptions::default().cache_bytes(cache_bytes);
+        let mut driver = TestDriver::with_options(&topology, options).unwrap();
+        send(&mut driver, "in", "a=x@1 a=end@2 a=y@3");
+        driver.commit().unwrap();
+        let stored = driver.stores().key_value::<String, Option<String>>("texts").unwrap().get(&"a".to_owned());
+        assert_eq!(stored.unwrap(), Some(Some("y".to_owned())), "with a cache of {cache_bytes} bytes");
+    }
+}
+
+#[test]
+fn a_key_that_is_too_long_for_the_disk_stays_out_of_the_changelog() {
+    let topology = Topology::new("app");
+    topology.table::<String, String>("in", "rows", Str, Str);
+    let mut driver = TestDriver::new(&topology).unwrap();
+    let input = TestTopic::new("in", Str, Str);
+    driver.send(&input, "k".repeat(65_000), "v", 0).unwrap();
+    let error = driver.send(&input, "k".repeat(65_001), "v", 0).unwrap_err().to_string();
+    assert!(error.contains("topic in, partition 0, offset 1") && error.contains("too long"), "{error}");
+    assert_eq!(driver.records("app-rows-changelog").len(), 1);
+}

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use testkit::TestCluster;
 
 use super::*;
-use crate::testing::{TestDriver, TestTopic};
+use vltava_streams::testing::{TestDriver, TestTopic};
 
 const ROUNDS: usize = 6;
 const LINES_PER_ROUND: usize = 60;
