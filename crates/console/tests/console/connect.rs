@@ -1,4 +1,5 @@
 //! The pages of Connect, against a worker inside the test's process.
+#![allow(clippy::unwrap_used, reason = "a helper fails its test by panicking")]
 
 use std::path::Path;
 

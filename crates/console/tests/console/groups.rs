@@ -1,4 +1,5 @@
 //! The pages of consumer groups.
+#![allow(clippy::unwrap_used, reason = "a helper fails its test by panicking")]
 
 use std::time::Duration;
 

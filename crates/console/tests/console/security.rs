@@ -1,4 +1,5 @@
 //! The pages of SCRAM users, ACLs and quotas.
+#![allow(clippy::unwrap_used, reason = "a helper fails its test by panicking")]
 
 use serde_json::{Value, json};
 use testkit::{TestBroker, eventually};
