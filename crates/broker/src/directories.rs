@@ -461,10 +461,11 @@ mod tests {
 
     /// Removals of ever more deleted logs.
     fn deleted_logs() -> impl Iterator<Item = Removal> {
-        let (disk, path) = (Disk::memory(), Path::new("/d"));
-        LogDirectory::format(&disk, path, "c", 1).unwrap();
-        let directory = LogDirectory::open(&disk, path, "c", 1, Clock::manual(0)).unwrap();
-        (0..).map(move |number| {
+        (0..).map(|number| {
+            // A disk in memory becomes slow with thousands of files, so each log has its own.
+            let (disk, path) = (Disk::memory(), Path::new("/d"));
+            LogDirectory::format(&disk, path, "c", 1).unwrap();
+            let directory = LogDirectory::open(&disk, path, "c", 1, Clock::manual(0)).unwrap();
             let log = directory.create_log(TopicPartition::new("t", number), Uuid::ZERO, Arc::default());
             log.roll().unwrap();
             log.delete().unwrap().unwrap()

@@ -81,6 +81,16 @@ fn creation(topics: impl IntoIterator<Item = (String, i32)>) -> CreateTopicsRequ
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_node_stays_within_its_memory_whatever_is_sent() {
+    fill_and_flood(false).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes minutes"]
+async fn the_node_stays_within_its_memory_under_the_slow_floods_too() {
+    fill_and_flood(true).await;
+}
+
+async fn fill_and_flood(with_slow_steps: bool) {
     let mut node = Watched::start().await;
     if node.process.most_resident_data_bytes().is_none()
         || runtime::raise_open_file_limit() < 2 * floods::MOST_CONNECTIONS as u64
@@ -93,25 +103,35 @@ async fn the_node_stays_within_its_memory_whatever_is_sent() {
     node.after("a topic's id under many names", echoes::topic_id(&mut client)).await;
     node.after("a long name of many partitions", echoes::topic_name(&mut client)).await;
     node.after("a long name among many features", echoes::feature_name(&mut client)).await;
-    node.after("long defaults of many topics", echoes::padded_default(&mut client)).await;
+    if with_slow_steps {
+        node.after("long defaults of many topics", echoes::padded_default(&mut client)).await;
+    }
     node.after("partitions", remembered::partitions(&mut client)).await;
     node.after("producers", remembered::producers(&mut client)).await;
     node.after("offsets", remembered::offsets(&mut client)).await;
     node.after("members", remembered::members(&mut client)).await;
     node.after("transactional ids", remembered::transactional_ids(&mut client)).await;
-    node.after("quotas", remembered::quotas(&mut client)).await;
+    if with_slow_steps {
+        node.after("quotas", remembered::quotas(&mut client)).await;
+    }
     node.after("short frames that never end", floods::short_frames(address)).await;
     node.after("long frames that never end", floods::long_frames(address)).await;
     node.after("fetches that wait", floods::waiting_fetches(address)).await;
     node.after("fetches that repeat themselves", floods::repeating_fetches(address)).await;
-    node.after("settings that nobody reads", floods::unread_settings(address)).await;
+    if with_slow_steps {
+        node.after("settings that nobody reads", floods::unread_settings(address)).await;
+    }
     node.after("offsets that nobody reads", floods::unread_offsets(address)).await;
     node.after("producers that nobody reads", floods::unread_producers(address)).await;
-    node.after("batches of headers", floods::headers(address)).await;
+    if with_slow_steps {
+        node.after("batches of headers", floods::headers(address)).await;
+    }
     node.after("batches that grow", floods::growing_batches(address)).await;
     node.after("batches of zeros", floods::zeros(address)).await;
     node.after("batches of wrong records", floods::wrong_records(address)).await;
-    node.after("questions to the controller", floods::questions(address)).await;
+    if with_slow_steps {
+        node.after("questions to the controller", floods::questions(address)).await;
+    }
     node.process.stop();
     let log = node.process.log();
     assert!(log.contains("vltava.connection.memory.bytes") && !log.contains("panicked"), "{log}");
