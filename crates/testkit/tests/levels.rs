@@ -11,7 +11,7 @@ const LEVELS: &[(u8, &[&str])] = &[
     (2, &["records", "security", "tls", "streams-plan"]),
     (3, &["quorum", "metadata", "replication", "groups", "transactions", "storage", "net", "oauth"]),
     (4, &["client", "http"]),
-    (5, &["formats", "access"]),
+    (5, &["formats", "access", "health"]),
     (6, &["broker", "streams", "registry", "connect-api"]),
     (7, &["connect", "connectors", "console"]),
     (8, &["testkit"]),

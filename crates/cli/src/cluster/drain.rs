@@ -1,6 +1,8 @@
 //! `vltava cluster drain ID`: move all replicas off a node, and remove it from the voters.
 
 use clap::Args;
+use health::safe_to_stop::unknown_node;
+use health::voters::{Voters, majority};
 use metadata::features::KRAFT_VERSION;
 use types::NodeId;
 use vltava_client::Admin;
@@ -9,9 +11,7 @@ use super::findings::{Finding, Outcome, Severity, some_of};
 use super::moving::{self, MoveFlags, Run, Status};
 use super::plan::Goal;
 use super::progress::counted;
-use super::safe_to_stop::unknown_node;
-use super::snapshot::{Liveness, Parts, Snapshot};
-use super::voters::{Voters, majority};
+use super::snapshot::{Liveness, Parts, STYLE, Snapshot, read_snapshot};
 use crate::exit::Failure;
 
 /// The smallest quorum that tolerates a failure.
@@ -40,7 +40,7 @@ impl Drain {
     pub(super) async fn run(self, admin: &Admin) -> Result<Outcome, Failure> {
         let id = self.id;
         let snapshot = moving::read(admin).await?;
-        let voters = Voters::read(admin).await?;
+        let voters = Voters::read(admin, STYLE).await?;
         let removes_voter = voters.contains(id) && !self.keep_voter && !self.flags.cancel;
         let mut run = Run::new(&self.flags, Goal::Drain(id), &snapshot)?;
         run.findings.extend(unknown_node(&snapshot, &voters, id));
@@ -128,7 +128,7 @@ fn rejoining_voter(snapshot: &Snapshot, id: NodeId) -> Option<Finding> {
 
 /// The controller places new partitions on the node while it runs, also during the drain.
 async fn ensure_empty(admin: &Admin, id: NodeId, run: &Run<'_>) -> Result<(), Failure> {
-    let (moved, snapshot) = (run.targets(), Snapshot::read(admin, Parts::default()).await?);
+    let (moved, snapshot) = (run.targets(), read_snapshot(admin, Parts::default()).await?);
     let added = snapshot.select(|it| it.replicas.contains(&id) && !moved.contains_key(&it.key));
     match added.is_empty() {
         true => Ok(()),
@@ -142,7 +142,7 @@ async fn ensure_empty(admin: &Admin, id: NodeId, run: &Run<'_>) -> Result<(), Fa
 /// The moves may have taken hours, so this checks the other voters again.
 async fn remove_voter(admin: &Admin, id: NodeId) -> Result<(), Failure> {
     let context = format!("node {id} has no replicas, but it is still a voter");
-    let voters = Voters::read(admin).await.map_err(|error| Failure::from(error).about(&context))?;
+    let voters = Voters::read(admin, STYLE).await.map_err(|error| Failure::from(error).about(&context))?;
     if let Some(finding) = needed_voter(&voters, id, true).filter(|it| it.severity == Severity::Error) {
         return Err(Failure::new(format!("{context}: {}; {}, then repeat the command", finding.cause, finding.remedy)));
     }

@@ -1,13 +1,13 @@
-//! What a check has found, how it is printed, and the exit codes of the `cluster` subcommands.
+//! How the findings of a check are printed, and the exit codes of the `cluster` subcommands.
 
 use std::io;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+pub(super) use health::finding::{Finding, Severity, named, named_are, some_of};
 use serde_json::{Value, json};
 use tokio::time::Instant;
-use types::{NodeId, TopicPartition};
 
 use super::progress::{self, counted};
 use crate::exit::Failure;
@@ -17,8 +17,6 @@ use crate::output::Report;
 const REJECTED: u8 = 3;
 /// SIGINT or SIGTERM ended the command while replicas were moving. Shells use this code for Ctrl-C.
 const INTERRUPTED: u8 = 130;
-/// Text output names this many items of a list. JSON output has all of them.
-const MAX_NAMED: usize = 5;
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A report and the exit code that goes with it.
@@ -46,90 +44,19 @@ impl Outcome {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Severity {
-    Error,
-    Warning,
-}
-
-/// One problem, with its cause and its remedy.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Finding {
-    pub(super) severity: Severity,
-    /// A stable name for scripts.
-    pub(super) check: &'static str,
-    pub(super) problem: String,
-    pub(super) cause: String,
-    pub(super) remedy: String,
-    pub(super) nodes: Vec<NodeId>,
-    pub(super) partitions: Vec<TopicPartition>,
-}
-
-impl Finding {
-    pub(super) fn new(severity: Severity, check: &'static str, problem: impl Into<String>) -> Finding {
-        let (cause, remedy) = (String::new(), String::new());
-        Finding { severity, check, problem: problem.into(), cause, remedy, nodes: Vec::new(), partitions: Vec::new() }
-    }
-
-    pub(super) fn error(check: &'static str, problem: impl Into<String>) -> Finding {
-        Finding::new(Severity::Error, check, problem)
-    }
-
-    pub(super) fn warning(check: &'static str, problem: impl Into<String>) -> Finding {
-        Finding::new(Severity::Warning, check, problem)
-    }
-
-    pub(super) fn cause(self, cause: impl Into<String>) -> Finding {
-        Finding { cause: cause.into(), ..self }
-    }
-
-    pub(super) fn remedy(self, remedy: impl Into<String>) -> Finding {
-        Finding { remedy: remedy.into(), ..self }
-    }
-
-    pub(super) fn nodes(self, nodes: impl IntoIterator<Item = NodeId>) -> Finding {
-        Finding { nodes: nodes.into_iter().collect(), ..self }
-    }
-
-    /// Adds the affected partitions. Without any there is no finding.
-    pub(super) fn affecting(self, partitions: impl IntoIterator<Item = TopicPartition>) -> Option<Finding> {
-        let partitions: Vec<TopicPartition> = partitions.into_iter().collect();
-        (!partitions.is_empty()).then_some(Finding { partitions, ..self })
-    }
-
-    fn severity_name(&self) -> &'static str {
-        match self.severity {
-            Severity::Error => "error",
-            Severity::Warning => "warning",
-        }
-    }
-
-    fn document(&self) -> Value {
-        let partitions = self.partitions.iter().map(|key| json!({ "topic": *key.topic, "partition": key.partition }));
-        json!({
-            "severity": self.severity_name(), "check": self.check, "problem": self.problem, "cause": self.cause,
-            "remedy": self.remedy, "nodes": self.nodes, "partitions": partitions.collect::<Vec<_>>(),
-        })
+fn severity_name(finding: &Finding) -> &'static str {
+    match finding.severity {
+        Severity::Error => "error",
+        Severity::Warning => "warning",
     }
 }
 
-/// `a, b, c, d, e and 3 more`.
-pub(super) fn some_of<T: ToString>(items: &[T]) -> String {
-    let named = items.iter().take(MAX_NAMED).map(T::to_string).collect::<Vec<_>>().join(", ");
-    match items.len().saturating_sub(MAX_NAMED) {
-        0 => named,
-        more => format!("{named} and {more} more"),
-    }
-}
-
-/// `broker 4`, `brokers 4, 5`.
-pub(super) fn named(noun: &str, ids: &[NodeId]) -> String {
-    format!("{noun}{} {}", if ids.len() == 1 { "" } else { "s" }, some_of(ids))
-}
-
-/// `broker 4 is`, `brokers 4, 5 are`.
-pub(super) fn named_are(noun: &str, ids: &[NodeId]) -> String {
-    format!("{} {}", named(noun, ids), if ids.len() == 1 { "is" } else { "are" })
+fn document(finding: &Finding) -> Value {
+    let partitions = finding.partitions.iter().map(|key| json!({ "topic": *key.topic, "partition": key.partition }));
+    json!({
+        "severity": severity_name(finding), "check": finding.check, "problem": finding.problem, "cause": finding.cause,
+        "remedy": finding.remedy, "nodes": finding.nodes, "partitions": partitions.collect::<Vec<_>>(),
+    })
 }
 
 pub(super) fn has_error(findings: &[Finding]) -> bool {
@@ -141,7 +68,7 @@ pub(super) fn add(report: &mut Report, findings: &[Finding]) {
     let mut sorted: Vec<&Finding> = findings.iter().collect();
     sorted.sort_by_key(|it| it.severity);
     for it in &sorted {
-        report.line(format!("{}: {}", it.severity_name(), it.problem));
+        report.line(format!("{}: {}", severity_name(it), it.problem));
         if !it.partitions.is_empty() {
             report.line(format!(
                 "  affects  {}: {}",
@@ -152,7 +79,7 @@ pub(super) fn add(report: &mut Report, findings: &[Finding]) {
         report.line(format!("  cause    {}", it.cause));
         report.line(format!("  remedy   {}", it.remedy));
     }
-    report.set("findings", sorted.iter().map(|it| it.document()).collect::<Vec<_>>());
+    report.set("findings", sorted.iter().map(|it| document(it)).collect::<Vec<_>>());
 }
 
 /// The flags of the subcommands that only check.

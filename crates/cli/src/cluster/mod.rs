@@ -4,7 +4,7 @@
 //!
 //! | Topic | File |
 //! |---|---|
-//! | Reading the state of the cluster | `snapshot.rs`, `voters.rs` |
+//! | Reading the state of the cluster | `snapshot.rs`, and the crate `health` |
 //! | Findings, their output and the exit codes | `findings.rs` |
 //! | The checks | `health.rs`, `safe_to_stop.rs`, `migration/` |
 //! | Choosing the moves, without I/O | `placement.rs`, `plan/` |
@@ -23,7 +23,6 @@ mod rebalance;
 mod safe_to_stop;
 mod snapshot;
 mod throttle;
-mod voters;
 
 use std::process::ExitCode;
 

@@ -14,7 +14,7 @@ use super::mover::{self, Mover};
 use super::placement::{Placement, explain, planner_input, stuck};
 use super::plan::{self, Goal, Move};
 use super::progress::counted;
-use super::snapshot::{Parts, Snapshot, is_deleted, require_brokers};
+use super::snapshot::{Parts, Snapshot, is_deleted, read_snapshot, require_brokers};
 use super::throttle::{Throttle, parse_rate};
 use crate::exit::Failure;
 use crate::output::{Report, Table, dash, list, size, terminal};
@@ -64,7 +64,7 @@ pub(super) struct Run<'a> {
 
 pub(super) async fn read(admin: &Admin) -> Result<Snapshot, Failure> {
     require_brokers(admin)?;
-    let snapshot = Snapshot::read(admin, Parts { disks: true, broker_configs: true, reassignments: true }).await;
+    let snapshot = read_snapshot(admin, Parts { disks: true, broker_configs: true, reassignments: true }).await;
     snapshot.map_err(|failure| match failure.to_string() {
         message if message.contains("list partition reassignments timed out") => {
             Failure::new(format!("{message}; this needs the controller quorum, so check `vltava cluster health`"))

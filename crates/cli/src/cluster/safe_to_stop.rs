@@ -4,9 +4,8 @@ use clap::Args;
 use types::NodeId;
 use vltava_client::Admin;
 
-use super::findings::{CheckFlags, Finding, Outcome, Severity, Verdict};
-use super::snapshot::{Partition, Parts, Snapshot, require_brokers};
-use super::voters::{self, Voters, majority};
+use super::findings::{CheckFlags, Outcome, Severity, Verdict};
+use super::snapshot::{STYLE, failure, require_brokers};
 use crate::exit::Failure;
 
 /// Check that no partition and no quorum majority depends on a node.
@@ -33,110 +32,7 @@ impl SafeToStop {
         let id = self.id;
         let unavoidable = if self.accept_unavoidable { Severity::Warning } else { Severity::Error };
         let (passed, failed) = (format!("node {id} is safe to stop"), format!("node {id} is not safe to stop"));
-        self.flags.run(Verdict { field: "safe", passed, failed }, async || examine(admin, id, unavoidable).await).await
-    }
-}
-
-async fn examine(admin: &Admin, id: NodeId, unavoidable: Severity) -> Result<Vec<Finding>, Failure> {
-    match voters::read_or_finding(admin).await? {
-        Ok(voters) => Ok(findings(&Snapshot::read(admin, Parts::default()).await?, &voters, id, unavoidable)),
-        Err(finding) => Ok(vec![finding]),
-    }
-}
-
-/// A mistyped id must not pass as safe or as drained.
-pub(super) fn unknown_node(snapshot: &Snapshot, voters: &Voters, id: NodeId) -> Option<Finding> {
-    let is_known = snapshot.brokers.contains_key(&id) || voters.contains(id) || voters.observers.contains(&id);
-    let finding = Finding::error("unknown-node", format!("the cluster has no node {id}"))
-        .cause("no broker, controller or replica has this id")
-        .remedy("`vltava cluster describe --fenced` and `vltava quorum describe` list the nodes");
-    (!is_known).then(|| finding.nodes([id]))
-}
-
-fn findings(snapshot: &Snapshot, voters: &Voters, id: NodeId, unavoidable: Severity) -> Vec<Finding> {
-    // The size of the ISR after the stop, for the partitions whose ISR it shrinks.
-    let remaining = |it: &Partition| {
-        let others = it.isr.iter().filter(|&&other| other != id && snapshot.is_alive(other));
-        (it.leader.is_some() && it.isr.contains(&id)).then(|| others.count())
-    };
-    let suffers = |it: &Partition| remaining(it).is_some_and(|count| count < it.min_isr);
-    let is_unavoidable = |it: &Partition| it.needs_every_replica() && remaining(it) == Some(it.replicas.len() - 1);
-    let wait = "start the other brokers and wait until they are in sync; `vltava cluster health` names them";
-    let partitions = [
-        Finding::error("offline", "partitions would have no leader")
-            .cause(format!("broker {id} has their only running in-sync replica"))
-            .remedy(wait)
-            .affecting(snapshot.select(|it| remaining(it) == Some(0) && !is_unavoidable(it))),
-        Finding::error("under-min-isr", "partitions would reject acks=all writes")
-            .cause(format!("without broker {id} their ISR is smaller than min.insync.replicas"))
-            .remedy(wait)
-            .affecting(snapshot.select(|it| suffers(it) && remaining(it) != Some(0) && !is_unavoidable(it))),
-        Finding::new(unavoidable, "no-redundancy", "partitions would be offline or reject acks=all writes")
-            .cause("their replication factor is not greater than min.insync.replicas, so waiting does not help")
-            .remedy(format!("add replicas, run `vltava cluster drain {id}`, or pass --accept-unavoidable"))
-            .affecting(snapshot.select(is_unavoidable)),
-    ];
-    let nodes = [unknown_node(snapshot, voters, id), lost_majority(voters, id, unavoidable)];
-    nodes.into_iter().chain(partitions).flatten().collect()
-}
-
-fn lost_majority(voters: &Voters, id: NodeId, unavoidable: Severity) -> Option<Finding> {
-    let (all, (others, caught_up)) = (voters.members.len(), voters.others(id));
-    if !voters.contains(id) || caught_up >= majority(all) {
-        return None;
-    }
-    let (severity, remedy) = match others >= majority(all) {
-        true => (Severity::Error, "start the other controllers and wait until they are caught up"),
-        false => (unavoidable, "run at least three voters, or pass --accept-unavoidable"),
-    };
-    let finding = Finding::new(severity, "quorum-majority", "the controller quorum would lose its majority")
-        .cause(format!("it needs {} of {all} voters, and {caught_up} besides node {id} are caught up", majority(all)));
-    Some(finding.remedy(remedy).nodes(voters.behind()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::cluster::snapshot::Liveness;
-
-    const ALL: &[NodeId] = &[1, 2, 3];
-
-    fn errors(snapshot: &Snapshot, caught_up: &[bool], id: NodeId, unavoidable: Severity) -> Vec<&'static str> {
-        let found = findings(snapshot, &Voters::example(caught_up), id, unavoidable);
-        found.iter().filter(|it| it.severity == Severity::Error).map(|it| it.check).collect()
-    }
-
-    #[test]
-    fn a_broker_is_needed_where_the_isr_has_no_spare_replica() {
-        let snapshot = Snapshot::example(3, &[(ALL, ALL, 2), (ALL, &[1, 2], 2), (ALL, &[1], 1)]);
-        let of = |id| errors(&snapshot, &[true; 3], id, Severity::Error);
-        assert_eq!(of(1), ["offline", "under-min-isr"]);
-        assert_eq!(of(2), ["under-min-isr"]);
-        assert!(of(3).is_empty());
-        assert_eq!(of(7), ["unknown-node"]);
-    }
-
-    #[test]
-    fn an_unreachable_isr_member_does_not_count() {
-        let mut snapshot = Snapshot::example(3, &[(ALL, ALL, 2)]);
-        snapshot.brokers.get_mut(&3).unwrap().liveness = Liveness::Unreachable("refused".to_owned());
-        assert_eq!(errors(&snapshot, &[true; 3], 1, Severity::Error), ["under-min-isr"]);
-    }
-
-    #[test]
-    fn a_voter_is_needed_while_another_is_behind() {
-        let snapshot = Snapshot::example(0, &[]);
-        assert_eq!(errors(&snapshot, &[true, true, false], 2, Severity::Warning), ["quorum-majority"]);
-        assert!(errors(&snapshot, &[true, true, false], 3, Severity::Error).is_empty());
-        assert!(errors(&snapshot, &[true, true, true, true, false], 1, Severity::Error).is_empty());
-    }
-
-    #[test]
-    fn only_unavoidable_outages_can_be_accepted() {
-        let snapshot = Snapshot::example(2, &[(&[1], &[1], 1), (&[1, 2], &[1, 2], 2)]);
-        assert_eq!(errors(&snapshot, &[true], 1, Severity::Error), ["quorum-majority", "no-redundancy"]);
-        assert!(errors(&snapshot, &[true], 1, Severity::Warning).is_empty());
-        let degraded = Snapshot::example(2, &[(&[1, 2], &[1], 2)]);
-        assert_eq!(errors(&degraded, &[true], 1, Severity::Warning), ["offline"]);
+        let check = async || health::safe_to_stop::examine(admin, id, unavoidable, STYLE).await.map_err(failure);
+        self.flags.run(Verdict { field: "safe", passed, failed }, check).await
     }
 }

@@ -11,13 +11,14 @@ use vltava_client::{Admin, AdminError, ConfigChange, ConfigEntry, ConfigResource
 
 use super::findings::{Finding, named, named_are};
 use super::plan::Move;
-use super::snapshot::{Liveness, Snapshot, THROTTLED_FOLLOWERS, THROTTLED_LEADERS, is_deleted};
+use super::snapshot::{
+    ALL_REPLICAS, Liveness, Snapshot, THROTTLE_LISTS, THROTTLED_FOLLOWERS, THROTTLED_LEADERS, is_deleted,
+    throttled_topics,
+};
 use crate::exit::Failure;
 use crate::output::{size, terminal};
 
 const RATES: [&str; 2] = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
-const LISTS: [&str; 2] = [THROTTLED_LEADERS, THROTTLED_FOLLOWERS];
-const ALL_REPLICAS: &str = "*";
 const MIN_RATE: u64 = 1024;
 
 /// Parses bytes per second, such as `50M`.
@@ -25,14 +26,6 @@ pub(super) fn parse_rate(text: &str) -> Result<u64, String> {
     size::parse(text)
         .filter(|rate| (MIN_RATE..=i64::MAX as u64).contains(rate))
         .ok_or_else(|| format!("expected bytes per second, at least {MIN_RATE}, such as 1000000, 500K, 50M or 1G"))
-}
-
-/// The topics that throttle single replicas, as a reassignment tool does.
-pub(super) fn throttled_topics(snapshot: &Snapshot) -> BTreeSet<String> {
-    let has_list = |configs: &BTreeMap<String, String>| {
-        LISTS.iter().any(|key| configs.get(*key).is_some_and(|list| list != ALL_REPLICAS))
-    };
-    snapshot.topic_configs.iter().filter(|(_, configs)| has_list(configs)).map(|(topic, _)| topic.clone()).collect()
 }
 
 /// A rate that is set for this broker alone.
@@ -135,7 +128,7 @@ impl<'a> Throttle<'a> {
 
     fn changeable_lists(&self, topic: &str) -> Vec<&'static str> {
         let value = |key: &str| self.snapshot.topic_configs.get(topic)?.get(key);
-        LISTS.into_iter().filter(|key| value(key).is_none_or(|list| list != ALL_REPLICAS)).collect()
+        THROTTLE_LISTS.into_iter().filter(|key| value(key).is_none_or(|list| list != ALL_REPLICAS)).collect()
     }
 }
 

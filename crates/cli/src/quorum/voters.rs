@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use config::Settings;
+use health::voters::replacement_steps;
 use metadata::features::KRAFT_VERSION;
 use tokio::time::{Instant, sleep};
 use types::{ErrorCode, NodeId, Uuid};
@@ -76,11 +77,6 @@ impl Add {
             explain_rejection(admin, error).await
         })
     }
-}
-
-/// What makes a controller with a new directory id a voter again.
-pub(crate) fn replacement_steps(id: NodeId) -> String {
-    format!("run `vltava quorum remove {id}`, then `vltava quorum add` with its configuration file")
 }
 
 fn mentions(error: &AdminError, phrases: [&str; 2]) -> bool {

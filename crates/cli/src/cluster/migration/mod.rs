@@ -5,14 +5,14 @@ mod settings;
 use std::collections::BTreeMap;
 
 use clap::Args;
+use health::checks::no_redundancy;
 use metadata::MetadataVersion;
 use metadata::features::{Feature, METADATA_VERSION, SHARE_VERSION};
 use types::{ErrorCode, NodeId};
 use vltava_client::{Admin, ConfigResource, ConfigResourceKind, DescribeConfigs, GroupFilter, GroupKind, GroupListing};
 
 use super::findings::{CheckFlags, Finding, Outcome, Verdict, some_of};
-use super::health::no_redundancy;
-use super::snapshot::{Parts, REMOTE_STORAGE, Snapshot};
+use super::snapshot::{Parts, REMOTE_STORAGE, Snapshot, read_snapshot};
 use crate::exit::Failure;
 
 /// Check a running Apache Kafka cluster for what would not work on Vltava.
@@ -64,7 +64,7 @@ async fn examine_controllers(admin: &Admin) -> Result<Vec<Finding>, Failure> {
 }
 
 async fn examine_brokers(admin: &Admin, levels: &BTreeMap<String, i16>) -> Result<Vec<Finding>, Failure> {
-    let snapshot = Snapshot::read(admin, Parts { broker_configs: true, ..Parts::default() }).await?;
+    let snapshot = read_snapshot(admin, Parts { broker_configs: true, ..Parts::default() }).await?;
     let listed = admin.list_groups(&GroupFilter::default()).await?;
     if let Some((id, error)) = listed.failed.into_iter().next() {
         return Err(Failure::from(error).about(format!("cannot list the groups of broker {id}")));

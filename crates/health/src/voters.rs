@@ -6,9 +6,8 @@ use std::time::Duration;
 use types::{NodeId, TimestampMs};
 use vltava_client::{Admin, AdminError, QuorumDescription, QuorumReplica};
 
-use super::findings::Finding;
-use super::progress;
-use crate::output::explain;
+use crate::Style;
+use crate::finding::Finding;
 
 /// A voter that has not had the leader's whole log for this long is behind. This is the default of
 /// `controller.quorum.fetch.timeout.ms`. A running voter fetches at least every 500 ms.
@@ -16,27 +15,34 @@ const MAX_LAG_MS: i64 = 2_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_POLLS: u32 = 20;
 
+/// The controller quorum.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Voters {
-    pub(super) leader: NodeId,
+pub struct Voters {
+    /// The active controller.
+    pub leader: NodeId,
     /// The voters with their state. A node appears twice while its replaced disk is still a voter.
-    pub(super) members: Vec<Voter>,
-    pub(super) observers: BTreeSet<NodeId>,
+    pub members: Vec<Voter>,
+    /// The nodes that fetch the metadata log and do not vote.
+    pub observers: BTreeSet<NodeId>,
 }
 
+/// A voter.
 #[derive(Clone, Debug)]
-pub(super) struct Voter {
-    pub(super) id: NodeId,
-    pub(super) directory_id: types::Uuid,
-    pub(super) is_caught_up: bool,
+pub struct Voter {
+    /// Its node id.
+    pub id: NodeId,
+    /// The id of its metadata directory.
+    pub directory_id: types::Uuid,
+    /// Whether it has the leader's whole log.
+    pub is_caught_up: bool,
     /// The node runs as an observer with another directory id, as it does after a disk replacement.
-    pub(super) is_replaced: bool,
+    pub is_replaced: bool,
 }
 
 impl Voters {
     /// A voter counts as caught up only if it fetches during this call, so one that has just stopped does not.
-    pub(super) async fn read(admin: &Admin) -> Result<Voters, AdminError> {
-        progress::show(0, 1, "reading the quorum");
+    pub async fn read(admin: &Admin, style: Style) -> Result<Voters, AdminError> {
+        (style.progress)(0, 1, "reading the quorum");
         let mut quorum = admin.describe_quorum().await?;
         let (mut epoch, mut began) = (quorum.leader_epoch, leader_time(&quorum));
         for _ in 0..MAX_POLLS {
@@ -50,50 +56,72 @@ impl Voters {
                 (epoch, began) = (quorum.leader_epoch, leader_time(&quorum));
             }
         }
+        Ok(Voters::fetching_since(&quorum, began))
+    }
+
+    /// The voters without a wait. One that has stopped within the last two seconds still counts as caught up.
+    pub fn of(quorum: &QuorumDescription) -> Voters {
+        Voters::fetching_since(quorum, TimestampMs::MIN)
+    }
+
+    fn fetching_since(quorum: &QuorumDescription, began: TimestampMs) -> Voters {
         let members = quorum.voters.iter().map(|it| Voter {
             id: it.id,
             directory_id: it.directory_id,
-            is_caught_up: is_recent(&quorum, it) && has_fetched(&quorum, it, began),
-            is_replaced: is_replaced(&quorum, it),
+            is_caught_up: is_recent(quorum, it) && has_fetched(quorum, it, began),
+            is_replaced: is_replaced(quorum, it),
         });
         let observers = quorum.observers.iter().map(|it| it.id).collect();
-        Ok(Voters { leader: quorum.leader, members: members.collect(), observers })
+        Voters { leader: quorum.leader, members: members.collect(), observers }
     }
 
-    pub(super) fn contains(&self, id: NodeId) -> bool {
+    /// Whether the node is a voter.
+    pub fn contains(&self, id: NodeId) -> bool {
         self.members.iter().any(|it| it.id == id)
     }
 
-    pub(super) fn behind(&self) -> Vec<NodeId> {
+    /// The voters that are not caught up.
+    pub fn behind(&self) -> Vec<NodeId> {
         self.members.iter().filter(|it| !it.is_caught_up).map(|it| it.id).collect()
     }
 
     /// The voters that are behind because their directory id has changed.
-    pub(super) fn replaced(&self) -> Vec<NodeId> {
+    pub fn replaced(&self) -> Vec<NodeId> {
         self.members.iter().filter(|it| !it.is_caught_up && it.is_replaced).map(|it| it.id).collect()
     }
 
     /// The number of voters on other nodes, and how many of them are caught up.
-    pub(super) fn others(&self, id: NodeId) -> (usize, usize) {
+    pub fn others(&self, id: NodeId) -> (usize, usize) {
         let others = || self.members.iter().filter(|it| it.id != id);
         (others().count(), others().filter(|it| it.is_caught_up).count())
     }
 }
 
-pub(super) fn majority(voters: usize) -> usize {
+/// The smallest majority of this many voters.
+pub fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 
 /// Reads the voters. A cluster whose brokers respond while its quorum does not is a finding instead of an error.
-pub(super) async fn read_or_finding(admin: &Admin) -> Result<Result<Voters, Finding>, AdminError> {
+pub async fn read_or_finding(admin: &Admin, style: Style) -> Result<Result<Voters, Finding>, AdminError> {
     admin.nodes().await?;
-    match Voters::read(admin).await {
+    match Voters::read(admin, style).await {
         Ok(voters) => Ok(Ok(voters)),
         Err(error @ AdminError::Refused { .. }) => Err(error),
-        Err(error) => Ok(Err(Finding::error("no-quorum", "the controller quorum has no reachable leader")
-            .cause(explain(&error))
-            .remedy("start a majority of the voters; until then no leader is elected and no ISR changes"))),
+        Err(error) => Ok(Err(no_quorum(&error, style))),
     }
+}
+
+/// The finding for a DescribeQuorum request that has failed with this error.
+pub fn no_quorum(error: &AdminError, style: Style) -> Finding {
+    Finding::error("no-quorum", "the controller quorum has no reachable leader")
+        .cause((style.error)(error))
+        .remedy("start a majority of the voters; until then no leader is elected and no ISR changes")
+}
+
+/// What makes a controller with a new directory id a voter again.
+pub fn replacement_steps(id: NodeId) -> String {
+    format!("run `vltava quorum remove {id}`, then `vltava quorum add` with its configuration file")
 }
 
 /// The leader reports its clock as the time at which it was itself caught up.
@@ -114,10 +142,10 @@ fn has_fetched(quorum: &QuorumDescription, voter: &QuorumReplica, since: Timesta
     voter.id == quorum.leader || voter.last_fetch_ms.is_some_and(|time| time >= since)
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "examples"))]
 impl Voters {
     /// Voters 1, 2, … in these states. Voter 1 leads.
-    pub(super) fn example(caught_up: &[bool]) -> Voters {
+    pub fn example(caught_up: &[bool]) -> Voters {
         let voter = |(&is_caught_up, id): (&bool, NodeId)| Voter {
             id,
             directory_id: types::Uuid::default(),

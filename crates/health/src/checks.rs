@@ -1,0 +1,263 @@
+//! What is wrong with a cluster, why, and what to do.
+
+use std::collections::BTreeSet;
+
+use types::NodeId;
+use vltava_client::{Admin, AdminError, LogDir};
+
+use crate::finding::{Finding, Severity, named, named_are, some_of};
+use crate::snapshot::{Liveness, Partition, Parts, Snapshot, throttled_topics};
+use crate::voters::{self, Voters, majority, replacement_steps};
+use crate::{ReadError, Style};
+
+/// A disk with less free space than this, in percent, is a warning or an error.
+const LOW_DISK_PERCENT: u64 = 10;
+const FULL_DISK_PERCENT: u64 = 2;
+
+/// Reads the whole cluster and runs all checks. Returns also what was read.
+pub async fn examine(admin: &Admin, style: Style) -> Result<(Vec<Finding>, Snapshot), ReadError> {
+    let voters = voters::read_or_finding(admin, style).await?;
+    let parts = Parts { disks: true, reassignments: voters.is_ok(), ..Parts::default() };
+    let snapshot = Snapshot::read(admin, parts, style).await?;
+    let quorum = voters.map_or_else(|finding| vec![finding], |voters| voter_findings(&voters));
+    Ok((quorum.into_iter().chain(findings(&snapshot, style)).collect(), snapshot))
+}
+
+fn findings(snapshot: &Snapshot, style: Style) -> Vec<Finding> {
+    let checks = [no_redundancy, shared_racks, displaced_leaders, reassignments];
+    faults(snapshot, style).into_iter().chain(checks.iter().filter_map(|check| check(snapshot))).collect()
+}
+
+/// Brokers, disks and replicas that do not work. The snapshot may omit the topics whose replicas are all in sync.
+pub fn faults(snapshot: &Snapshot, style: Style) -> Vec<Finding> {
+    let mut found: Vec<Finding> = snapshot.brokers.keys().filter_map(|id| stopped_broker(snapshot, *id)).collect();
+    for (id, broker) in &snapshot.brokers {
+        found.extend(
+            broker.directories.iter().filter_map(|(path, directory)| disk(*id, path, directory.as_ref(), style)),
+        );
+    }
+    found.extend(replication(snapshot));
+    found
+}
+
+/// Voters that are behind.
+pub fn voter_findings(voters: &Voters) -> Vec<Finding> {
+    let replaced = voters.replaced();
+    let behind = voters.behind().into_iter().filter(|id| !replaced.contains(id)).collect();
+    let findings = replaced.into_iter().map(|id| {
+        Finding::error("voter-behind", format!("voter {id} is not caught up"))
+            .cause("its directory id has changed, as after a disk replacement, so it runs as an observer")
+            .remedy(replacement_steps(id))
+            .nodes([id])
+    });
+    findings.chain(lagging_voters(voters, behind)).collect()
+}
+
+fn lagging_voters(voters: &Voters, behind: Vec<NodeId>) -> Option<Finding> {
+    let all = voters.members.len();
+    let (leader, needed) = (voters.leader, majority(all));
+    let finding = Finding::error("voter-behind", format!("{} not caught up", named_are("voter", &behind)))
+        .cause(format!("the leader, controller {leader}, is ahead; the quorum needs {needed} of its {all} voters"))
+        .remedy(format!("start {}, or read in the log why fetching fails", named("controller", &behind)));
+    (!behind.is_empty()).then(|| finding.nodes(behind))
+}
+
+fn stopped_broker(snapshot: &Snapshot, id: NodeId) -> Option<Finding> {
+    let cause = match &snapshot.brokers.get(&id)?.liveness {
+        Liveness::Alive => return None,
+        Liveness::Unreachable(reason) => {
+            let finding = Finding::error("broker-unreachable", format!("broker {id} is unreachable")).nodes([id]);
+            return Some(finding.cause(reason).remedy("check that it runs, and check its advertised.listeners"));
+        }
+        Liveness::Fenced => "the controller has fenced it: it is stopped, still starting, or cut off from the quorum",
+        Liveness::Unlisted => "partitions are assigned to it, but it is not among the active brokers",
+    };
+    let finding = match snapshot.partitions.iter().any(|it| it.replicas.contains(&id)) {
+        true => Finding::error("broker-down", format!("broker {id} is down"))
+            .remedy(format!("start it; if it is lost for good, run `vltava cluster drain {id}`")),
+        false => Finding::warning("broker-down", format!("broker {id} is down and holds no replica"))
+            .remedy(format!("start it, or remove it with `vltava cluster unregister {id}`")),
+    };
+    Some(finding.cause(cause).nodes([id]))
+}
+
+fn disk(id: NodeId, path: &str, directory: Result<&LogDir, &AdminError>, style: Style) -> Option<Finding> {
+    let directory = match directory {
+        Ok(directory) => directory,
+        Err(error) => {
+            let finding = Finding::error("disk-failed", format!("log directory {path} of broker {id} is offline"));
+            let remedy = "repair or replace the disk and restart the broker, which then fetches its replicas again";
+            return Some(finding.cause((style.error)(error)).remedy(remedy).nodes([id]));
+        }
+    };
+    let (free, total) = (directory.usable_bytes?, directory.total_bytes?);
+    let (severity, check, state) = match free.checked_div(total / 100)? {
+        ..FULL_DISK_PERCENT => (Severity::Error, "disk-full", "full"),
+        FULL_DISK_PERCENT..LOW_DISK_PERCENT => (Severity::Warning, "disk-low", "nearly full"),
+        _ => return None,
+    };
+    let finding = Finding::new(severity, check, format!("log directory {path} of broker {id} is {state}"))
+        .cause(format!("{} of {} are free", (style.size)(free), (style.size)(total)))
+        .remedy("enlarge the disk, lower retention.bytes or retention.ms, or run `vltava cluster rebalance`");
+    Some(finding.nodes([id]))
+}
+
+/// The state of a partition with missing replicas, from worst to best.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Damage {
+    Offline,
+    BelowMinIsr,
+    UnderReplicated,
+}
+
+/// The replicas outside the ISR. Those that a reassignment is still copying do not count.
+fn missing(partition: &Partition) -> impl Iterator<Item = NodeId> + '_ {
+    partition.origin().into_iter().filter(|id| !partition.isr.contains(id))
+}
+
+fn damage(partition: &Partition) -> Option<Damage> {
+    if partition.leader.is_none() {
+        Some(Damage::Offline)
+    } else if partition.isr.len() < partition.min_isr.min(partition.origin().len()) {
+        Some(Damage::BelowMinIsr)
+    } else {
+        missing(partition).next().map(|_| Damage::UnderReplicated)
+    }
+}
+
+fn replication(snapshot: &Snapshot) -> Vec<Finding> {
+    let kinds = [
+        (Damage::Offline, "offline", "partitions have no leader and cannot be read or written"),
+        (Damage::BelowMinIsr, "under-min-isr", "partitions are below min.insync.replicas and reject acks=all writes"),
+        (Damage::UnderReplicated, "under-replicated", "partitions are under-replicated"),
+    ];
+    let findings = kinds.into_iter().filter_map(|(kind, check, problem)| {
+        let affected = || snapshot.partitions.iter().filter(move |it| damage(it) == Some(kind));
+        let absent: BTreeSet<NodeId> = match kind {
+            Damage::Offline => affected().flat_map(Partition::origin).collect(),
+            _ => affected().flat_map(missing).collect(),
+        };
+        let (cause, remedy) = explain_absence(snapshot, kind, &absent);
+        let finding = Finding::error(check, problem).cause(cause).remedy(remedy).nodes(absent);
+        finding.affecting(affected().map(|it| it.key.clone()))
+    });
+    findings.collect()
+}
+
+fn explain_absence(snapshot: &Snapshot, damage: Damage, absent: &BTreeSet<NodeId>) -> (String, String) {
+    let (running, down): (Vec<NodeId>, Vec<NodeId>) = absent.iter().partition(|id| snapshot.is_alive(**id));
+    let (mut causes, mut remedies) = (Vec::new(), Vec::new());
+    if !down.is_empty() {
+        causes.push(format!("{} down", named_are("broker", &down)));
+        remedies.push("start the brokers that are down");
+    }
+    if !running.is_empty() {
+        causes.push(format!("{} running but not in sync", named_are("broker", &running)));
+        remedies.push(match damage {
+            Damage::Offline => "as a last resort, `vltava partitions elect --unclean` elects one, and may lose records",
+            _ => {
+                "wait if they have just started; otherwise check their disks, their logs and the replication throttles"
+            }
+        });
+    }
+    (causes.join("; "), remedies.join("; "))
+}
+
+/// Partitions that are interrupted by every restart of one of their brokers.
+pub fn no_redundancy(snapshot: &Snapshot) -> Option<Finding> {
+    Finding::warning("no-redundancy", "partitions do not tolerate the stop of one broker")
+        .cause("their replication factor is not greater than min.insync.replicas")
+        .remedy("add replicas with `vltava partitions reassign`, or lower min.insync.replicas")
+        .affecting(snapshot.select(|it| snapshot.brokers.len() > 1 && it.needs_every_replica()))
+}
+
+fn shared_racks(snapshot: &Snapshot) -> Option<Finding> {
+    let racks_of = |ids: &[NodeId]| {
+        let racks: Option<BTreeSet<&String>> = ids.iter().map(|id| snapshot.brokers.get(id)?.rack.as_ref()).collect();
+        racks.map(|racks| racks.len())
+    };
+    let all = racks_of(&snapshot.alive())?;
+    let is_crowded = |ids: Vec<NodeId>| racks_of(&ids).is_some_and(|racks| racks < all.min(ids.len()));
+    Finding::warning("shared-rack", "partitions use fewer racks than they could")
+        .cause("several of their replicas are in one rack, and another rack has none")
+        .remedy("run `vltava cluster rebalance`")
+        .affecting(snapshot.select(|it| is_crowded(it.target())))
+}
+
+fn displaced_leaders(snapshot: &Snapshot) -> Option<Finding> {
+    let is_displaced = |it: &Partition| {
+        let preferred = it.replicas.first().copied().filter(|id| it.isr.contains(id));
+        it.reassignment.is_none() && it.leader.is_some() && preferred.is_some() && preferred != it.leader
+    };
+    Finding::warning("not-preferred-leader", "partitions are not led by their preferred leader")
+        .cause("a restart or a reassignment has left them with another leader")
+        .remedy("run `vltava partitions elect --all`, or wait for auto.leader.rebalance.enable")
+        .affecting(snapshot.select(is_displaced))
+}
+
+fn reassignments(snapshot: &Snapshot) -> Option<Finding> {
+    let moving = Finding::warning("reassigning", "reassignments are in progress")
+        .cause("a rebalance, a drain or another tool has started them")
+        .remedy("wait, or cancel them with `vltava cluster rebalance --cancel`")
+        .affecting(snapshot.select(|it| it.reassignment.is_some()));
+    let topics: Vec<String> = throttled_topics(snapshot).into_iter().collect();
+    let throttled =
+        Finding::warning("throttle-left", format!("topics have replication throttles: {}", some_of(&topics)))
+            .cause("a reassignment was interrupted, or a broker was down at its end; throttles slow down recovery")
+            .remedy("repeat the interrupted command, or run `vltava cluster rebalance --cancel` when all brokers run");
+    moving.or((!topics.is_empty()).then_some(throttled))
+}
+
+#[cfg(test)]
+mod tests {
+    use vltava_client::{ErrorCode, Reassignment};
+
+    use super::*;
+
+    fn findings(snapshot: &Snapshot) -> Vec<Finding> {
+        let style = Style { error: AdminError::to_string, size: |bytes| bytes.to_string(), progress: |_, _, _| () };
+        super::findings(snapshot, style)
+    }
+
+    fn checks(snapshot: &Snapshot) -> Vec<&'static str> {
+        findings(snapshot).iter().map(|it| it.check).collect()
+    }
+
+    #[test]
+    fn each_partition_is_reported_once_with_the_brokers_that_cause_it() {
+        let all: &[NodeId] = &[1, 2, 3];
+        let mut snapshot = Snapshot::example(3, &[(all, &[], 2), (all, &[1], 2), (all, &[1, 2], 2), (all, all, 2)]);
+        snapshot.brokers.get_mut(&3).unwrap().liveness = Liveness::Fenced;
+        assert_eq!(checks(&snapshot), ["broker-down", "offline", "under-min-isr", "under-replicated"]);
+        let found = findings(&snapshot);
+        assert!(found[1..].iter().all(|it| it.partitions.len() == 1));
+        assert_eq!(found[2].cause, "broker 3 is down; broker 2 is running but not in sync");
+    }
+
+    #[test]
+    fn a_replica_that_is_being_added_is_not_under_replication() {
+        let mut snapshot = Snapshot::example(3, &[(&[1, 3, 2], &[1, 2], 1)]);
+        let reassignment = Reassignment { replicas: vec![1, 3, 2], adding: vec![3], removing: vec![2] };
+        snapshot.partitions[0].reassignment = Some(reassignment);
+        assert_eq!(checks(&snapshot), ["reassigning"]);
+    }
+
+    #[test]
+    fn failed_and_full_disks_are_reported() {
+        let mut snapshot = Snapshot::example(1, &[]);
+        [("/a", 1), ("/b", 9), ("/c", 10)].into_iter().for_each(|(path, free)| snapshot.add_disk(1, path, free));
+        let failed = AdminError::Refused { code: ErrorCode::KafkaStorageError, message: None };
+        snapshot.brokers.get_mut(&1).unwrap().directories.insert("/d".to_owned(), Err(failed));
+        assert_eq!(checks(&snapshot), ["disk-full", "disk-low", "disk-failed"]);
+    }
+
+    #[test]
+    fn poor_placement_gives_warnings() {
+        let mut snapshot = Snapshot::example(3, &[(&[1, 2], &[2, 1], 2)]);
+        for (id, rack) in [(1, "a"), (2, "a"), (3, "b")] {
+            snapshot.brokers.get_mut(&id).unwrap().rack = Some(rack.to_owned());
+        }
+        assert_eq!(checks(&snapshot), ["no-redundancy", "shared-rack", "not-preferred-leader"]);
+        assert!(findings(&snapshot).iter().all(|it| it.severity == Severity::Warning));
+    }
+}

@@ -1,0 +1,339 @@
+//! The brokers, partitions and settings of a cluster, read once with the admin client.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use types::{ErrorCode, NodeId, TopicPartition};
+use vltava_client::{
+    Admin, AdminError, ConfigEntry, ConfigResource, DescribeConfigs, Each, LogDir, Reassignment, TopicDescription,
+};
+
+use crate::{ReadError, Style};
+
+/// A broker that accepts no connection within this time counts as unreachable.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Limits the size of a DescribeConfigs response.
+const TOPICS_PER_REQUEST: usize = 500;
+/// The topic setting for tiered storage.
+pub const REMOTE_STORAGE: &str = "remote.storage.enable";
+/// The topic setting with the replicas that are throttled as leaders.
+pub const THROTTLED_LEADERS: &str = "leader.replication.throttled.replicas";
+/// The topic setting with the replicas that are throttled as followers.
+pub const THROTTLED_FOLLOWERS: &str = "follower.replication.throttled.replicas";
+/// The topic settings that list throttled replicas.
+pub const THROTTLE_LISTS: [&str; 2] = [THROTTLED_LEADERS, THROTTLED_FOLLOWERS];
+/// The value of such a list that throttles every replica.
+pub const ALL_REPLICAS: &str = "*";
+const MIN_ISR: &str = "min.insync.replicas";
+/// The topic settings that a snapshot keeps.
+const TOPIC_KEYS: [&str; 4] = [MIN_ISR, REMOTE_STORAGE, THROTTLED_LEADERS, THROTTLED_FOLLOWERS];
+
+/// Whether a broker runs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Liveness {
+    /// It is unfenced and accepts connections.
+    #[default]
+    Alive,
+    /// The controller has not fenced the broker, but this client cannot reach it, for this reason.
+    Unreachable(String),
+    /// The controller has fenced it.
+    Fenced,
+    /// Partitions name the broker, but the cluster does not list it.
+    Unlisted,
+}
+
+/// A broker of the cluster.
+#[derive(Clone, Debug, Default)]
+pub struct Broker {
+    /// Its `broker.rack`.
+    pub rack: Option<String>,
+    /// Whether it runs.
+    pub liveness: Liveness,
+    /// Empty unless the broker is alive and [`Parts::disks`] is set.
+    pub directories: Each<String, LogDir>,
+    /// Empty unless the broker is alive and [`Parts::broker_configs`] is set.
+    pub configs: Vec<ConfigEntry>,
+}
+
+impl Broker {
+    /// The size of the broker's replica of a partition.
+    pub fn size_of(&self, key: &TopicPartition) -> u64 {
+        size_in(&self.directories, key)
+    }
+}
+
+/// The size of a partition's replica in any of a broker's log directories.
+pub fn size_in(directories: &Each<String, LogDir>, key: &TopicPartition) -> u64 {
+    let replicas = directories.values().flatten().filter_map(|directory| directory.replicas.get(key));
+    replicas.map(|replica| u64::try_from(replica.size).unwrap_or(0)).max().unwrap_or(0)
+}
+
+/// A partition of the cluster.
+#[derive(Clone, Debug)]
+pub struct Partition {
+    /// Its topic and number.
+    pub key: TopicPartition,
+    /// `None` while it is offline.
+    pub leader: Option<NodeId>,
+    /// Its replicas, including those that a reassignment adds.
+    pub replicas: Vec<NodeId>,
+    /// Its ISR.
+    pub isr: Vec<NodeId>,
+    /// `min.insync.replicas`, but at most the number of replicas, as brokers apply it.
+    pub min_isr: usize,
+    /// The reassignment in progress.
+    pub reassignment: Option<Reassignment>,
+}
+
+impl Partition {
+    /// The replicas without those that a reassignment is adding.
+    pub fn origin(&self) -> Vec<NodeId> {
+        self.reassignment.as_ref().map_or_else(|| self.replicas.clone(), |it| without(&it.replicas, &it.adding))
+    }
+
+    /// The replicas when the reassignment, if any, is complete.
+    pub fn target(&self) -> Vec<NodeId> {
+        self.reassignment.as_ref().map_or_else(|| self.replicas.clone(), |it| without(&it.replicas, &it.removing))
+    }
+
+    /// Whether the stop of any one replica rejects `acks=all` writes, even with a full ISR.
+    pub fn needs_every_replica(&self) -> bool {
+        self.replicas.len() <= self.min_isr
+    }
+}
+
+fn without(ids: &[NodeId], removed: &[NodeId]) -> Vec<NodeId> {
+    ids.iter().copied().filter(|id| !removed.contains(id)).collect()
+}
+
+/// The optional parts of a snapshot.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Parts {
+    /// The log directories.
+    pub disks: bool,
+    /// The settings of the brokers.
+    pub broker_configs: bool,
+    /// Only this part needs an active controller.
+    pub reassignments: bool,
+}
+
+/// The state of a cluster.
+#[derive(Clone, Debug, Default)]
+pub struct Snapshot {
+    /// The registered brokers, and those that partitions name.
+    pub brokers: BTreeMap<NodeId, Broker>,
+    /// The partitions of all topics.
+    pub partitions: Vec<Partition>,
+    /// By topic, the values of the few settings that checks need, unless they are empty.
+    pub topic_configs: BTreeMap<String, BTreeMap<String, String>>,
+}
+
+/// Whether the error means that the topic was deleted after it was listed.
+pub fn is_deleted(error: &AdminError) -> bool {
+    matches!(error.code(), Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId))
+}
+
+impl Snapshot {
+    /// Reads all topics and these parts.
+    pub async fn read(admin: &Admin, parts: Parts, style: Style) -> Result<Snapshot, ReadError> {
+        let step = |number, what: &str| (style.progress)(number, 5, &format!("reading {what}"));
+        step(0, "the brokers");
+        let mut snapshot = Snapshot { brokers: read_brokers(admin, style).await?, ..Snapshot::default() };
+        step(1, "the topic settings");
+        let topics: Vec<String> = admin.list_topics().await?.into_iter().map(|topic| topic.name).collect();
+        snapshot.read_topic_configs(admin, &topics).await?;
+        if parts.broker_configs {
+            step(2, "the broker settings");
+            snapshot.read_broker_configs(admin, style).await?;
+        }
+        if parts.disks {
+            step(3, "the log directories");
+            snapshot.read_directories(admin, style).await?;
+        }
+        step(4, "the partitions");
+        snapshot.read_partitions(admin, topics, parts.reassignments).await?;
+        Ok(snapshot)
+    }
+
+    /// Adds only these topics to a snapshot that has its brokers. Reading the reassignments needs an active controller.
+    pub async fn add_topics(
+        &mut self,
+        admin: &Admin,
+        topics: Vec<String>,
+        reassignments: bool,
+    ) -> Result<(), ReadError> {
+        self.read_topic_configs(admin, &topics).await?;
+        self.read_partitions(admin, topics, reassignments).await
+    }
+
+    async fn read_partitions(
+        &mut self,
+        admin: &Admin,
+        topics: Vec<String>,
+        reassignments: bool,
+    ) -> Result<(), ReadError> {
+        // A reassignment that ends between the two requests is then still known, with its target.
+        let mut reassignments = match reassignments {
+            true => admin.list_partition_reassignments(None).await?,
+            false => BTreeMap::new(),
+        };
+        for (name, described) in admin.describe_topics(topics).await {
+            match described {
+                Ok(topic) => self.add_topic(topic, &mut reassignments),
+                Err(error) if is_deleted(&error) => {}
+                Err(error) => return Err(ReadError::about(format!("topic {name}"), error)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the broker runs.
+    pub fn is_alive(&self, id: NodeId) -> bool {
+        self.brokers.get(&id).is_some_and(|broker| broker.liveness == Liveness::Alive)
+    }
+
+    /// The brokers that run.
+    pub fn alive(&self) -> Vec<NodeId> {
+        self.brokers.keys().copied().filter(|id| self.is_alive(*id)).collect()
+    }
+
+    /// The size of a partition's largest replica.
+    pub fn size_of(&self, partition: &Partition) -> u64 {
+        let brokers = partition.replicas.iter().filter_map(|id| self.brokers.get(id));
+        brokers.map(|broker| broker.size_of(&partition.key)).max().unwrap_or(0)
+    }
+
+    /// The partitions that meet a condition.
+    pub fn select(&self, condition: impl Fn(&Partition) -> bool) -> Vec<TopicPartition> {
+        self.partitions.iter().filter(|it| condition(it)).map(|it| it.key.clone()).collect()
+    }
+
+    async fn read_topic_configs(&mut self, admin: &Admin, topics: &[String]) -> Result<(), ReadError> {
+        for names in topics.chunks(TOPICS_PER_REQUEST) {
+            let resources = names.iter().map(ConfigResource::topic);
+            for (topic, entries) in admin.describe_configs(resources, DescribeConfigs::default()).await {
+                let entries = match entries {
+                    Ok(entries) => entries.into_iter().filter(|it| TOPIC_KEYS.contains(&it.name.as_str())),
+                    Err(error) if is_deleted(&error) => continue,
+                    Err(error) => return Err(ReadError::about(format!("topic {}", topic.name), error)),
+                };
+                let values = entries.filter_map(|it| Some((it.name, it.value.filter(|value| !value.is_empty())?)));
+                self.topic_configs.insert(topic.name, values.collect());
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_broker_configs(&mut self, admin: &Admin, style: Style) -> Result<(), ReadError> {
+        let resources = self.alive().into_iter().map(ConfigResource::broker);
+        for (resource, entries) in admin.describe_configs(resources, DescribeConfigs::default()).await {
+            let Ok(id) = resource.name.parse() else { continue };
+            self.store(id, entries, style, |broker| &mut broker.configs)?;
+        }
+        Ok(())
+    }
+
+    async fn read_directories(&mut self, admin: &Admin, style: Style) -> Result<(), ReadError> {
+        for (id, directories) in admin.describe_log_dirs(self.alive()).await {
+            self.store(id, directories, style, |broker| &mut broker.directories)?;
+        }
+        Ok(())
+    }
+
+    /// Stores a broker's response. A rejected request fails the command, and a missing response marks the broker.
+    fn store<T>(
+        &mut self,
+        id: NodeId,
+        response: Result<T, AdminError>,
+        style: Style,
+        field: fn(&mut Broker) -> &mut T,
+    ) -> Result<(), ReadError> {
+        let broker = self.brokers.entry(id).or_default();
+        match response {
+            Ok(value) => *field(broker) = value,
+            Err(error @ AdminError::Refused { .. }) => return Err(ReadError::about(format!("broker {id}"), error)),
+            Err(error) => broker.liveness = Liveness::Unreachable((style.error)(&error)),
+        }
+        Ok(())
+    }
+
+    fn add_topic(&mut self, topic: TopicDescription, reassignments: &mut BTreeMap<TopicPartition, Reassignment>) {
+        let configured = self.topic_configs.get(&topic.name).and_then(|configs| configs.get(MIN_ISR)?.parse().ok());
+        let min_isr: usize = configured.unwrap_or(1);
+        let first = TopicPartition::new(topic.name, 0);
+        for it in topic.partitions {
+            let key = TopicPartition { partition: it.partition, ..first.clone() };
+            for id in &it.replicas {
+                self.brokers.entry(*id).or_insert_with(|| Broker { liveness: Liveness::Unlisted, ..Broker::default() });
+            }
+            let (reassignment, min_isr) = (reassignments.remove(&key), min_isr.min(it.replicas.len()));
+            let (leader, replicas, isr) = (it.leader, it.replicas, it.isr);
+            self.partitions.push(Partition { key, leader, replicas, isr, min_isr, reassignment });
+        }
+    }
+}
+
+/// The topics that throttle single replicas, as a reassignment tool does.
+pub fn throttled_topics(snapshot: &Snapshot) -> BTreeSet<String> {
+    let has_list = |configs: &BTreeMap<String, String>| {
+        THROTTLE_LISTS.iter().any(|key| configs.get(*key).is_some_and(|list| list != ALL_REPLICAS))
+    };
+    snapshot.topic_configs.iter().filter(|(_, configs)| has_list(configs)).map(|(topic, _)| topic.clone()).collect()
+}
+
+/// Lists the brokers and connects to each: a broker that has just died stays unfenced until its session times out.
+async fn read_brokers(admin: &Admin, style: Style) -> Result<BTreeMap<NodeId, Broker>, AdminError> {
+    let cluster = match admin.describe_cluster(true).await {
+        // Apache Kafka before 4.0 does not list fenced brokers.
+        Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => admin.describe_cluster(false).await?,
+        described => described?,
+    };
+    let probes = admin.within(PROBE_TIMEOUT).api_versions().await?;
+    let brokers = cluster.nodes.into_iter().map(|it| {
+        let liveness = match probes.get(&it.node.id).filter(|_| !it.is_fenced) {
+            Some(Ok(_)) => Liveness::Alive,
+            Some(Err(error)) => Liveness::Unreachable((style.error)(error)),
+            None => Liveness::Fenced,
+        };
+        (it.node.id, Broker { rack: it.node.rack, liveness, ..Broker::default() })
+    });
+    Ok(brokers.collect())
+}
+
+#[cfg(any(test, feature = "examples"))]
+impl Snapshot {
+    /// Brokers 1 to `brokers`, and partitions of topic `t` as replicas, ISR and `min.insync.replicas`.
+    pub fn example(brokers: NodeId, rows: &[(&[NodeId], &[NodeId], usize)]) -> Snapshot {
+        let partitions = rows.iter().zip(0..).map(|(&(replicas, isr, min_isr), number)| Partition {
+            key: TopicPartition::new("t", number),
+            leader: isr.first().copied(),
+            replicas: replicas.to_vec(),
+            isr: isr.to_vec(),
+            min_isr,
+            reassignment: None,
+        });
+        let brokers = (1..=brokers).map(|id| (id, Broker::default()));
+        Snapshot { brokers: brokers.collect(), partitions: partitions.collect(), ..Snapshot::default() }
+    }
+
+    /// Gives a broker a log directory of 100 GiB with this many GiB free.
+    pub fn add_disk(&mut self, id: NodeId, path: &str, free: u64) {
+        let (total_bytes, usable_bytes) = (Some(100 << 30), Some(free << 30));
+        let directory = LogDir { replicas: BTreeMap::new(), total_bytes, usable_bytes, is_cordoned: false };
+        self.brokers.entry(id).or_default().directories.insert(path.to_owned(), Ok(directory));
+    }
+
+    /// Adds a key to a broker's configuration file.
+    pub fn set_config(&mut self, id: NodeId, name: &str, value: &str) {
+        self.brokers.entry(id).or_default().configs.push(ConfigEntry {
+            name: name.to_owned(),
+            value: Some(value.to_owned()),
+            source: vltava_client::ConfigSource::StaticBroker,
+            is_sensitive: false,
+            is_read_only: true,
+            kind: vltava_client::ConfigValueKind::Boolean,
+            documentation: None,
+            synonyms: Vec::new(),
+        });
+    }
+}
