@@ -39,6 +39,11 @@ mod sections;
 mod connect;
 mod groups;
 mod security;
+mod clients;
+mod findings;
+mod operations;
+mod overview;
+mod survey;
 mod topics;
 
 use std::sync::Arc;

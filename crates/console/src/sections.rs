@@ -15,13 +15,7 @@ pub(crate) struct Section {
 }
 
 pub(crate) const SECTIONS: &[Section] = &[
-    Section {
-        group: "",
-        name: "Overview",
-        link: "",
-        icon: "M3 12h4l3-8 4 16 3-8h4",
-        routes: Vec::new, // crate::overview::routes
-    },
+    Section { group: "", name: "Overview", link: "", icon: "M3 12h4l3-8 4 16 3-8h4", routes: crate::overview::routes },
     Section {
         group: "Data",
         name: "Topics",
@@ -62,7 +56,7 @@ pub(crate) const SECTIONS: &[Section] = &[
         name: "Clients",
         link: "clients",
         icon: "M4 5h16v11H4zM8 20h8M12 16v4",
-        routes: Vec::new, // crate::clients::routes
+        routes: crate::clients::routes,
     },
     Section {
         group: "Cluster",
@@ -76,6 +70,6 @@ pub(crate) const SECTIONS: &[Section] = &[
         name: "Operations",
         link: "operations",
         icon: "M4 7h9M19 7h1M4 17h1M11 17h9M16 4a3 3 0 100 6 3 3 0 000-6zM8 14a3 3 0 100 6 3 3 0 000-6z",
-        routes: Vec::new, // crate::operations::routes
+        routes: crate::operations::routes,
     },
 ];

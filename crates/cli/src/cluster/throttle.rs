@@ -4,7 +4,7 @@
 //! they mark an unfinished run, and a later run can take its throttle over. A list of `*` belongs to the operator and stays.
 //! A broker changes only its own rate, so the lists also stay while a broker that may have the rate is down.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use types::NodeId;
 use vltava_client::{Admin, AdminError, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, Execution};
@@ -12,8 +12,7 @@ use vltava_client::{Admin, AdminError, ConfigChange, ConfigEntry, ConfigResource
 use super::findings::{Finding, named, named_are};
 use super::plan::Move;
 use super::snapshot::{
-    ALL_REPLICAS, Liveness, Snapshot, THROTTLE_LISTS, THROTTLED_FOLLOWERS, THROTTLED_LEADERS, is_deleted,
-    throttled_topics,
+    ALL_REPLICAS, Liveness, Snapshot, THROTTLE_LISTS, THROTTLED_LEADERS, is_deleted, throttled_topics,
 };
 use crate::exit::Failure;
 use crate::output::{size, terminal};

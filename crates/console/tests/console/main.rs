@@ -3,6 +3,7 @@
 mod support;
 
 mod connect;
+mod cluster;
 mod every_route;
 mod groups;
 mod security;

@@ -1,0 +1,116 @@
+//! The connected clients, each with its connections to all brokers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use askama::Template;
+use serde::Serialize;
+use vltava_client::DescribeActivityRequest;
+use vltava_client::describe_activity_response::Client;
+
+use crate::frame::{Context, Listing, Outcome, fmt};
+use crate::survey::Survey;
+
+/// The most clients that one broker reports. A search finds the others.
+const MAX_CLIENTS_PER_BROKER: i32 = 5_000;
+/// A client counts as throttled for this long after its last throttled response.
+const THROTTLED_FOR_MS: i64 = 60_000;
+/// The software name of brokers and controllers.
+const NODE_SOFTWARE: &str = "vltava-node";
+
+#[derive(Serialize, Template)]
+#[template(path = "clients/connected.html")]
+struct Connected {
+    connections: i64,
+    principals: usize,
+    throttled: usize,
+    listing: Listing,
+    clients: Vec<Row>,
+}
+
+#[derive(Default, Serialize)]
+struct Row {
+    #[serde(flatten)]
+    who: Identity,
+    brokers: BTreeSet<i32>,
+    connections: i64,
+    connected_at_ms: i64,
+    requests: i64,
+    throttled_ms: i64,
+    is_throttled: bool,
+}
+
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+struct Identity {
+    client_id: String,
+    principal: String,
+    host: String,
+    listener: String,
+    software: String,
+    software_version: String,
+}
+
+pub(super) async fn list(context: Context) -> Outcome {
+    let mut listing = Listing::new(&context, "client");
+    // Brokers search for one word. The listing applies all words.
+    let filter = listing.search.split_whitespace().next().unwrap_or_default().into();
+    let request =
+        DescribeActivityRequest { include_clients: true, filter, limit: MAX_CLIENTS_PER_BROKER, ..Default::default() };
+    let mut rows = combine(&context, &Survey::require(&context, &request, "clients").await?);
+    rows.retain(|row| listing.matches(&row.who.text()));
+    match listing.sort.as_str() {
+        "principal" => rows.sort_by(|a, b| a.who.principal.cmp(&b.who.principal)),
+        "software" => rows.sort_by(|a, b| a.who.software.cmp(&b.who.software)),
+        "connections" => rows.sort_by_key(|row| row.connections),
+        "requests" => rows.sort_by_key(|row| row.requests),
+        "throttled" => rows.sort_by_key(|row| row.throttled_ms),
+        "since" => rows.sort_by_key(|row| row.connected_at_ms),
+        _ => {}
+    }
+    let page = Connected {
+        connections: rows.iter().map(|row| row.connections).sum(),
+        principals: rows.iter().map(|row| &row.who.principal).collect::<BTreeSet<_>>().len(),
+        throttled: rows.iter().filter(|row| row.is_throttled).count(),
+        clients: listing.page_of(rows),
+        listing,
+    };
+    context.page("Clients", &page)
+}
+
+/// One row for each client, in the order of the client ids. Other nodes are no clients.
+fn combine(context: &Context, survey: &Survey) -> Vec<Row> {
+    let mut rows: BTreeMap<Identity, Row> = BTreeMap::new();
+    for (broker, response) in survey.responses() {
+        if response.client_count > MAX_CLIENTS_PER_BROKER {
+            let (shown, all) = (fmt::count(MAX_CLIENTS_PER_BROKER), fmt::count(response.client_count));
+            context.missing(format!("Broker {broker} has {all} clients, and reports {shown}. Search to find others."));
+        }
+        for client in response.clients.iter().filter(|it| !(it.is_node && it.software_name == NODE_SOFTWARE)) {
+            let row = rows.entry(Identity::of(client)).or_insert(Row { connected_at_ms: i64::MAX, ..Row::default() });
+            row.brokers.insert(broker);
+            row.connections += i64::from(client.connections);
+            row.connected_at_ms = row.connected_at_ms.min(client.connected_at_ms);
+            row.requests += client.requests;
+            row.throttled_ms += client.throttled_ms;
+            row.is_throttled |= response.now_at_ms - client.throttled_at_ms <= THROTTLED_FOR_MS;
+        }
+    }
+    rows.into_iter().map(|(who, row)| Row { who, ..row }).collect()
+}
+
+impl Identity {
+    fn of(client: &Client) -> Identity {
+        Identity {
+            client_id: client.client_id.to_string(),
+            principal: client.principal.to_string(),
+            host: client.host.to_string(),
+            listener: client.listener.to_string(),
+            software: client.software_name.to_string(),
+            software_version: client.software_version.to_string(),
+        }
+    }
+
+    fn text(&self) -> String {
+        let Identity { client_id, principal, host, listener, software, software_version } = self;
+        format!("{client_id} {principal} {host} {listener} {software} {software_version}")
+    }
+}

@@ -1,0 +1,68 @@
+//! The checks of `vltava cluster health` and `vltava cluster safe-to-stop`. They read every topic, so their pages do not
+//! refresh themselves.
+
+use std::collections::BTreeSet;
+
+use askama::Template;
+use health::finding::Severity;
+use health::snapshot::{Parts, Snapshot};
+use health::voters;
+use serde::Serialize;
+
+use crate::findings::{Findings, STYLE};
+use crate::frame::{Context, Outcome, fmt};
+
+#[derive(Serialize, Template)]
+#[template(path = "operations/health.html")]
+struct Health {
+    checked_at_ms: i64,
+    is_healthy: bool,
+    brokers: usize,
+    partitions: usize,
+    findings: Findings,
+}
+
+#[derive(Serialize, Template)]
+#[template(path = "operations/safe_to_stop.html")]
+struct SafeToStop {
+    checked_at_ms: i64,
+    /// What prevents the check.
+    findings: Findings,
+    nodes: Vec<Node>,
+}
+
+#[derive(Serialize)]
+struct Node {
+    id: i32,
+    is_down: bool,
+    is_safe: bool,
+    findings: Findings,
+}
+
+pub(super) async fn health(context: Context) -> Outcome {
+    let (findings, snapshot) = health::checks::examine(&context.admin(), STYLE).await?;
+    let findings = Findings::new(findings);
+    let (brokers, partitions) = (snapshot.brokers.len(), snapshot.partitions.len());
+    let is_healthy = !findings.has_error();
+    context.page("Health check", &Health { checked_at_ms: context.now_ms(), is_healthy, brokers, partitions, findings })
+}
+
+pub(super) async fn safe_to_stop(context: Context) -> Outcome {
+    let admin = context.admin();
+    let mut page = SafeToStop { checked_at_ms: context.now_ms(), findings: Findings::default(), nodes: Vec::new() };
+    match voters::read_or_finding(&admin, STYLE).await? {
+        Err(finding) => page.findings = Findings::new(vec![finding]),
+        Ok(voters) => {
+            let snapshot = Snapshot::read(&admin, Parts::default(), STYLE).await?;
+            let ids: BTreeSet<i32> =
+                snapshot.brokers.keys().copied().chain(voters.members.iter().map(|it| it.id)).collect();
+            let nodes = ids.into_iter().map(|id| {
+                let findings = Findings::new(health::safe_to_stop::findings(&snapshot, &voters, id, Severity::Error));
+                let is_down = snapshot.brokers.contains_key(&id) && !snapshot.is_alive(id);
+                Node { id, is_down, is_safe: !findings.has_error(), findings }
+            });
+            page.nodes = nodes.collect();
+        }
+    }
+    context.page("Safe to stop", &page)
+}

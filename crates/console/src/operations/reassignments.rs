@@ -1,0 +1,92 @@
+//! The reassignments in progress, and how much of each partition its new replicas have copied.
+
+use askama::Template;
+use serde::Serialize;
+use vltava_client::describe_activity_response::Replica;
+use vltava_client::{DescribeActivityRequest, Reassignment, TopicPartition};
+
+use crate::frame::{Context, Listing, Outcome, fmt, url};
+use crate::survey::Survey;
+
+#[derive(Serialize, Template)]
+#[template(path = "operations/reassignments.html")]
+struct Reassignments {
+    listing: Listing,
+    reassignments: Vec<Row>,
+}
+
+#[derive(Serialize)]
+struct Row {
+    topic: String,
+    partition: i32,
+    from: Vec<i32>,
+    to: Vec<i32>,
+    /// The size on the leader. `None` if the leader has not responded.
+    size_bytes: Option<i64>,
+    copies: Vec<NewReplica>,
+}
+
+#[derive(Serialize)]
+struct NewReplica {
+    broker: i32,
+    /// The copied fraction. `None` if this broker or the leader has not reported its replica.
+    progress: Option<f64>,
+    records_behind: Option<i64>,
+}
+
+pub(super) async fn list(context: Context) -> Outcome {
+    let mut listing = Listing::new(&context, "partition");
+    let all = context.admin().list_partition_reassignments(None).await?;
+    let shown = listing.page_of(all.into_iter().filter(|(key, _)| listing.matches(&key.to_string())).collect());
+    let mut reassignments = Vec::new();
+    if !shown.is_empty() {
+        let names = Some(shown.iter().map(|(key, _)| (&key.topic).into()).collect());
+        let request =
+            DescribeActivityRequest { include_topics: true, include_replicas: true, names, ..Default::default() };
+        let survey = Survey::take(&context, &request).await?;
+        survey.report_missing(&context, "replica sizes");
+        reassignments.extend(shown.iter().map(|(key, reassignment)| Row::of(key, reassignment, &survey)));
+    }
+    context.page("Reassignments", &Reassignments { listing, reassignments })
+}
+
+impl Row {
+    fn of(key: &TopicPartition, reassignment: &Reassignment, survey: &Survey) -> Row {
+        let Reassignment { replicas, adding, removing } = reassignment;
+        let without = |ids: &[i32]| replicas.iter().copied().filter(|id| !ids.contains(id)).collect();
+        let leader = replicas.iter().filter_map(|id| replica(survey, *id, key)).find(|it| it.is_leader);
+        let copies = adding.iter().map(|&broker| {
+            let both = leader.zip(replica(survey, broker, key));
+            NewReplica {
+                broker,
+                progress: both.map(|(leader, copy)| progress(leader, copy)),
+                records_behind: both.map(|(leader, copy)| records_behind(leader, copy)),
+            }
+        });
+        Row {
+            topic: key.topic.to_string(),
+            partition: key.partition,
+            from: without(adding),
+            to: without(removing),
+            size_bytes: leader.map(|it| it.size_bytes),
+            copies: copies.collect(),
+        }
+    }
+}
+
+fn replica<'a>(survey: &'a Survey, broker: i32, key: &TopicPartition) -> Option<&'a Replica> {
+    let topics = &survey.results.get(&broker)?.as_ref().ok()?.topics;
+    topics.iter().find(|it| it.name == *key.topic)?.replicas.iter().find(|it| it.partition == key.partition)
+}
+
+fn records_behind(leader: &Replica, copy: &Replica) -> i64 {
+    (leader.high_watermark - copy.log_end_offset.max(leader.log_start_offset)).max(0)
+}
+
+/// Sizes can differ between complete replicas, so the offsets decide whether a copy is complete.
+fn progress(leader: &Replica, copy: &Replica) -> f64 {
+    match records_behind(leader, copy) {
+        0 => 1.0,
+        _ => (copy.size_bytes as f64 / leader.size_bytes.max(1) as f64).min(0.99),
+    }
+}

@@ -1,0 +1,138 @@
+//! The graphs of the last hour: the samples of all brokers on one time axis.
+
+use serde::Serialize;
+use vltava_client::describe_activity_response::Sample;
+
+use crate::frame::chart::Chart;
+use crate::frame::fmt;
+use crate::survey::Survey;
+
+/// The axis covers what the brokers know, within these limits.
+const MIN_SPAN_MS: i64 = 5 * 60_000;
+const MAX_SPAN_MS: i64 = 60 * 60_000;
+/// A longer axis combines several samples into one point.
+const MAX_POINTS: i64 = 120;
+/// All brokers take their samples within this time after an interval begins.
+const SAMPLING_DELAY_MS: i64 = 1_500;
+/// The colors of a chart. With more brokers, the disk graph shows their sum.
+const MAX_LINES: usize = 6;
+
+#[derive(Serialize)]
+pub(super) struct Graphs {
+    pub(super) bytes_in_per_sec: Option<f64>,
+    pub(super) bytes_out_per_sec: Option<f64>,
+    pub(super) log_bytes: Option<f64>,
+    pub(super) charts: Vec<Chart>,
+}
+
+type Line = Vec<Option<f64>>;
+
+impl Graphs {
+    /// `None` if no broker has responded.
+    pub(super) fn of(survey: &Survey) -> Option<Graphs> {
+        let (_, newest) = survey.responses().max_by_key(|(_, response)| response.now_at_ms)?;
+        let brokers = survey.responses().map(|(id, response)| (id, &response.samples[..])).collect();
+        let history = History::new(brokers, newest.now_at_ms, newest.sample_interval_ms.into());
+        let (bytes_in, bytes_out) = (history.sum(|it| it.bytes_in_per_sec), history.sum(|it| it.bytes_out_per_sec));
+        let log_bytes = history.sum(|it| it.log_bytes as f64);
+        let latest = |line: &Line| line.iter().rev().find_map(|value| *value);
+        let chart = |title, unit| Chart::new(title, history.start_ms, history.step_ms, unit);
+        let millis = |micros: fn(&Sample) -> i64| history.combine(|it| micros(it) as f64 / 1e3, f64::max);
+        Some(Graphs {
+            bytes_in_per_sec: latest(&bytes_in),
+            bytes_out_per_sec: latest(&bytes_out),
+            log_bytes: latest(&log_bytes),
+            charts: vec![
+                chart("Throughput", fmt::byte_rate).series("In", bytes_in).series("Out", bytes_out),
+                chart("Records", fmt::rate).series("In", history.sum(|it| it.records_in_per_sec)),
+                chart("Latency of the slowest broker", fmt::duration)
+                    .series("Produce p50", millis(|it| it.produce_p50_micros))
+                    .series("Produce p99", millis(|it| it.produce_p99_micros))
+                    .series("Fetch p99", millis(|it| it.fetch_p99_micros)),
+                history.add_disk_lines(chart("Disk use", fmt::bytes), log_bytes),
+            ],
+        })
+    }
+}
+
+/// The samples of each broker, and the axis.
+struct History<'a> {
+    brokers: Vec<(i32, &'a [Sample])>,
+    start_ms: i64,
+    step_ms: i64,
+    /// Later samples are omitted: some brokers have not taken theirs yet, so a sum would be too low.
+    end_ms: i64,
+}
+
+impl<'a> History<'a> {
+    fn new(brokers: Vec<(i32, &'a [Sample])>, now_ms: i64, interval_ms: i64) -> History<'a> {
+        let interval_ms = interval_ms.max(1_000);
+        let oldest_ms = brokers.iter().filter_map(|(_, samples)| samples.first()).map(|it| it.at_ms).min();
+        let age_ms = now_ms - oldest_ms.unwrap_or(now_ms);
+        let span_ms = age_ms.clamp(MIN_SPAN_MS, MAX_SPAN_MS);
+        let step_ms = ((span_ms - 1) / (MAX_POINTS * interval_ms) + 1) * interval_ms;
+        // Brokers that have just started have only one sample, which must not be omitted.
+        let complete_ms = if age_ms < interval_ms { now_ms } else { now_ms - SAMPLING_DELAY_MS };
+        let end_ms = (complete_ms / interval_ms + 1) * interval_ms;
+        History { brokers, start_ms: (now_ms - span_ms) / step_ms * step_ms, step_ms, end_ms }
+    }
+
+    fn points(&self) -> usize {
+        ((self.end_ms - 1 - self.start_ms) / self.step_ms + 1) as usize
+    }
+
+    /// The mean of a broker's samples at each point. Negative values mean that nothing was measured.
+    fn line(&self, samples: &[Sample], value: impl Fn(&Sample) -> f64) -> Line {
+        let mut sums = vec![(0.0, 0.0); self.points()];
+        for sample in samples.iter().filter(|it| (self.start_ms..self.end_ms).contains(&it.at_ms) && value(it) >= 0.0) {
+            let (sum, count) = &mut sums[((sample.at_ms - self.start_ms) / self.step_ms) as usize];
+            (*sum, *count) = (*sum + value(sample), *count + 1.0);
+        }
+        sums.into_iter().map(|(sum, count)| (count > 0.0).then(|| sum / count)).collect()
+    }
+
+    fn combine(&self, value: impl Fn(&Sample) -> f64, combine: fn(f64, f64) -> f64) -> Line {
+        let lines: Vec<Line> = self.brokers.iter().map(|(_, samples)| self.line(samples, &value)).collect();
+        (0..self.points()).map(|index| lines.iter().filter_map(|line| line[index]).reduce(combine)).collect()
+    }
+
+    fn sum(&self, value: fn(&Sample) -> f64) -> Line {
+        self.combine(value, |a, b| a + b)
+    }
+
+    fn add_disk_lines(&self, chart: Chart, sum: Line) -> Chart {
+        if self.brokers.len() > MAX_LINES {
+            return chart.series("All brokers", sum);
+        }
+        let line = |samples| self.line(samples, |it| it.log_bytes as f64);
+        self.brokers.iter().fold(chart, |chart, (id, samples)| chart.series(format!("Broker {id}"), line(samples)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW_MS: i64 = 7_200_500;
+
+    /// Samples of 10 bytes per second at these ages, in seconds.
+    fn samples(ages: impl IntoIterator<Item = i64>) -> Vec<Sample> {
+        let sample = |age| Sample { at_ms: NOW_MS - age * 1_000, bytes_in_per_sec: 10.0, ..Sample::default() };
+        ages.into_iter().map(sample).collect()
+    }
+
+    #[test]
+    fn brokers_are_added_and_an_interval_that_only_some_have_sampled_is_omitted() {
+        let (early, late) = (samples([20, 10, 0]), samples([10]));
+        let history = History::new(vec![(1, &early), (2, &late)], NOW_MS, 10_000);
+        assert!(history.sum(|it| it.bytes_in_per_sec).ends_with(&[None, Some(10.0), Some(20.0)]));
+        assert!(history.combine(|it| it.produce_p99_micros as f64, f64::max).iter().all(Option::is_none));
+    }
+
+    #[test]
+    fn an_hour_is_averaged_into_fewer_points() {
+        let hour = samples((0..=400).rev().map(|index| index * 10));
+        let line = History::new(vec![(1, &hour)], NOW_MS, 10_000).sum(|it| it.bytes_in_per_sec);
+        assert_eq!(line, [Some(10.0); MAX_POINTS as usize]);
+    }
+}

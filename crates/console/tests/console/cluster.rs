@@ -1,0 +1,124 @@
+//! The overview, the clients and the operations pages.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+use testkit::{Client, TestBroker, TestCluster, TransactionalProducer, Versions, eventually, produce_request};
+use vltava_client::{
+    Admin, AdminConfig, ClientConfig, ConfigChange, ConfigResource, Execution, NewTopic, TopicPartition,
+};
+
+use crate::support::{self, MARKUP};
+
+/// One field of each row.
+fn column<'a>(rows: &'a Value, field: &str) -> Vec<&'a Value> {
+    rows.as_array().expect("a list").iter().map(|row| &row[field]).collect()
+}
+
+async fn create(admin: &Admin, name: &str, replicas: &[i32], min_isr: &str) {
+    let topic = NewTopic::assigned(name, BTreeMap::from([(0, replicas.to_vec())]));
+    let created = admin.create_topics([topic.config("min.insync.replicas", min_isr)], Execution::Apply).await;
+    created[name].as_ref().expect("the topic is created");
+}
+
+#[tokio::test]
+async fn a_killed_node_is_named_as_the_cause_on_every_page() {
+    let mut cluster = TestCluster::combined(3).start().await;
+    let admin = Admin::new(AdminConfig::new(cluster.bootstrap_servers())).expect("valid settings");
+    create(&admin, "orders", &[3, 1, 2], "2").await;
+    let browser = support::start(&cluster.address(1).to_string(), &[]).await;
+    eventually("the cluster is healthy", async || browser.json("/").await["health"]["tone"] == "ok").await;
+    let overview = browser.json("/").await;
+    assert_eq!((&overview["running_brokers"], &overview["quorum"]["voters"]), (&json!(3), &json!(3)));
+    assert_eq!(browser.html("/").await.matches("<figure class=\"chart\">").count(), 4);
+    let safe = async || column(&browser.json("/operations/safe-to-stop").await["nodes"], "is_safe") == [true; 3];
+    eventually("every node is safe to stop", safe).await;
+
+    cluster.kill(3).await;
+    let sentence = async || browser.json("/").await["health"]["sentence"].clone();
+    eventually("the cause is named", async || sentence().await == "Partitions are under-replicated: broker 3 is down.")
+        .await;
+    let overview = browser.json("/").await;
+    assert_eq!((&overview["running_brokers"], &overview["partitions"]), (&json!(2), &json!(1)));
+    assert!(browser.html("/clients").await.contains("The clients of broker 3"));
+    let events = browser.html("/operations?q=election+orders-0").await;
+    assert!(events.contains("Leadership moved from broker 3") && events.contains("Broker 3 was fenced"), "{events}");
+    let (nodes, health) = tokio::join!(browser.json("/operations/safe-to-stop"), browser.html("/operations/health"));
+    assert_eq!(column(&nodes["nodes"], "is_safe"), [false, false, true]);
+    assert_eq!(column(&nodes["nodes"][0]["findings"], "check"), ["under-min-isr", "quorum-majority"]);
+    assert!(health.contains("is not healthy") && health.contains("<code>vltava cluster drain 3</code>"), "{health}");
+}
+
+#[tokio::test]
+async fn a_throttled_reassignment_shows_what_is_left_to_copy() {
+    let cluster = TestCluster::separate(1, 2).start().await;
+    let admin = Admin::new(AdminConfig::new(cluster.bootstrap_servers())).expect("valid settings");
+    let browser = support::start(&cluster.bootstrap_servers(), &[]).await;
+    assert!(browser.html("/operations/reassignments").await.contains("No reassignment is in progress"));
+    create(&admin, "big", &[1], "1").await;
+    let (mut client, batch) =
+        (Client::connect(cluster.address(1)).await, produce_request("big", 0, &[&"x".repeat(900_000)]));
+    for _ in 0..5 {
+        let is_written = async || client.ask(9, &batch).await.responses[0].partition_responses[0].error_code == 0;
+        eventually("the batch is written", is_written).await;
+    }
+    let throttles = [
+        (ConfigResource::topic("big"), vec![ConfigChange::set("leader.replication.throttled.replicas", "*")]),
+        (ConfigResource::broker(1), vec![ConfigChange::set("leader.replication.throttled.rate", "1")]),
+    ];
+    assert!(admin.alter_configs(throttles, Execution::Apply).await.values().all(Result::is_ok));
+    admin.alter_partition_reassignments([(TopicPartition::new("big", 0), Some(vec![2]))]).await;
+
+    let row = async || browser.json("/operations/reassignments").await["reassignments"][0].clone();
+    eventually("the new replica is reported", async || row().await["copies"][0]["progress"].is_number()).await;
+    let row = row().await;
+    assert_eq!((&row["from"], &row["to"]), (&json!([1]), &json!([2])));
+    assert!(row["copies"][0]["progress"].as_f64() < Some(1.0) && row["size_bytes"].as_i64() > Some(4_500_000), "{row}");
+    assert!(browser.html("/operations/reassignments").await.contains("records behind"));
+    assert_eq!(browser.json("/").await["health"]["tone"], "ok", "a replica that is being added is not missing");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn open_and_hanging_transactions_are_told_apart() {
+    let broker = TestBroker::in_memory_with(&[("transaction.partition.verification.enable", "false")]).await;
+    let browser = support::start(&broker.address().to_string(), &[]).await;
+    support::create_topic(&support::admin(&broker), "t", 2).await;
+    let mut open = TransactionalProducer::start(broker.address(), MARKUP, Versions::ONE).await;
+    open.send("t", 1, &["open"]).await.expect("a write");
+    // The coordinator is not told of this partition.
+    let mut stray = TransactionalProducer::start(broker.address(), "stray", Versions::ONE).await;
+    stray.write("t", 0, &["a", "b"]).await.expect("a write");
+
+    let page = async || browser.json("/operations/transactions?minutes=0").await;
+    eventually("one transaction hangs", async || column(&page().await["hanging"], "partition") == [0]).await;
+    let page = page().await;
+    assert_eq!((&page["blocked_partitions"], &page["hanging"][0]["blocked_records"]), (&json!(2), &json!(2)));
+    assert_eq!(column(&page["open"], "transactional_id"), [MARKUP]);
+    let html = browser.html("/operations/transactions?minutes=0").await;
+    assert!(html.contains("vltava transactions abort t:0 --start-offset 0") && !html.contains("<img"), "{html}");
+    assert!(browser.html("/operations/transactions?minutes=soon").await.contains("Enter a whole number"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_and_denials_are_shown_only_with_describe_on_the_cluster() {
+    let broker = TestBroker::secured_with(&[]).await;
+    let console = support::secured(&broker, &[]).await;
+    let (admin, bob) = (console.login("admin").await, console.login("bob").await);
+    let config: ClientConfig = support::client_of(&broker, "alice").client_id(MARKUP);
+    let alice = Admin::new(AdminConfig::new(config)).expect("valid settings");
+    assert!(alice.delete_topics(["payments"]).await["payments"].is_err());
+
+    let clients = admin.json("/clients?q=alice+vltava-client").await;
+    assert_eq!(column(&clients["clients"], "client_id"), [MARKUP]);
+    assert!(!admin.html("/clients").await.contains("<img"));
+    let denials = admin.html("/clients/denials?q=alice").await;
+    assert!(denials.contains("payments") && denials.contains("No ACL allows it"), "{denials}");
+
+    let operations =
+        ["", "/reassignments", "/transactions", "/safe-to-stop", "/health"].map(|it| format!("/operations{it}"));
+    for path in operations.iter().map(String::as_str).chain(["/clients", "/clients/denials"]) {
+        assert_eq!(bob.get(path).await.status, 403, "{path}");
+    }
+    let overview = bob.json("/").await;
+    assert_eq!((&overview["health"]["tone"], &overview["graphs"]), (&json!("info"), &Value::Null));
+}
