@@ -44,6 +44,8 @@ mod findings;
 mod operations;
 mod overview;
 mod survey;
+mod records;
+mod schemas;
 mod topics;
 
 use std::sync::Arc;

@@ -28,7 +28,7 @@ pub(crate) const SECTIONS: &[Section] = &[
         name: "Records",
         link: "records",
         icon: "M4 5h16M4 11h5M4 17h5M16 10a4 4 0 100 8 4 4 0 000-8zM19 17l2.5 2.5",
-        routes: Vec::new, // crate::records::routes
+        routes: crate::records::routes,
     },
     Section {
         group: "Data",
@@ -42,7 +42,7 @@ pub(crate) const SECTIONS: &[Section] = &[
         name: "Schemas",
         link: "schemas",
         icon: "M9 4C6 4 7 8 6.5 10S4 12 4 12s2 0 2.5 2S6 20 9 20M15 4c3 0 2 4 2.5 6s2.5 2 2.5 2-2 0-2.5 2 .5 6-2.5 6",
-        routes: Vec::new, // crate::schemas::routes
+        routes: crate::schemas::routes,
     },
     Section {
         group: "Data",

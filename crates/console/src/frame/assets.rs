@@ -10,11 +10,13 @@ use axum::response::{IntoResponse, Response};
 const STYLE: &str = concat!(
     include_str!("../../assets/console.css"),
     include_str!("../../assets/components.css"),
+    include_str!("../../assets/records.css"),
 );
 
 #[rustfmt::skip]
 const SCRIPT: &str = concat!(
     include_str!("../../assets/console.js"),
+    include_str!("../../assets/records.js"),
 );
 
 const ICON: &str = include_str!("../../assets/icon.svg");

@@ -7,5 +7,7 @@ mod cluster;
 mod every_route;
 mod groups;
 mod security;
+mod records;
+mod schemas;
 mod sessions;
 mod topics;

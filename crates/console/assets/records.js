@@ -1,0 +1,103 @@
+
+// The progress of a search, and the live tail. All HTML comes from the server's templates, which escape it.
+document.addEventListener("DOMContentLoaded", () => {
+  const MAX_TAIL_ROWS = 500;
+  const RECONNECT_MS = 3000;
+  const byId = (id) => document.getElementById(id);
+
+  function showError(text) {
+    byId("stream-error").textContent = text || "";
+    byId("stream-error").hidden = !text;
+  }
+
+  function listen(url, handlers) {
+    const source = new EventSource(new URL(url, document.baseURI));
+    for (const [name, handle] of Object.entries(handlers)) {
+      source.addEventListener(name, (event) => handle(event.data && JSON.parse(event.data)));
+    }
+    return source;
+  }
+
+  function search(results) {
+    const setRunning = (isRunning) => {
+      byId("search-status").hidden = !isRunning;
+      results.classList.toggle("is-running", isRunning);
+    };
+    // Closing the connection stops the scan. The browser would otherwise reconnect and start it again.
+    const stop = (error) => {
+      source.close();
+      setRunning(false);
+      showError(error);
+    };
+    const source = listen(results.dataset.searchEvents, {
+      progress: ({ html }) => (results.innerHTML = html),
+      done: ({ html }) => {
+        results.innerHTML = html;
+        stop();
+      },
+      failed: ({ message }) => stop(message),
+      error: () => stop("The search stopped because its connection was lost. Reload the page to run it again."),
+    });
+    setRunning(true);
+    byId("search-cancel").addEventListener("click", () => stop());
+    addEventListener("pagehide", () => stop());
+  }
+
+  function tail(card) {
+    const rows = byId("tail-rows");
+    const url = new URL(card.dataset.tailEvents, document.baseURI);
+    let source, timer;
+    let isPaused = false;
+
+    function showState(text, tone) {
+      if (byId("tail-state").textContent !== text) byId("tail-state").textContent = text;
+      byId("tail-dot").className = `dot ${tone}`;
+      byId("tail-pause").textContent = isPaused ? "Resume" : "Pause";
+    }
+
+    function add({ html, after, warning }) {
+      if (after) url.searchParams.set("after", after);
+      else url.searchParams.delete("after");
+      rows.insertAdjacentHTML("afterbegin", html.trim());
+      while (rows.children.length > MAX_TAIL_ROWS) rows.lastElementChild.remove();
+      byId("tail-empty").hidden = rows.children.length > 0;
+      showError(warning);
+      showState("Live", "ok pulse");
+    }
+
+    function retry(message) {
+      source.close();
+      showError(message);
+      showState("Reconnecting…", "warn");
+      timer = setTimeout(update, RECONNECT_MS);
+    }
+
+    // A paused or hidden tail holds no connection. It resumes where it stopped.
+    function update() {
+      source?.close();
+      clearTimeout(timer);
+      if (isPaused || document.hidden) return showState("Paused", "");
+      showState("Connecting…", "");
+      source = listen(url, {
+        records: add,
+        failed: ({ message }) => retry(message),
+        error: () => retry("The connection was lost or rejected. If this lasts, reload the page."),
+      });
+    }
+
+    byId("tail-pause").addEventListener("click", () => {
+      isPaused = !isPaused;
+      update();
+    });
+    document.addEventListener("visibilitychange", update);
+    card.hidden = false;
+    update();
+  }
+
+  // Empty fields stay out of the URL.
+  document.querySelector("form[data-compact]")?.addEventListener("formdata", ({ formData }) => {
+    for (const [name, value] of [...formData]) if (!value) formData.delete(name);
+  });
+  document.querySelectorAll("[data-search-events]").forEach(search);
+  document.querySelectorAll("[data-tail-events]").forEach(tail);
+});

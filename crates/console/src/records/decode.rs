@@ -1,0 +1,125 @@
+//! Decodes keys and values in the Schema Registry's wire format to JSON.
+
+use formats::schema::SchemaType;
+use formats::wire::{KEY_HEADER, SchemaId, VALUE_HEADER, seems_framed};
+use formats::{Decoder, Error, Lookup};
+use tokio::runtime::Handle;
+use vltava_client::ConsumerRecord;
+
+/// The headers that can hold the schema id of the key and of the value.
+pub(super) const ID_HEADERS: [&str; 2] = [KEY_HEADER, VALUE_HEADER];
+/// A larger key or value is not decoded.
+const MAX_PAYLOAD_BYTES: usize = 2 << 20;
+/// The limit on the JSON text of one key or value.
+const MAX_JSON_BYTES: usize = 8 << 20;
+/// Binary data can look like the wire format, with another id in each record. After this many failed lookups, a scan
+/// uses only the schemas that it already has.
+const MAX_FAILED_LOOKUPS: u32 = 20;
+
+/// Why a key or a value that seems to be in the wire format was not decoded.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(super) enum Undecoded {
+    #[error("it starts like a Schema Registry record, but the console has no registry")]
+    NoRegistry,
+    #[error("it is larger than the {} MiB that the console decodes", MAX_PAYLOAD_BYTES >> 20)]
+    TooLarge,
+    #[error("the schema with {0} was not looked up, because {MAX_FAILED_LOOKUPS} other lookups had failed")]
+    NotLookedUp(SchemaId),
+    #[error(transparent)]
+    Failed(#[from] Error),
+}
+
+/// The result for the key or the value of the last record.
+#[derive(Debug, Default)]
+pub(super) struct Decoded {
+    /// `None` if the bytes are not in the wire format.
+    pub(super) outcome: Option<Result<(SchemaId, SchemaType), Undecoded>>,
+    json: Vec<u8>,
+}
+
+impl Decoded {
+    /// The JSON text, or else the record's own bytes.
+    pub(super) fn or<'a>(&'a self, raw: Option<&'a [u8]>) -> Option<&'a [u8]> {
+        if let Some(Ok(_)) = self.outcome { Some(&self.json) } else { raw }
+    }
+}
+
+/// The session's client of the registry.
+#[derive(Clone)]
+pub(super) struct Registry {
+    pub(super) client: formats::client::Client,
+    /// The console's runtime. The client's pooled connections must not belong to the runtime of a scan, which ends.
+    pub(super) runtime: Handle,
+}
+
+/// Decodes the records of one request, with that user's access to the registry.
+pub(super) struct Decoding {
+    schemas: Schemas,
+    parts: [Decoded; 2],
+}
+
+struct Schemas {
+    decoder: Option<(Decoder, Handle)>,
+    failed_lookups: u32,
+    /// Set when the registry is down, so that each record does not wait for it again.
+    outage: Option<Error>,
+}
+
+impl Decoding {
+    pub(super) fn new(registry: Option<Registry>) -> Decoding {
+        let decoder = registry.map(|Registry { client, runtime }| (Decoder::new(client), runtime));
+        let schemas = Schemas { decoder, failed_lookups: 0, outage: None };
+        Decoding { schemas, parts: Default::default() }
+    }
+
+    /// Decodes the key and the value, where `wanted` says so.
+    pub(super) async fn decode(&mut self, record: &ConsumerRecord, wanted: [bool; 2]) -> &[Decoded; 2] {
+        for (index, bytes) in [&record.key, &record.value].into_iter().enumerate() {
+            let part = &mut self.parts[index];
+            part.outcome = None;
+            let (Some(bytes), true) = (bytes, wanted[index]) else { continue };
+            let header = record.headers.iter().rfind(|header| header.key == ID_HEADERS[index]);
+            let header = header.and_then(|header| header.value.as_deref());
+            if seems_framed(bytes, header) {
+                part.json.clear();
+                part.outcome = Some(self.schemas.decode(bytes, header, &mut part.json).await);
+            }
+        }
+        &self.parts
+    }
+}
+
+impl Schemas {
+    async fn decode(
+        &mut self,
+        bytes: &[u8],
+        header: Option<&[u8]>,
+        json: &mut Vec<u8>,
+    ) -> Result<(SchemaId, SchemaType), Undecoded> {
+        let (decoder, runtime) = self.decoder.as_ref().ok_or(Undecoded::NoRegistry)?;
+        if bytes.len() > MAX_PAYLOAD_BYTES {
+            return Err(Undecoded::TooLarge);
+        }
+        let payload = loop {
+            let id = match decoder.open_cached(bytes, header)? {
+                Lookup::Ready(payload) => break payload,
+                Lookup::Missing(id) => id,
+            };
+            if let Some(outage) = &self.outage {
+                return Err(outage.clone().into());
+            }
+            if self.failed_lookups >= MAX_FAILED_LOOKUPS {
+                return Err(Undecoded::NotLookedUp(id));
+            }
+            let decoder = decoder.clone();
+            let fetched = runtime.spawn(async move { decoder.fetch(id).await }).await;
+            if let Err(error) = fetched.unwrap_or_else(|error| Err(Error::Unavailable(error.to_string()))) {
+                self.failed_lookups += 1;
+                self.outage = error.is_retriable().then(|| error.clone());
+                return Err(error.into());
+            }
+        };
+        payload.codec.decode_json_within(payload.bytes, MAX_JSON_BYTES, json)?;
+        Ok((payload.id, payload.codec.schema().schema_type()))
+    }
+}

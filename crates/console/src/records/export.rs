@@ -1,0 +1,76 @@
+//! Streams the records that a query selects as a file. The records of each partition are in the order of their offsets.
+
+use axum::body::Body;
+use axum::http::header;
+use axum::response::IntoResponse;
+use futures_util::{StreamExt, stream};
+
+use super::export_format::Format;
+use super::query::Query;
+use super::reader::Event;
+use super::scan::{Direction, Matcher};
+use super::slots::{self, Job, Kind, Output};
+use super::source::{Extent, Source};
+use crate::frame::{Context, Error, Outcome, url};
+
+const CHUNK_BYTES: usize = 64 << 10;
+
+pub(super) async fn download(context: Context) -> Outcome {
+    let (format, extension) = match context.query("format") {
+        "jsonl" | "" => (Format::JsonLines, "jsonl"),
+        "csv" => (Format::Csv, "csv"),
+        _ => return Err(Error::invalid("The format must be jsonl or csv.")),
+    };
+    let (query, source, extent) = Query::resolve(&context).await?;
+    if let Some(failure) = extent.failures.sentences().first() {
+        return Err(Error::unavailable(format!(
+            "{failure} Export the other partitions one at a time, or try again later."
+        )));
+    }
+    let disposition = format!("attachment; filename=\"{}.{extension}\"", url::segment(&source.topic));
+    let job: Job<String> = Box::new(move |source, output| Box::pin(write(source, query, extent, format, output)));
+    let mut chunks = slots::spawn(&context, Kind::Search, source, job).await?;
+    // An early error still gets a page. A later one aborts the response, so the browser reports a failed download.
+    let first = chunks.next().await.transpose()?;
+    let body = Body::from_stream(stream::iter(first.map(Ok)).chain(chunks));
+    Ok(([(header::CONTENT_TYPE, format.content_type()), (header::CONTENT_DISPOSITION, &disposition)], body)
+        .into_response())
+}
+
+async fn write(
+    source: Source,
+    query: Query,
+    extent: Extent,
+    format: Format,
+    output: &Output<String>,
+) -> Result<(), Error> {
+    let mut reader = source.reader();
+    for (partition, offsets) in extent.ranges {
+        let origin = query.origin(&offsets);
+        reader.add(
+            partition,
+            &[if query.order == Direction::Older { offsets.start..origin } else { origin..offsets.end }],
+        );
+    }
+    let mut matcher = Matcher::new(&source, query.filter, query.scope);
+    let mut chunk = format.first_line().to_owned();
+    while let Some(event) = reader.next().await {
+        let is_due = match event {
+            Event::Record(record) => {
+                if matcher.accepts(&record).await {
+                    chunk += &format.line(&record, matcher.decoding.decode(&record, [true; 2]).await);
+                }
+                chunk.len() >= CHUNK_BYTES
+            }
+            Event::Failed(_, error) => return Err(error.into()),
+            // Even an empty chunk keeps the connection from timing out. The response starts only when a record has
+            // shown that the user may read the topic.
+            Event::Finished(_) | Event::Progress => matcher.records > 0,
+        };
+        if is_due {
+            output.send(std::mem::take(&mut chunk)).await;
+        }
+    }
+    output.send(chunk).await;
+    Ok(())
+}

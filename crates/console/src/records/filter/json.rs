@@ -1,0 +1,95 @@
+//! Follows a path through JSON text without building a tree. It does not validate the parts that it skips.
+
+use std::borrow::Cow;
+
+/// One step of a path.
+#[derive(Clone, Debug)]
+pub(super) enum Step {
+    Member(String),
+    Index(usize),
+    /// Every item of an array, or every member of an object.
+    Every,
+}
+
+/// Gets the content of a string, the text of any other value, or `None` for null.
+type Predicate<'a> = &'a dyn Fn(Option<Cow<'_, [u8]>>) -> bool;
+
+/// Whether a value that `path` selects in `json` satisfies `predicate`.
+pub(super) fn any(json: &[u8], path: &[Step], predicate: Predicate<'_>) -> bool {
+    search(json.trim_ascii_start(), path, predicate).is_some()
+}
+
+/// `json` starts with a value, and may continue after it. Returns `Some` when it finds a match.
+fn search(json: &[u8], path: &[Step], predicate: Predicate<'_>) -> Option<()> {
+    let Some((step, path)) = path.split_first() else {
+        let (value, _) = split_value(json)?;
+        return predicate((value != b"null").then(|| unquote(value))).then_some(());
+    };
+    let is_object = match (json.first()?, step) {
+        (b'{', Step::Member(_) | Step::Every) => true,
+        (b'[', Step::Index(_) | Step::Every) => false,
+        _ => return None,
+    };
+    let (mut rest, mut index) = (json[1..].trim_ascii_start(), 0);
+    loop {
+        let mut name = &[][..];
+        if is_object {
+            (name, rest) = split_value(rest)?;
+            rest = rest.strip_prefix(b":")?.trim_ascii_start();
+        }
+        match step {
+            Step::Member(wanted) if *unquote(name) == *wanted.as_bytes() => return search(rest, path, predicate),
+            Step::Index(wanted) if *wanted == index => return search(rest, path, predicate),
+            Step::Every if search(rest, path, predicate).is_some() => return Some(()),
+            _ => {}
+        }
+        rest = split_value(rest)?.1.strip_prefix(b",")?.trim_ascii_start();
+        index += 1;
+    }
+}
+
+/// The value at the start of `json`, and what follows it after any white space.
+fn split_value(json: &[u8]) -> Option<(&[u8], &[u8])> {
+    let length = match json.first()? {
+        b'"' => string_length(json)?,
+        b'{' | b'[' => container_length(json)?,
+        _ => json.iter().position(|byte| matches!(byte, b',' | b'}' | b']' | ..=b' ')).filter(|length| *length > 0)?,
+    };
+    Some((&json[..length], json[length..].trim_ascii_start()))
+}
+
+fn string_length(json: &[u8]) -> Option<usize> {
+    let mut at = 1;
+    loop {
+        at += memchr::memchr2(b'"', b'\\', json.get(at..)?)?;
+        if json[at] == b'"' {
+            return Some(at + 1);
+        }
+        at += 2;
+    }
+}
+
+fn container_length(json: &[u8]) -> Option<usize> {
+    let (mut at, mut depth) = (0, 0_usize);
+    loop {
+        match json.get(at)? {
+            b'"' => at += string_length(&json[at..])? - 1,
+            b'{' | b'[' => depth += 1,
+            b'}' | b']' if depth == 1 => return Some(at + 1),
+            b'}' | b']' => depth -= 1,
+            _ => {}
+        }
+        at += 1;
+    }
+}
+
+/// The content of a string. Any other value is returned unchanged.
+fn unquote(value: &[u8]) -> Cow<'_, [u8]> {
+    match value {
+        [b'"', content @ .., b'"'] if !content.contains(&b'\\') => Cow::Borrowed(content),
+        [b'"', ..] => {
+            serde_json::from_slice(value).map_or(Cow::Borrowed(value), |text: String| text.into_bytes().into())
+        }
+        _ => Cow::Borrowed(value),
+    }
+}

@@ -1,0 +1,197 @@
+//! Record filters. A filter is a tree of comparisons: it is data, and its cost is linear in the size of a record.
+//!
+//! `parse.rs` has the grammar. Matching works on the record's bytes, and allocates only for JSON strings with escapes.
+
+mod json;
+mod parse;
+#[cfg(test)]
+mod tests;
+
+use std::borrow::Cow;
+use std::cmp::Ordering;
+
+use memchr::memmem::Finder;
+use regex::bytes::Regex;
+use vltava_client::ConsumerRecord;
+
+use self::json::Step;
+
+/// The conditions that a record must all meet. The default filter accepts every record.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Filter {
+    conditions: Vec<Condition>,
+    /// Whether a condition reads the key, and the value.
+    reads: [bool; 2],
+}
+
+#[derive(Clone, Debug)]
+enum Condition {
+    All(Vec<Condition>),
+    Any(Vec<Condition>),
+    Not(Box<Condition>),
+    Test(Field, Test),
+}
+
+#[derive(Clone, Debug)]
+enum Field {
+    /// The key (0) or the value (1), or what a path selects in its JSON.
+    Part(usize, Vec<Step>),
+    Header(String),
+    Partition,
+    Offset,
+    Timestamp,
+}
+
+#[derive(Clone, Debug)]
+enum Test {
+    Exists,
+    Contains(Box<Finder<'static>>),
+    Matches(Regex),
+    Compare(Operator, Literal),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Operator {
+    Equal,
+    NotEqual,
+    Less,
+    LessOrEqual,
+    Greater,
+    GreaterOrEqual,
+}
+
+#[derive(Clone, Debug)]
+enum Literal {
+    Null,
+    Text(String),
+    Number(Number),
+}
+
+/// Integers are kept apart because 64-bit ids do not fit a double.
+#[derive(Clone, Copy, Debug)]
+enum Number {
+    Integer(i128),
+    Float(f64),
+}
+
+impl Filter {
+    /// Adds the condition that the key (0) or the value (1) contains a text.
+    pub(super) fn require_text(&mut self, part: usize, text: &str) {
+        self.reads[part] = true;
+        self.conditions.push(Condition::Test(Field::Part(part, Vec::new()), Test::contains(text)));
+    }
+
+    /// Adds the condition that a header exists (`name`), or that its value contains a text (`name=text`).
+    pub(super) fn require_header(&mut self, header: &str) {
+        let (name, test) = match header.split_once('=') {
+            Some((name, text)) => (name, Test::contains(text)),
+            None => (header, Test::Exists),
+        };
+        self.conditions.push(Condition::Test(Field::Header(name.trim().to_owned()), test));
+    }
+
+    /// Adds an expression. The error message has the position of the mistake.
+    pub(super) fn require_expression(&mut self, text: &str) -> Result<(), String> {
+        self.conditions.push(parse::expression(text, &mut self.reads)?);
+        Ok(())
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.conditions.is_empty()
+    }
+
+    /// Whether the key and the value must be decoded for [`Self::accepts`].
+    pub(super) fn reads(&self) -> [bool; 2] {
+        self.reads
+    }
+
+    /// `parts` are the key and the value after decoding.
+    pub(super) fn accepts(&self, record: &ConsumerRecord, parts: [Option<&[u8]>; 2]) -> bool {
+        self.conditions.iter().all(|condition| condition.holds(record, parts))
+    }
+}
+
+impl Condition {
+    fn holds(&self, record: &ConsumerRecord, parts: [Option<&[u8]>; 2]) -> bool {
+        match self {
+            Condition::All(all) => all.iter().all(|it| it.holds(record, parts)),
+            Condition::Any(any) => any.iter().any(|it| it.holds(record, parts)),
+            Condition::Not(inner) => !inner.holds(record, parts),
+            Condition::Test(Field::Part(part, path), test) => match (parts[*part], path.is_empty()) {
+                (None, is_whole) => is_whole && !matches!(test, Test::Exists) && test.passes(None),
+                (bytes, true) => test.passes(bytes),
+                (Some(bytes), false) => {
+                    json::any(bytes, path, &|found: Option<Cow<'_, [u8]>>| test.passes(found.as_deref()))
+                }
+            },
+            Condition::Test(Field::Header(name), test) => {
+                record.headers.iter().any(|it| it.key == name.as_bytes() && test.passes(it.value.as_deref()))
+            }
+            Condition::Test(Field::Partition, test) => test.passes_integer(record.partition.partition.into()),
+            Condition::Test(Field::Offset, test) => test.passes_integer(record.offset),
+            Condition::Test(Field::Timestamp, test) => test.passes_integer(record.timestamp_ms),
+        }
+    }
+}
+
+impl Test {
+    fn contains(text: &str) -> Test {
+        Test::Contains(Box::new(Finder::new(text).into_owned()))
+    }
+
+    /// `None` is null.
+    fn passes(&self, text: Option<&[u8]>) -> bool {
+        match self {
+            Test::Exists => true,
+            Test::Contains(finder) => text.is_some_and(|text| finder.find(text).is_some()),
+            Test::Matches(regex) => text.is_some_and(|text| regex.is_match(text)),
+            Test::Compare(operator, literal) => operator.allows(match (text, literal) {
+                (None, Literal::Null) => Some(Ordering::Equal),
+                (Some(text), Literal::Text(literal)) => Some(text.cmp(literal.as_bytes())),
+                (Some(text), Literal::Number(literal)) => Number::parse(text).and_then(|it| it.compare(*literal)),
+                _ => None,
+            }),
+        }
+    }
+
+    /// The parser allows only comparisons with numbers for the fields that are integers.
+    fn passes_integer(&self, integer: i64) -> bool {
+        let Test::Compare(operator, Literal::Number(literal)) = self else { return false };
+        operator.allows(Number::Integer(integer.into()).compare(*literal))
+    }
+}
+
+impl Operator {
+    /// `None` stands for values of different types, which are only unequal.
+    fn allows(self, ordering: Option<Ordering>) -> bool {
+        let Some(ordering) = ordering else { return self == Operator::NotEqual };
+        match self {
+            Operator::Equal => ordering.is_eq(),
+            Operator::NotEqual => ordering.is_ne(),
+            Operator::Less => ordering.is_lt(),
+            Operator::LessOrEqual => ordering.is_le(),
+            Operator::Greater => ordering.is_gt(),
+            Operator::GreaterOrEqual => ordering.is_ge(),
+        }
+    }
+}
+
+impl Number {
+    fn parse(text: &[u8]) -> Option<Number> {
+        // Rust would also accept `inf` and `nan`.
+        text.last().filter(|last| last.is_ascii_digit())?;
+        let text = str::from_utf8(text).ok()?;
+        text.parse().map(Number::Integer).ok().or_else(|| text.parse().map(Number::Float).ok())
+    }
+
+    fn compare(self, other: Number) -> Option<Ordering> {
+        let float = |number| match number {
+            Number::Integer(integer) => integer as f64,
+            Number::Float(float) => float,
+        };
+        match (self, other) {
+            (Number::Integer(left), Number::Integer(right)) => Some(left.cmp(&right)),
+            _ => float(self).partial_cmp(&float(other)),
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! The parameters that select records. The list, the search, the tail and the export share them.
+
+use types::Offset;
+use vltava_client::IsolationLevel;
+
+use super::cursor::{self, Cursor};
+use super::filter::Filter;
+use super::scan::Direction;
+use super::source::{self, Extent, Scope, Source};
+use super::time;
+use crate::frame::{Context, Error, Form, Link};
+
+/// The parameters that a link to another page or to an export keeps.
+const FIELDS: [&str; 10] =
+    ["key", "value", "header", "filter", "partition", "offset", "since", "until", "order", "committed"];
+
+#[derive(Clone)]
+pub(super) struct Query {
+    pub(super) scope: Scope,
+    pub(super) filter: Filter,
+    /// The direction in which the list runs.
+    pub(super) order: Direction,
+    /// Where the first page starts in each partition.
+    pub(super) offset: Option<Offset>,
+    /// Where a later page starts, and in which direction.
+    pub(super) paging: Option<(Direction, Cursor)>,
+    pub(super) isolation: IsolationLevel,
+    /// The link to the first page.
+    pub(super) link: Link,
+}
+
+impl Query {
+    /// Reads the form, and records its errors in it.
+    pub(super) fn read(topic: &str, form: &mut Form) -> Query {
+        let scope = Scope {
+            partition: form.number("partition"),
+            since_ms: read_time(form, "since"),
+            until_ms: read_time(form, "until"),
+        };
+        if scope.since_ms.zip(scope.until_ms).is_some_and(|(since_ms, until_ms)| until_ms < since_ms) {
+            form.reject("until", "This time is before the start of the range.");
+        }
+        let offset = form.number::<Offset>("offset");
+        if offset.is_some_and(|offset| offset < 0) {
+            form.reject("offset", "An offset cannot be negative.");
+        }
+        Query {
+            scope,
+            filter: read_filter(form),
+            order: if form.get("order") == "oldest" { Direction::Newer } else { Direction::Older },
+            offset,
+            paging: read_paging(form),
+            isolation: match form.is_checked("committed") {
+                true => IsolationLevel::ReadCommitted,
+                false => IsolationLevel::ReadUncommitted,
+            },
+            link: FIELDS.iter().fold(Link::to(super::path(topic)), |link, field| link.with(field, form.raw(field))),
+        }
+    }
+
+    /// The query of a request that has no form to show errors in, with the offsets that it covers.
+    pub(super) async fn resolve(context: &Context) -> Result<(Query, Source, Extent), Error> {
+        let mut form = context.form();
+        let query = Query::read(context.name("topic"), &mut form);
+        if let Some((field, error)) = FIELDS.iter().chain(&[""]).find_map(|field| Some((field, form.error(field)?))) {
+            return Err(Error::invalid(format!("{field} {error}").trim_start()));
+        }
+        let source = Source::of(context, query.isolation)?;
+        let extent = source.extent(query.scope).await?;
+        source::check_partition(query.scope.partition, extent.partition_count).map_err(Error::invalid)?;
+        Ok((query, source, extent))
+    }
+
+    /// The link to an end point below the list, with the same selection.
+    pub(super) fn link_to(&self, end_point: &str) -> Link {
+        let link = Link::to(format!("{}/{end_point}", self.link.path()));
+        self.link.parameters().iter().fold(link, |link, (name, value)| link.with(name, value))
+    }
+
+    /// Where the first page starts in a partition with these offsets.
+    pub(super) fn origin(&self, offsets: &std::ops::Range<Offset>) -> Offset {
+        let origin = match self.order {
+            Direction::Older => self.offset.map_or(offsets.end, |offset| offset.saturating_add(1)),
+            Direction::Newer => self.offset.unwrap_or(offsets.start),
+        };
+        origin.clamp(offsets.start, offsets.end)
+    }
+}
+
+fn read_time(form: &mut Form, field: &str) -> Option<i64> {
+    let time = time::parse(form.get(field));
+    if time.is_none() && !form.get(field).is_empty() {
+        form.reject(field, "Enter a time such as 2026-01-31 12:00, an age such as 15m, or milliseconds since 1970.");
+    }
+    time
+}
+
+fn read_filter(form: &mut Form) -> Filter {
+    let mut filter = Filter::default();
+    for (part, field) in ["key", "value"].into_iter().enumerate().filter(|(_, field)| !form.get(field).is_empty()) {
+        filter.require_text(part, form.get(field));
+    }
+    if !form.get("header").is_empty() {
+        filter.require_header(form.get("header"));
+    }
+    if !form.get("filter").is_empty()
+        && let Err(error) = filter.require_expression(form.raw("filter"))
+    {
+        form.reject("filter", error);
+    }
+    filter
+}
+
+fn read_paging(form: &mut Form) -> Option<(Direction, Cursor)> {
+    let parameters = [(Direction::Older, "before"), (Direction::Newer, "after")];
+    let (direction, field) = parameters.into_iter().find(|(_, field)| !form.get(field).is_empty())?;
+    let cursor = cursor::parse(form.get(field));
+    if cursor.is_none() {
+        form.fail(format!("The parameter `{field}` of the address is invalid. Submit the form to start again."));
+    }
+    Some((direction, cursor?))
+}

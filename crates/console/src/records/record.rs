@@ -1,0 +1,135 @@
+//! One record: its page, its bytes as a download, and sending it again.
+
+use askama::Template;
+use axum::http::header;
+use axum::response::IntoResponse;
+use serde::Serialize;
+use vltava_client::{ConsumerRecord, IsolationLevel, ProducerRecord, TimestampType};
+
+use super::decode::Decoded;
+use super::produce;
+use super::reader::Event;
+use super::row::{Detail, Row, Shown};
+use super::slots::{self, Kind};
+use super::source::{self, Scope, Source};
+use crate::frame::{Context, Error, Form, Outcome, fmt, url};
+
+const MAX_SHOWN_HEADERS: usize = 200;
+
+#[derive(Template, Serialize)]
+#[template(path = "records/record.html")]
+struct Page {
+    topic: String,
+    #[serde(flatten)]
+    row: Row,
+    timestamp_type: &'static str,
+    leader_epoch: Option<i32>,
+    headers: Vec<ShownHeader>,
+    form: Form,
+}
+
+#[derive(Serialize)]
+struct ShownHeader {
+    key: Shown,
+    value: Shown,
+}
+
+impl Page {
+    async fn new(source: &Source, record: &ConsumerRecord, form: Form) -> Page {
+        let show = |bytes: Option<&[u8]>| Shown::new(bytes, &Decoded::default(), Detail::HEADER);
+        let headers = record.headers.iter().take(MAX_SHOWN_HEADERS);
+        Page {
+            topic: source.topic.to_string(),
+            row: Row::with(record, source.decoding().decode(record, [true; 2]).await, Detail::PAGE),
+            timestamp_type: match record.timestamp_type {
+                TimestampType::CreateTime => "CreateTime",
+                TimestampType::LogAppendTime => "LogAppendTime",
+            },
+            leader_epoch: record.leader_epoch,
+            headers: headers
+                .map(|it| ShownHeader { key: show(Some(&it.key)), value: show(it.value.as_deref()) })
+                .collect(),
+            form: form.or("topic", &source.topic).or("partition", record.partition.partition),
+        }
+    }
+
+    fn title(&self) -> String {
+        format!("Offset {} of {}-{}", self.row.offset, self.topic, self.row.partition)
+    }
+
+    fn path(&self) -> String {
+        format!("{}/{}/{}", super::path(&self.topic), self.row.partition, self.row.offset)
+    }
+}
+
+pub(super) async fn show(context: Context) -> Outcome {
+    let _slot = slots::acquire(&context, Kind::Page).await?;
+    let (source, record) = read(&context).await?;
+    let page = Page::new(&source, &record, Form::default()).await;
+    context.page(&page.title(), &page)
+}
+
+/// The key (`?part=key`) or the value, exactly as it is stored.
+pub(super) async fn download(context: Context) -> Outcome {
+    let _slot = slots::acquire(&context, Kind::Page).await?;
+    let (source, record) = read(&context).await?;
+    let (part, bytes) = if context.query("part") == "key" { ("key", &record.key) } else { ("value", &record.value) };
+    // A copy, so that a slow download does not keep the whole batch.
+    let bytes = bytes.as_ref().ok_or_else(|| Error::not_found(format!("The record's {part} is null.")))?.to_vec();
+    let (topic, partition) = (url::segment(&source.topic), record.partition.partition);
+    let disposition = format!("attachment; filename=\"{topic}-{partition}-{}-{part}.bin\"", record.offset);
+    let headers = [(header::CONTENT_TYPE, "application/octet-stream"), (header::CONTENT_DISPOSITION, &disposition)];
+    Ok((headers, bytes).into_response())
+}
+
+/// Sends the same key, value and headers again, with the current time.
+pub(super) async fn resend(context: Context) -> Outcome {
+    let _slot = slots::acquire(&context, Kind::Page).await?;
+    let (source, record) = read(&context).await?;
+    let mut form = context.form();
+    let (topic, partition) = (form.required("topic"), form.number("partition"));
+    let headers = record.headers.iter().map(|it| Some((str::from_utf8(&it.key).ok()?, it.value.as_deref())));
+    let headers = headers.collect::<Option<Vec<_>>>().unwrap_or_else(|| {
+        form.fail("The name of a header is not UTF-8, so the record cannot be sent unchanged.");
+        Vec::new()
+    });
+    let (key, value) = (record.key.as_deref(), record.value.as_deref());
+    let copy = ProducerRecord { partition, key, value, headers: &headers, ..ProducerRecord::to(&topic) };
+    if let Some(redirect) = produce::send(&context, &mut form, copy).await? {
+        return Ok(redirect);
+    }
+    let page = Page::new(&source, &record, form).await;
+    context.rejected(&page.title(), &page)
+}
+
+/// The record that the request's path names.
+async fn read(context: &Context) -> Result<(Source, ConsumerRecord), Error> {
+    let (Ok(partition), Ok(offset)) = (context.name("partition").parse::<i32>(), context.name("offset").parse::<i64>())
+    else {
+        return Err(Error::not_found("The partition and the offset in the address must be numbers."));
+    };
+    let source = Source::of(context, IsolationLevel::ReadUncommitted)?;
+    let extent = source.extent(Scope { partition: Some(partition), ..Scope::default() }).await?;
+    source::check_partition(Some(partition), extent.partition_count).map_err(Error::not_found)?;
+    let Some(offsets) = extent.ranges.get(&partition) else {
+        return Err(Error::unavailable(extent.failures.sentences().concat()));
+    };
+    let missing =
+        |reason: &str| Error::not_found(format!("Partition {partition} has no record at offset {offset}: {reason}."));
+    if offset < offsets.start {
+        return Err(missing(&format!("its log starts at offset {}", offsets.start)));
+    }
+    if offset >= offsets.end {
+        return Err(missing(&format!("the next record will get offset {}", offsets.end)));
+    }
+    let mut reader = source.reader();
+    reader.add(partition, std::slice::from_ref(&(offset..offset + 1)));
+    while let Some(event) = reader.next().await {
+        match event {
+            Event::Record(record) => return Ok((source, record)),
+            Event::Failed(_, error) => return Err(error.into()),
+            Event::Finished(_) | Event::Progress => {}
+        }
+    }
+    Err(missing("the offset belongs to a transaction marker, or compaction has removed the record"))
+}

@@ -1,0 +1,215 @@
+//! Records for display: the format of each key and value, and a text of bounded length.
+
+use std::fmt::Write;
+
+use formats::schema::SchemaType;
+use formats::wire::SchemaId;
+use serde::Serialize;
+use serde::de::IgnoredAny;
+use vltava_client::ConsumerRecord;
+
+use super::decode::Decoded;
+use super::time;
+
+/// How much of a key or a value is shown.
+#[derive(Clone, Copy)]
+pub(super) struct Detail {
+    max_text_bytes: usize,
+    max_binary_bytes: usize,
+    /// Whether JSON is indented, and binary data is a hex dump.
+    is_multiline: bool,
+}
+
+impl Detail {
+    /// A table cell.
+    pub(super) const CELL: Detail = Detail { max_text_bytes: 300, max_binary_bytes: 32, is_multiline: false };
+    /// A header on the page of a record.
+    pub(super) const HEADER: Detail = Detail { max_text_bytes: 4 << 10, max_binary_bytes: 256, is_multiline: false };
+    /// The key or the value on the page of a record.
+    pub(super) const PAGE: Detail =
+        Detail { max_text_bytes: 256 << 10, max_binary_bytes: 16 << 10, is_multiline: true };
+}
+
+/// JSON is not indented if that could make it longer than this, as deep nesting does.
+const MAX_INDENTED_BYTES: usize = 2 << 20;
+const BYTES_PER_DUMP_LINE: usize = 16;
+
+/// A record in a list.
+#[derive(Clone, Debug, Serialize)]
+pub(super) struct Row {
+    pub(super) partition: i32,
+    pub(super) offset: i64,
+    pub(super) timestamp_ms: i64,
+    pub(super) key: Shown,
+    pub(super) value: Shown,
+    pub(super) header_count: usize,
+}
+
+impl Row {
+    pub(super) fn new(record: &ConsumerRecord, parts: &[Decoded; 2]) -> Row {
+        Row::with(record, parts, Detail::CELL)
+    }
+
+    pub(super) fn with(record: &ConsumerRecord, [key, value]: &[Decoded; 2], detail: Detail) -> Row {
+        Row {
+            partition: record.partition.partition,
+            offset: record.offset,
+            timestamp_ms: record.timestamp_ms,
+            key: Shown::new(record.key.as_deref(), key, detail),
+            value: Shown::new(record.value.as_deref(), value, detail),
+            header_count: record.headers.len(),
+        }
+    }
+
+    pub(super) fn time(&self) -> String {
+        match time::format(self.timestamp_ms) {
+            time if time.is_empty() => "no timestamp".to_owned(),
+            time => time.replace('T', " ").replace('Z', ""),
+        }
+    }
+
+    pub(super) fn size(&self) -> u64 {
+        self.key.bytes + self.value.bytes
+    }
+}
+
+/// A key, a value or the value of a header.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(super) struct Shown {
+    /// `null`, `text`, `JSON`, `binary`, `Avro`, `Protobuf` or `JSON Schema`.
+    pub(super) format: &'static str,
+    pub(super) text: String,
+    /// The size in the record, before decoding.
+    pub(super) bytes: u64,
+    pub(super) is_truncated: bool,
+    /// The id or the GUID of the schema that decoded it.
+    pub(super) schema: Option<String>,
+    /// Why it is not decoded, or why it is shown as hex.
+    pub(super) reason: Option<String>,
+}
+
+impl Shown {
+    pub(super) fn new(raw: Option<&[u8]>, decoded: &Decoded, detail: Detail) -> Shown {
+        let (Some(raw), Some(bytes)) = (raw, decoded.or(raw)) else {
+            return Shown { format: "null", ..Shown::default() };
+        };
+        let mut shown = match printable(bytes) {
+            Ok(text) => Shown::text(text, detail),
+            Err(reason) => Shown { reason: Some(format!("Shown as hex: {reason}.")), ..Shown::binary(bytes, detail) },
+        };
+        shown.bytes = raw.len() as u64;
+        match &decoded.outcome {
+            None => {}
+            Some(Err(reason)) => shown.reason = Some(format!("Not decoded: {reason}.")),
+            Some(Ok((id, schema_type))) => {
+                shown.format = match schema_type {
+                    SchemaType::Avro => "Avro",
+                    SchemaType::Protobuf => "Protobuf",
+                    SchemaType::Json => "JSON Schema",
+                };
+                shown.schema = Some(match id {
+                    SchemaId::Id(id) => id.to_string(),
+                    SchemaId::Guid(guid) => guid.to_string(),
+                });
+            }
+        }
+        shown
+    }
+
+    pub(super) fn is_null(&self) -> bool {
+        self.format == "null"
+    }
+
+    fn text(text: &str, detail: Detail) -> Shown {
+        let is_json = text.trim_start().starts_with(['{', '[']) && serde_json::from_str::<IgnoredAny>(text).is_ok();
+        let start = &text[..text.floor_char_boundary(detail.max_text_bytes)];
+        let is_indented = is_json && detail.is_multiline && can_indent(start);
+        Shown {
+            format: if is_json { "JSON" } else { "text" },
+            text: if is_indented { formats::text::indent_json(start) } else { start.to_owned() },
+            is_truncated: start.len() < text.len(),
+            ..Shown::default()
+        }
+    }
+
+    fn binary(bytes: &[u8], detail: Detail) -> Shown {
+        let start = &bytes[..bytes.len().min(detail.max_binary_bytes)];
+        let text = if detail.is_multiline { hex_dump(start) } else { hex(start) };
+        Shown { format: "binary", text, is_truncated: start.len() < bytes.len(), ..Shown::default() }
+    }
+}
+
+/// The bytes as text, or why they are binary.
+pub(super) fn printable(bytes: &[u8]) -> Result<&str, String> {
+    let text = str::from_utf8(bytes).map_err(|error| format!("byte {} is not valid UTF-8", error.valid_up_to()))?;
+    match bytes.iter().position(|byte| *byte < b' ' && !matches!(byte, b'\t' | b'\n' | b'\r')) {
+        Some(at) => Err(format!("byte {at} is a control character")),
+        None => Ok(text),
+    }
+}
+
+/// Whether the spaces that indentation adds stay within [`MAX_INDENTED_BYTES`].
+fn can_indent(json: &str) -> bool {
+    let (mut depth, mut spaces, mut is_in_string, mut is_escaped) = (0_usize, 0, false, false);
+    for byte in json.bytes() {
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' => is_escaped = true,
+            b'"' => is_in_string = !is_in_string,
+            _ if is_in_string => {}
+            b'{' | b'[' => (depth, spaces) = (depth + 1, spaces + 4 * depth),
+            b'}' | b']' => depth = depth.saturating_sub(1),
+            b',' => spaces += 2 * depth,
+            _ => {}
+        }
+    }
+    spaces <= MAX_INDENTED_BYTES
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(" ")
+}
+
+/// Lines with the position, the bytes in hex, and the bytes as ASCII.
+fn hex_dump(bytes: &[u8]) -> String {
+    let mut dump = String::new();
+    for (index, line) in bytes.chunks(BYTES_PER_DUMP_LINE).enumerate() {
+        let ascii: String =
+            line.iter().map(|it| if matches!(it, b' '..=b'~') { char::from(*it) } else { '.' }).collect();
+        // Writing to a string cannot fail.
+        let _ = writeln!(dump, "{:04x}  {:<47}  {ascii}", index * BYTES_PER_DUMP_LINE, hex(line));
+    }
+    dump
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn show(bytes: &[u8], detail: Detail) -> Shown {
+        Shown::new(Some(bytes), &Decoded::default(), detail)
+    }
+
+    #[test]
+    fn formats_are_detected() {
+        let formats =
+            [&b"tea"[..], b"", br#" {"a": 1}"#, b"{a", b"\xff", b"a\0"].map(|it| show(it, Detail::CELL).format);
+        assert_eq!(formats, ["text", "text", "JSON", "text", "binary", "binary"]);
+        let binary = show(b"ab\xff", Detail::PAGE);
+        assert_eq!(binary.text, format!("0000  {:<47}  ab.\n", "61 62 ff"));
+        assert_eq!(binary.reason.unwrap(), "Shown as hex: byte 2 is not valid UTF-8.");
+    }
+
+    #[test]
+    fn long_text_is_truncated_between_characters() {
+        let shown = show(format!("a{}", "é".repeat(500)).as_bytes(), Detail::CELL);
+        assert_eq!((shown.text.len(), shown.bytes, shown.is_truncated), (299, 1001, true));
+    }
+
+    #[test]
+    fn deeply_nested_json_is_not_indented() {
+        let deep = "[".repeat(50_000) + &"]".repeat(50_000);
+        assert_eq!(show(deep.as_bytes(), Detail::PAGE).text, deep);
+        assert_eq!(show(b"[1]", Detail::PAGE).text, "[\n  1\n]");
+    }
+}

@@ -1,0 +1,292 @@
+//! Finds one page of records: the first matches from a cursor on, in either direction, across partitions.
+//!
+//! Each partition is read in windows that grow as they move away from the cursor. The matches of all partitions are
+//! merged by timestamp, but those of one partition keep their order. A partition is left alone once its next record
+//! could not get onto the page. So a page never skips or repeats a record, whatever the timestamps are.
+//!
+//! A scan keeps only the positions of its matches. Their records are fetched again for display.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use types::Offset;
+use vltava_client::ConsumerRecord;
+
+use super::cursor::Cursor;
+use super::decode::{Decoding, Undecoded};
+use super::filter::Filter;
+use super::reader::{self, Event, Reader};
+use super::row::Row;
+use super::source::{Failures, Scope, Source};
+
+/// Each window is this many times as long as the last, until it holds [`FULL_WINDOW_BYTES`].
+const WINDOW_GROWTH: i64 = 4;
+const FULL_WINDOW_BYTES: usize = 4 << 20;
+/// With a filter, the first windows have about this many records together.
+const FIRST_SEARCH_RECORDS: usize = 4096;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Direction {
+    Older,
+    Newer,
+}
+
+impl Direction {
+    /// Maps offsets and timestamps to numbers that ascend in this direction, and back.
+    fn rank(self, number: i64) -> i64 {
+        if self == Direction::Newer { number } else { !number }
+    }
+}
+
+/// Decides which records match, and counts what it has seen.
+pub(super) struct Matcher {
+    filter: Filter,
+    scope: Scope,
+    pub(super) decoding: Decoding,
+    pub(super) records: u64,
+    pub(super) bytes: u64,
+    /// How many keys and values the filter saw undecoded, and the first reason.
+    undecoded: Option<(u64, Undecoded)>,
+}
+
+impl Matcher {
+    pub(super) fn new(source: &Source, filter: Filter, scope: Scope) -> Matcher {
+        Matcher { filter, scope, decoding: source.decoding(), records: 0, bytes: 0, undecoded: None }
+    }
+
+    pub(super) async fn accepts(&mut self, record: &ConsumerRecord) -> bool {
+        self.records += 1;
+        self.bytes += reader::size(record) as u64;
+        if self.scope.since_ms.is_some_and(|since_ms| record.timestamp_ms < since_ms) {
+            return false;
+        }
+        let parts @ [key, value] = self.decoding.decode(record, self.filter.reads()).await;
+        for part in parts {
+            if let Some(Err(reason)) = &part.outcome {
+                self.undecoded.get_or_insert_with(|| (0, reason.clone())).0 += 1;
+            }
+        }
+        self.filter.accepts(record, [key.or(record.key.as_deref()), value.or(record.value.as_deref())])
+    }
+}
+
+/// A match. The order is that of the page; `time` and `offset` are ranks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Hit {
+    time: i64,
+    partition: i32,
+    offset: i64,
+}
+
+/// The state of one partition.
+struct Lane {
+    /// The offsets that no finished window has covered.
+    unread: Range<Offset>,
+    window_length: i64,
+    window: Window,
+    /// The highest rank of a timestamp so far. Later matches rank no lower.
+    time: i64,
+    /// The rank of the first matching offset that did not fit the page.
+    first_dropped: Option<i64>,
+}
+
+#[derive(Default)]
+struct Window {
+    offsets: Range<Offset>,
+    /// The offsets and timestamps of the matches that are nearest to the cursor, in ascending order.
+    matches: VecDeque<(Offset, i64)>,
+    /// The timestamp of the record that is farthest from the cursor.
+    far_timestamp: Option<i64>,
+    bytes: usize,
+}
+
+pub(super) struct Scan {
+    source: Source,
+    reader: Reader,
+    direction: Direction,
+    limit: usize,
+    lanes: BTreeMap<i32, Lane>,
+    hits: BTreeSet<Hit>,
+    /// The rows of the hits, as far as they have been loaded.
+    rows: BTreeMap<(i32, Offset), Row>,
+    pub(super) matcher: Matcher,
+    pub(super) failures: Failures,
+}
+
+impl Scan {
+    /// Prepares to find `limit` matches in `ranges`, from their ends (`Older`) or their starts (`Newer`).
+    pub(super) fn new(
+        source: Source,
+        matcher: Matcher,
+        ranges: BTreeMap<i32, Range<Offset>>,
+        direction: Direction,
+        limit: usize,
+    ) -> Scan {
+        let busy = ranges.values().filter(|range| !range.is_empty()).count().max(1);
+        let first_length = match matcher.filter.is_empty() {
+            true => (4 * limit).div_ceil(busy).min(limit),
+            false => FIRST_SEARCH_RECORDS.div_ceil(busy),
+        };
+        let (mut reader, mut lanes) = (source.reader(), BTreeMap::new());
+        for (partition, unread) in ranges {
+            let (window_length, window) = (first_length as i64, Window::default());
+            let mut lane = Lane { unread, window_length, window, time: i64::MIN, first_dropped: None };
+            reader.add(partition, &[lane.open_window(direction)]);
+            lanes.insert(partition, lane);
+        }
+        let (hits, rows, failures) = Default::default();
+        Scan { source, reader, direction, limit, lanes, hits, rows, matcher, failures }
+    }
+
+    /// Scans for about this long. Returns whether the page is complete.
+    pub(super) async fn run(&mut self, duration: Duration) -> bool {
+        let deadline = Instant::now() + duration;
+        while let Some(event) = self.reader.next().await {
+            match event {
+                Event::Record(record) => {
+                    let is_match = self.matcher.accepts(&record).await;
+                    self.note(&record, is_match);
+                }
+                Event::Finished(partition) => self.finish_window(partition),
+                Event::Failed(partition, error) => _ = self.failures.0.insert(partition, error),
+                Event::Progress if Instant::now() >= deadline => return false,
+                Event::Progress => {}
+            }
+        }
+        true
+    }
+
+    fn note(&mut self, record: &ConsumerRecord, is_match: bool) {
+        let Some(Lane { window, .. }) = self.lanes.get_mut(&record.partition.partition) else { return };
+        window.bytes += reader::size(record);
+        if self.direction == Direction::Newer || window.far_timestamp.is_none() {
+            window.far_timestamp = Some(record.timestamp_ms);
+        }
+        if is_match {
+            window.matches.push_back((record.offset, record.timestamp_ms));
+            // One match more than the page can take marks where the next page starts.
+            match self.direction {
+                _ if window.matches.len() <= self.limit + 1 => {}
+                Direction::Older => _ = window.matches.pop_front(),
+                Direction::Newer => _ = window.matches.pop_back(),
+            }
+        }
+    }
+
+    fn finish_window(&mut self, partition: i32) {
+        let direction = self.direction;
+        let Some(lane) = self.lanes.get_mut(&partition) else { return };
+        self.hits.extend(lane.close_window(partition, direction));
+        while self.hits.len() > self.limit {
+            let Some(dropped) = self.hits.pop_last() else { break };
+            if let Some(Lane { first_dropped, .. }) = self.lanes.get_mut(&dropped.partition) {
+                *first_dropped = Some(first_dropped.map_or(dropped.offset, |first| first.min(dropped.offset)));
+            }
+        }
+        let Some(lane) = self.lanes.get_mut(&partition) else { return };
+        let next = if direction == Direction::Newer { lane.unread.start } else { lane.unread.end - 1 };
+        let best_possible = Hit { time: lane.time, partition, offset: direction.rank(next) };
+        if self.hits.len() < self.limit || self.hits.last().is_some_and(|last| best_possible < *last) {
+            self.reader.add(partition, &[lane.open_window(direction)]);
+        }
+    }
+
+    /// Where the next page in the same direction starts. It is valid at any time, also before the page is complete.
+    pub(super) fn cursor(&self) -> Cursor {
+        self.lanes.iter().map(|(partition, lane)| (*partition, lane.boundary(self.direction))).collect()
+    }
+
+    /// The number of offsets beyond [`Self::cursor`].
+    pub(super) fn remaining(&self) -> u64 {
+        let far_edge =
+            |lane: &Lane| if self.direction == Direction::Older { lane.unread.start } else { lane.unread.end };
+        self.lanes
+            .values()
+            .map(|lane| lane.boundary(self.direction).abs_diff(far_edge(lane)))
+            .fold(0, u64::saturating_add)
+    }
+
+    /// Sentences about what the scan could not read or decode.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let undecoded = self.matcher.undecoded.iter().map(|(count, reason)| {
+            format!("The filter saw {count} keys or values as raw bytes. The first was not decoded: {reason}.")
+        });
+        self.failures.sentences().into_iter().chain(undecoded).collect()
+    }
+
+    /// The number of offsets that have not been scanned.
+    pub(super) fn unread(&self) -> u64 {
+        self.lanes.values().map(|lane| lane.unread.end.abs_diff(lane.unread.start)).fold(0, u64::saturating_add)
+    }
+
+    /// The matches so far, in the direction of the scan. A record that was deleted since it matched is left out.
+    pub(super) async fn rows(&mut self) -> Vec<Row> {
+        let wanted: Vec<_> = self.hits.iter().map(|hit| (hit.partition, self.direction.rank(hit.offset))).collect();
+        self.rows.retain(|position, _| wanted.contains(position));
+        let mut missing: BTreeMap<i32, Vec<Range<Offset>>> = BTreeMap::new();
+        for (partition, offset) in wanted.iter().filter(|position| !self.rows.contains_key(position)) {
+            missing.entry(*partition).or_default().push(*offset..offset + 1);
+        }
+        let mut reader = self.source.reader();
+        for (partition, mut ranges) in missing {
+            if self.direction == Direction::Older {
+                ranges.reverse();
+            }
+            reader.add(partition, &ranges);
+        }
+        while let Some(event) = reader.next().await {
+            match event {
+                Event::Record(record) => {
+                    let row = Row::new(&record, self.matcher.decoding.decode(&record, [true; 2]).await);
+                    self.rows.insert((record.partition.partition, record.offset), row);
+                }
+                Event::Failed(partition, error) => _ = self.failures.0.insert(partition, error),
+                Event::Finished(_) | Event::Progress => {}
+            }
+        }
+        wanted.iter().filter_map(|position| self.rows.get(position).cloned()).collect()
+    }
+}
+
+impl Lane {
+    fn boundary(&self, direction: Direction) -> Offset {
+        match (direction, self.first_dropped) {
+            (Direction::Older, Some(dropped)) => direction.rank(dropped) + 1,
+            (Direction::Older, None) => self.unread.end,
+            (Direction::Newer, dropped) => dropped.unwrap_or(self.unread.start),
+        }
+    }
+
+    fn open_window(&mut self, direction: Direction) -> Range<Offset> {
+        let Range { start, end } = self.unread;
+        self.window.offsets = match direction {
+            Direction::Older => start.max(end.saturating_sub(self.window_length))..end,
+            Direction::Newer => start..end.min(start.saturating_add(self.window_length)),
+        };
+        self.window.offsets.clone()
+    }
+
+    /// Returns the matches of the window.
+    fn close_window(&mut self, partition: i32, direction: Direction) -> Vec<Hit> {
+        let mut window = std::mem::take(&mut self.window);
+        match direction {
+            Direction::Older => {
+                self.unread.end = window.offsets.start;
+                window.matches.make_contiguous().reverse();
+            }
+            Direction::Newer => self.unread.start = window.offsets.end,
+        }
+        if window.bytes < FULL_WINDOW_BYTES {
+            self.window_length = self.window_length.saturating_mul(WINDOW_GROWTH);
+        }
+        let mut hits = Vec::new();
+        for (offset, timestamp) in window.matches {
+            self.time = self.time.max(direction.rank(timestamp));
+            hits.push(Hit { time: self.time, partition, offset: direction.rank(offset) });
+        }
+        self.time = self.time.max(window.far_timestamp.map_or(i64::MIN, |timestamp| direction.rank(timestamp)));
+        hits
+    }
+}

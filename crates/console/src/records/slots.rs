@@ -1,0 +1,113 @@
+//! Limits on the scans that run at once, and the threads of the long ones.
+//!
+//! A search, an export or a tail has a thread with the lowest CPU priority, and its own connections. So it takes only
+//! the CPU time that the broker leaves, and a fetch quota that throttles it does not delay the user's other pages.
+
+use std::future::ready;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::LocalBoxFuture;
+use futures_util::stream::{self, BoxStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use vltava_client::{Admin, AdminConfig};
+
+use super::source::Source;
+use crate::frame::{Context, Error};
+
+/// How long a request waits for a slot. A scan that was just cancelled frees its slot well within that.
+const SLOT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time limit of one request of a long scan. It covers a leader election.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The kinds of work. Each has its own limit, so that long scans do not block pages.
+#[derive(Clone, Copy)]
+pub(super) enum Kind {
+    /// Reads or writes a few records for one page.
+    Page,
+    /// A search or an export.
+    Search,
+    Tail,
+}
+
+/// For each [`Kind`], how many run at once in one console, and their name.
+const LIMITS: [(usize, &str); 3] = [(4, "pages of records"), (2, "searches and exports"), (8, "live tails")];
+
+struct Slots([Arc<Semaphore>; 3]);
+
+impl Default for Slots {
+    fn default() -> Slots {
+        Slots(LIMITS.map(|(limit, _)| Arc::new(Semaphore::new(limit))))
+    }
+}
+
+pub(super) async fn acquire(context: &Context, kind: Kind) -> Result<OwnedSemaphorePermit, Error> {
+    let semaphore = context.shared::<Slots>().0[kind as usize].clone();
+    let timeout = if let Kind::Page = kind { context.config().timeout.max(SLOT_TIMEOUT) } else { SLOT_TIMEOUT };
+    let permit = tokio::time::timeout(timeout, semaphore.acquire_owned()).await.ok().and_then(Result::ok);
+    let (limit, name) = LIMITS[kind as usize];
+    permit.ok_or_else(|| Error::unavailable(format!("This node is at its limit of {limit} {name}. Try again later.")))
+}
+
+/// Takes the results of a job. It waits while the browser has not taken the previous one.
+pub(super) struct Output<T>(mpsc::Sender<T>);
+
+impl<T> Output<T> {
+    pub(super) async fn send(&self, item: T) {
+        // If the receiver is gone, the job is about to be dropped.
+        let _ = self.0.send(item).await;
+    }
+}
+
+pub(super) type Job<T> = Box<dyn for<'a> FnOnce(Source, &'a Output<T>) -> LocalBoxFuture<'a, Result<(), Error>> + Send>;
+
+/// Runs a job on a thread of its own. The job is dropped when the stream is, or when the session ends. A job that does
+/// not complete ends the stream with an error.
+pub(super) async fn spawn<T: Send + 'static>(
+    context: &Context,
+    kind: Kind,
+    source: Source,
+    job: Job<T>,
+) -> Result<BoxStream<'static, Result<T, Error>>, Error> {
+    let permit = acquire(context, kind).await?;
+    let (client, ended) = (context.client_config(), context.ended());
+    let timeout = context.config().timeout.max(REQUEST_TIMEOUT);
+    let ((sender, mut items), (finish, finished)) = (mpsc::channel(1), oneshot::channel());
+    let work = move || -> LocalBoxFuture<'static, ()> {
+        Box::pin(async move {
+            let output = Output(sender);
+            let run = async {
+                let admin = Admin::new(AdminConfig::new(client).api_timeout(timeout))?;
+                job(Source { admin, ..source }, &output).await
+            };
+            let result = tokio::select! {
+                result = run => result,
+                () = ended.cancelled() => Err(Error::unavailable("The session has ended.")),
+                () = output.0.closed() => Ok(()),
+            };
+            drop(permit);
+            // The browser may have left.
+            let _ = finish.send(result);
+        })
+    };
+    start_thread(Box::new(work))
+        .map_err(|error| Error::unavailable(format!("Cannot start a thread for the scan: {error}")))?;
+    let failure = stream::once(finished).filter_map(|result| {
+        ready(result.unwrap_or_else(|_| Err(Error::unavailable("The scan failed. See the node's log."))).err().map(Err))
+    });
+    Ok(stream::poll_fn(move |context| items.poll_recv(context)).map(Ok).chain(failure).boxed())
+}
+
+fn start_thread(work: Box<dyn FnOnce() -> LocalBoxFuture<'static, ()> + Send>) -> std::io::Result<()> {
+    let thread = runtime::spawn_thread("console-scan", || {
+        if let Err(error) = runtime::lower_thread_priority() {
+            tracing::debug!(%error, "cannot lower the priority of a scan");
+        }
+        match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+            Ok(runtime) => runtime.block_on(work()),
+            Err(error) => tracing::warn!(%error, "cannot start a scan"),
+        }
+    });
+    thread.map(drop)
+}

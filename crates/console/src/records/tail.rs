@@ -1,0 +1,82 @@
+//! The live tail: new records as server-sent events, at a rate that a person can follow.
+//!
+//! Each round scans what has arrived since the last one, from the newest record backwards. What does not fit the round
+//! is counted and skipped, so the tail never falls behind.
+
+use std::time::Duration;
+
+use askama::Template;
+use axum::response::sse::Event;
+use serde_json::json;
+
+use super::cursor::{self, Cursor};
+use super::query::Query;
+use super::results::MAX_CURSOR_BYTES;
+use super::row::Row;
+use super::scan::{Direction, Matcher, Scan};
+use super::search;
+use super::slots::{self, Job, Kind, Output};
+use super::source::{Scope, Source};
+use crate::frame::{Context, Error, Link, Outcome, fmt};
+
+const ROUND_INTERVAL: Duration = Duration::from_millis(500);
+const MAX_ROUND_DURATION: Duration = Duration::from_secs(1);
+const MAX_RECORDS_PER_ROUND: usize = 25;
+
+/// The rows of one round, newest first.
+#[derive(Template)]
+#[template(path = "records/tail.html")]
+struct Round<'a> {
+    path: &'a str,
+    rows: Vec<Row>,
+    skipped_offsets: u64,
+}
+
+/// The event stream for a query. A tail has no start, end or order to choose.
+pub(super) fn link(query: &Query) -> Link {
+    ["offset", "since", "until", "order"].into_iter().fold(query.link_to("tail"), |link, name| link.with(name, ""))
+}
+
+/// Sends a `records` event at the start and whenever something has changed. Its `after` resumes a paused tail.
+pub(super) async fn events(context: Context) -> Outcome {
+    let (query, source, _) = Query::resolve(&context).await?;
+    let job: Job<Event> = Box::new(move |source, output| Box::pin(follow(source, query, output)));
+    let events = slots::spawn(&context, Kind::Tail, source, job).await;
+    Ok(search::respond(&context, events))
+}
+
+async fn follow(source: Source, mut query: Query, output: &Output<Event>) -> Result<(), Error> {
+    let scope = Scope { partition: query.scope.partition, ..Scope::default() };
+    let mut seen = query.paging.take().map(|(_, cursor)| cursor).unwrap_or_default();
+    let mut matcher = Matcher::new(&source, query.filter.clone(), scope);
+    let (mut partition_count, mut reported) = (None, None);
+    loop {
+        let extent = source.extent(scope).await?;
+        let first_new = *partition_count.get_or_insert(extent.partition_count);
+        let ranges = extent.ranges.iter().map(|(partition, offsets)| {
+            // A partition that was added during the tail is read from its start.
+            let default = if *partition as usize >= first_new { offsets.start } else { offsets.end };
+            let start = seen.get(partition).map_or(default, |seen| (*seen).clamp(offsets.start, offsets.end));
+            (*partition, start..offsets.end)
+        });
+        let mut scan = Scan::new(source.clone(), matcher, ranges.collect(), Direction::Older, MAX_RECORDS_PER_ROUND);
+        scan.failures = extent.failures;
+        let has_news = scan.unread() > 0;
+        scan.run(MAX_ROUND_DURATION).await;
+        let round = Round { path: query.link.path(), rows: scan.rows().await, skipped_offsets: scan.remaining() };
+        scan.failures.check_access()?;
+        seen.extend(extent.ranges.iter().map(|(partition, offsets)| (*partition, offsets.end)));
+        let warnings = Some(scan.warnings().join(" "));
+        if has_news || warnings != reported {
+            output.send(event(&round, &seen, warnings.as_deref())?).await;
+        }
+        (matcher, reported) = (scan.matcher, warnings);
+        tokio::time::sleep(ROUND_INTERVAL).await;
+    }
+}
+
+fn event(round: &Round<'_>, seen: &Cursor, warning: Option<&str>) -> Result<Event, Error> {
+    let after = Some(cursor::format(seen)).filter(|text| text.len() <= MAX_CURSOR_BYTES);
+    let data = json!({"html": round.render()?, "after": after, "warning": warning});
+    Ok(Event::default().event("records").data(data.to_string()))
+}

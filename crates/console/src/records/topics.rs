@@ -1,0 +1,22 @@
+//! The first page of the section: the choice of a topic.
+
+use askama::Template;
+use serde::Serialize;
+
+use crate::frame::{Context, Listing, Outcome, url};
+
+#[derive(Template, Serialize)]
+#[template(path = "records/topics.html")]
+struct Page {
+    topics: Vec<String>,
+    listing: Listing,
+}
+
+pub(super) async fn show(context: Context) -> Outcome {
+    let mut listing = Listing::new(&context, "name");
+    let mut topics = context.admin().list_topics().await?;
+    topics.retain(|topic| listing.matches(&topic.name));
+    topics.sort_by(|left, right| (left.is_internal, &left.name).cmp(&(right.is_internal, &right.name)));
+    let topics = listing.page_of(topics).into_iter().map(|topic| topic.name).collect();
+    context.page("Records", &Page { topics, listing })
+}

@@ -1,0 +1,73 @@
+//! The Schemas pages: subjects, their versions, a diff, and a compatibility check.
+
+mod check;
+mod diff;
+mod subject;
+mod subjects;
+
+use axum::http::StatusCode;
+use formats::client::{Client, Definition};
+use formats::schema::SchemaType;
+
+use crate::frame::{Context, Error, Route, url};
+
+/// Indentation can make a deeply nested schema many times as long. A longer text is shown as it is stored.
+const MAX_INDENTED_SCHEMA_BYTES: usize = 256 << 10;
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        Route::get("/schemas", subjects::show),
+        Route::get("/schemas/{subject}", subject::show),
+        Route::get("/schemas/{subject}/diff", diff::show),
+        Route::get("/schemas/{subject}/check", check::show),
+        Route::check("/schemas/{subject}/check", check::submit),
+        Route::get("/schema-ids/{id}", subject::show_by_id),
+    ]
+}
+
+fn path(subject: &str) -> String {
+    format!("schemas/{}", url::segment(subject))
+}
+
+fn registry(context: &Context) -> Result<Client, Error> {
+    let message = "The console has no Schema Registry. Set vltava.registry.listener or vltava.console.registry.url.";
+    context.registry()?.ok_or_else(|| Error::new(StatusCode::NOT_FOUND, message))
+}
+
+/// The version that a query parameter names. `None` if the parameter is absent.
+fn version_parameter(context: &Context, name: &str) -> Result<Option<i32>, Error> {
+    match context.query(name) {
+        "" | "latest" => Ok(None),
+        text => text.parse().map(Some).map_err(|_| Error::invalid(format!("The parameter `{name}` must be a number."))),
+    }
+}
+
+/// The compatibility level of a subject, or the registry's default. The page can do without it.
+async fn level(context: &Context, registry: &Client, subject: Option<&str>) -> Option<String> {
+    let config = context.partial("The compatibility level", registry.config(subject, true).await)??;
+    Some(config.get("compatibilityLevel")?.as_str()?.to_owned())
+}
+
+/// A schema's text with one member on each line.
+fn readable(definition: &Definition) -> String {
+    let text = definition.schema.trim();
+    match definition.schema_type == SchemaType::Protobuf || text.len() > MAX_INDENTED_SCHEMA_BYTES {
+        true => text.to_owned(),
+        false => formats::text::indent_json(text),
+    }
+}
+
+fn type_name(schema_type: SchemaType) -> &'static str {
+    match schema_type {
+        SchemaType::Avro => "Avro",
+        SchemaType::Json => "JSON Schema",
+        SchemaType::Protobuf => "Protobuf",
+    }
+}
+
+/// The topic that a subject belongs to under the default naming strategy.
+fn topic_of(subject: &str) -> Option<&str> {
+    let topic = subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key"))?;
+    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
+    (!topic.is_empty() && topic.bytes().all(is_legal)).then_some(topic)
+}

@@ -1,0 +1,265 @@
+"""Measures the web console, each figure against a baseline in the same run. It needs Linux's /proc.
+
+SCALE=0.01 runs a hundredth of the work, which only checks this script.
+"""
+
+import http.client
+import json
+import os
+import re
+import socket
+import statistics
+import struct
+import subprocess
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from functools import partial
+from pathlib import Path
+from urllib.parse import urlencode
+
+from servers import VLTAVA, CheckError, Node, wait_for
+
+SCALE = float(os.environ.get("SCALE", "1"))
+FEW, MANY = 100, max(200, int(10_000 * SCALE))
+PARTITIONS_PER_TOPIC = 2
+RECORDS = max(10, int(3000 * SCALE)) * 1000
+ROUNDS, PAGE_REQUESTS = 3, 31
+PRODUCER_RATE, PRODUCER_RECORDS = 2000, max(500, int(10_000 * SCALE))
+PAGES = ["/", "/topics", "/topics?q=topic-1", "/groups", "/groups?q=group-1"]
+# No record matches, so each search reads the whole topic.
+SEARCHES = {"text": {"value": "needle"}, "JSON path": {"filter": "value.total < 0"},
+            "regular expression": {"filter": r'value matches "customer-\d+x"'}}
+OFFSET_COMMIT, FIND_COORDINATOR, CREATE_TOPICS = 8, 10, 19
+
+
+class Console(Node):
+    """A node with a console."""
+
+    def __init__(self, folder: Path, name: str, is_enabled: bool = True) -> None:
+        super().__init__(folder, {"vltava.durability": "kafka"}, name)
+        self.console_port = self.reserve_port()
+        if is_enabled:
+            with (folder / f"{name}.properties").open("a") as file:
+                file.write(f"vltava.console.listener=127.0.0.1:{self.console_port}\n")
+
+    def vltava(self, *arguments: str, text: str = "") -> str:
+        command = [str(VLTAVA), *arguments, "-b", self.address]
+        return subprocess.run(command, input=text, text=True, check=True, stdout=subprocess.PIPE).stdout
+
+    @contextmanager
+    def get(self, path: str) -> Iterator[http.client.HTTPResponse]:
+        with closing(http.client.HTTPConnection("127.0.0.1", self.console_port, timeout=120)) as connection:
+            connection.request("GET", path)
+            with connection.getresponse() as response:
+                if response.status != http.HTTPStatus.OK:
+                    raise CheckError(f"GET {path}: {response.status} {response.read()[:2000]!r}")
+                yield response
+
+    def proc(self) -> Path:
+        if self.process is None:
+            raise CheckError(f"{self.name} is not running")
+        return Path(f"/proc/{self.process.pid}")
+
+    def resident_mb(self) -> float:
+        return int((self.proc() / "statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE") / 1e6
+
+    def cpu_seconds(self) -> float:
+        fields = (self.proc() / "stat").read_text().rpartition(")")[2].split()
+        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+def string(text: str) -> bytes:
+    return struct.pack(">h", len(text)) + text.encode()
+
+
+def request(node: Node, api: int, version: int, bodies: list[bytes]) -> list[bytes]:
+    """Sends Kafka requests and returns their responses. A process for each topic or group would take minutes."""
+    responses = []
+    with socket.create_connection(("127.0.0.1", node.port)) as connection, connection.makefile("rb") as stream:
+        for body in bodies:
+            frame = struct.pack(">hhi", api, version, 0) + string("console-speed") + body
+            connection.sendall(struct.pack(">i", len(frame)) + frame)
+            responses.append(stream.read(int.from_bytes(stream.read(4)))[4:])
+    return responses
+
+
+def populate(node: Console, count: int) -> None:
+    """Creates `count` partitions, and `count` groups with one committed offset each."""
+    names = [f"topic-{number}" for number in range(count // PARTITIONS_PER_TOPIC)]
+    topics = [string(name) + struct.pack(">ihii", PARTITIONS_PER_TOPIC, 1, 0, 0) for name in names]
+    chunks = [topics[start:start + 500] for start in range(0, len(topics), 500)]
+    request(node, CREATE_TOPICS, 2, [struct.pack(">i", len(it)) + b"".join(it) + struct.pack(">i?", 60_000, False)
+                                     for it in chunks])
+    request(node, FIND_COORDINATOR, 0, [string("group-0")])
+    commits = [string(f"group-{number}") + struct.pack(">i", -1) + string("") + struct.pack(">qi", -1, 1)
+               + string(names[number % len(names)]) + struct.pack(">iiq", 1, 0, 0) + string("")
+               for number in range(count)]
+
+    def commit_the_rest() -> bool:
+        responses = request(node, OFFSET_COMMIT, 2, commits)
+        commits[:] = [commit for commit, it in zip(commits, responses, strict=True) if not it.endswith(b"\0\0")]
+        return not commits
+
+    wait_for("the commits of all groups", commit_the_rest)
+
+
+def seconds(action: Callable[[], object]) -> float:
+    start = time.monotonic()
+    action()
+    return time.monotonic() - start
+
+
+def page_ms(node: Console, path: str) -> float:
+    def load() -> None:
+        with node.get(path) as response:
+            response.read()
+
+    return seconds(load) * 1e3
+
+
+def measure_pages(folder: Path) -> None:
+    with Console(folder, "few") as few, Console(folder, "many") as many:
+        populate(few, FEW)
+        populate(many, MANY)
+        print(f"pages with {MANY} partitions and groups, against {FEW} (at most 3x):")
+        for path in PAGES:
+            rounds = [(page_ms(many, path), page_ms(few, path)) for _ in range(PAGE_REQUESTS)]
+            large, small = map(statistics.median, zip(*rounds, strict=True))
+            print(f"  {path:20} {large:6.1f} ms against {small:.1f} ms ({large / small:.1f}x); "
+                  f"the first request: {rounds[0][0]:.1f} ms against {rounds[0][1]:.1f} ms")
+
+
+def idle_mb(folder: Path, name: str, is_enabled: bool) -> float:
+    with Console(folder, name, is_enabled) as node:
+        node.vltava("topics", "list")
+        time.sleep(1)
+        return node.resident_mb()
+
+
+def measure_idle_memory(folder: Path) -> None:
+    rounds = [(idle_mb(folder, f"plain-{it}", False), idle_mb(folder, f"idle-{it}", True)) for it in range(ROUNDS)]
+    plain, idle = map(statistics.median, zip(*rounds, strict=True))
+    print(f"an idle node: {plain:.1f} MB; with an unused console: {idle:.1f} MB ({idle - plain:+.1f} MB, less than 3)")
+
+
+def search_path(query: dict[str, str]) -> str:
+    return f"/records/orders/search?{urlencode(query)}"
+
+
+def search(node: Console, query: dict[str, str]) -> None:
+    with node.get(search_path(query)) as response:
+        last_event = response.read().decode().rpartition("event: ")[2]
+    scanned = re.search(r'"scanned":(\d+)', last_event)
+    if not last_event.startswith("done") or not scanned or int(scanned[1]) != RECORDS:
+        raise CheckError(f"the search did not read {RECORDS} records: {last_event[:2000]}")
+
+
+@contextmanager
+def repeating(action: Callable[[], object]) -> Iterator[None]:
+    """Repeats an action on another thread while the block runs."""
+    stop, errors = threading.Event(), []
+
+    def repeat() -> None:
+        try:
+            while not stop.is_set():
+                action()
+        except (CheckError, OSError) as error:
+            errors.append(error)
+
+    thread = threading.Thread(target=repeat)
+    thread.start()
+    try:
+        yield
+    finally:
+        stop.set()
+        thread.join()
+    if errors:
+        raise errors[0]
+
+
+def measure_search_memory(node: Console) -> None:
+    page_ms(node, "/topics")
+    samples = [node.resident_mb()]
+
+    def sample() -> None:
+        samples.append(node.resident_mb())
+        time.sleep(0.002)
+
+    with repeating(sample):
+        for query in SEARCHES.values():
+            search(node, query)
+    print(f"the node's memory during searches: at most {max(samples) - samples[0]:+.1f} MB (the limit is 64 MiB)")
+
+
+def measure_search_speed(node: Console) -> None:
+    def consume() -> None:
+        subprocess.run([VLTAVA, "consume", "orders", "-b", node.address], check=True, stdout=subprocess.DEVNULL)
+
+    def rate(action: Callable[[], None]) -> float:
+        return RECORDS / statistics.median(seconds(action) for _ in range(ROUNDS)) / 1e6
+
+    baseline = rate(consume)
+    print(f"vltava consume reads {baseline:.2f} million records/s; a search (at least 0.5x):")
+    for name, query in SEARCHES.items():
+        ours = rate(partial(search, node, query))
+        print(f"  {name:20} {ours:.2f} million records/s ({ours / baseline:.2f}x)")
+
+
+def measure_leaving(node: Console) -> None:
+    start = node.cpu_seconds()
+    search(node, SEARCHES["JSON path"])
+    whole = node.cpu_seconds() - start
+    with node.get(search_path(SEARCHES["JSON path"])) as response:
+        response.readline()
+    start = node.cpu_seconds()
+    time.sleep(1)
+    print(f"CPU time after the browser leaves a search: {node.cpu_seconds() - start:.2f} s; a whole one: {whole:.2f} s")
+
+
+def measure_producer(node: Console) -> None:
+    def p99_ms() -> float:
+        report = node.vltava("bench", "produce", "--topic", "events", "--rate", str(PRODUCER_RATE), "--records",
+                             str(PRODUCER_RECORDS), "--client", "linger.ms=0", "--json")
+        return float(json.loads(report)["acknowledged_after_ms"]["p99"])
+
+    def during_search() -> float:
+        with repeating(partial(search, node, SEARCHES["JSON path"])):
+            return p99_ms()
+
+    node.vltava("topics", "create", "events")
+    alone, during = map(statistics.median, zip(*[(p99_ms(), during_search()) for _ in range(ROUNDS)], strict=True))
+    print(f"a producer's p99 at {PRODUCER_RATE} records/s: {alone:.2f} ms alone, {during:.2f} ms during searches "
+          f"({during / alone:.2f}x, at most 2x)")
+
+
+def measure_searches(folder: Path) -> None:
+    orders = [{"id": number, "customer": f"customer-{number % 997}", "state": "PAID", "note": "leave at the door",
+               "lines": [{"product": f"product-{line}", "count": line} for line in range(3)], "total": number / 4}
+              for number in range(1000)]
+    lines = "".join(json.dumps(order, separators=(",", ":")) + "\n" for order in orders)
+    with Console(folder, "search") as node:
+        node.vltava("topics", "create", "orders", "--partitions", "6")
+        node.vltava("produce", "orders", text=lines * (RECORDS // len(orders)))
+        print(f"{RECORDS} JSON records of {len(lines) // len(orders)} bytes in 6 partitions")
+        # A restart frees the memory of producing, which a search could otherwise reuse unnoticed.
+        node.stop()
+        node.start()
+        wait_for("the partitions", lambda: node.vltava("consume", "orders", "--last", "1"))
+        measure_search_memory(node)
+        measure_search_speed(node)
+        measure_leaving(node)
+        measure_producer(node)
+
+
+def main() -> None:
+    for measure in [measure_idle_memory, measure_pages, measure_searches]:
+        with tempfile.TemporaryDirectory(prefix="console-") as folder:
+            measure(Path(folder))
+    print("measured everything")
+
+
+if __name__ == "__main__":
+    main()
