@@ -3,6 +3,8 @@
 
 #[path = "first_start/cluster.rs"]
 mod cluster;
+#[path = "first_start/console.rs"]
+mod console;
 #[path = "first_start/containers.rs"]
 mod containers;
 #[path = "first_start/registry.rs"]
@@ -61,7 +63,9 @@ impl Node {
     /// `vltava serve` with these arguments; what it warns of and logs goes into the file `log` of the directory.
     fn start(directory: &Path, arguments: &[&str]) -> Node {
         let mut command = Command::new(VLTAVA);
-        command.args(["serve", "--set", "vltava.registry.listener="]).args(arguments);
+        command
+            .args(["serve", "--set", "vltava.registry.listener=", "--set", "vltava.console.listener="])
+            .args(arguments);
         Node::run(command.args(["--set", "vltava.metrics.listener=localhost:0"]), directory)
     }
 

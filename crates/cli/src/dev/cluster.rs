@@ -25,7 +25,8 @@ pub(crate) struct Cluster {
     /// Number of nodes; each is a broker and a controller [default: as many as the directory has, or 3].
     #[arg(value_name = "N", value_parser = clap::value_parser!(NodeId).range(1..=i64::from(MAX_NODES)))]
     nodes: Option<NodeId>,
-    /// Client port of the first node. Controller ports start 100 higher, metrics ports 552 higher.
+    /// Client port of the first node. Controller ports start 100 higher, metrics ports 552 higher, and console
+    /// ports 12 lower.
     #[arg(long, default_value_t = DEFAULT_PORT, value_parser = clap::value_parser!(u16).range(1..=i64::from(MAX_PORT)))]
     port: u16,
     /// Directory for the data, configuration and log of every node. The next run uses it again.
@@ -45,6 +46,7 @@ impl Cluster {
             let mut signals = Signals::listen()?;
             let mut layout = Layout::plan(&self.dir, self.nodes, self.port, self.set.clone())?;
             layout.add_registry().await;
+            layout.add_consoles().await;
             let _lock = layout.prepare().await?;
             let mut nodes = Nodes::new(&layout);
             let outcome = tokio::select! {
@@ -89,6 +91,7 @@ fn report(layout: &Layout, nodes: &Nodes<'_>) -> Report {
             "address": address,
             "controller_address": layout.controller_address(id),
             "metrics": metrics,
+            "console": layout.console_url(id),
             "configuration": layout.configuration(id).display().to_string(),
             "log": log,
         }));
@@ -101,6 +104,9 @@ fn report(layout: &Layout, nodes: &Nodes<'_>) -> Report {
     report.lines(format!("bootstrap.servers={bootstrap}\n{}", registry.unwrap_or_default()));
     // Not fitted to the terminal: a truncated path cannot be copied.
     report.data(table.text(None));
+    if let Some(url) = layout.ids().find_map(|id| layout.console_url(id)) {
+        report.line(format!("Open the console: {url}"));
+    }
     report.line("Stop with Ctrl-C.");
     report.set("cluster_id", layout.cluster_id());
     report.set("bootstrap_servers", bootstrap);

@@ -8,6 +8,7 @@
 //!
 //! The quorum is static, so the ports may differ from run to run.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -18,6 +19,7 @@ use types::{NodeId, Uuid};
 
 use crate::exit::Failure;
 use crate::output::terminal;
+use crate::serve::console;
 use crate::{config_file, connect, registry};
 
 pub(super) const DEFAULT_PORT: u16 = 9092;
@@ -29,6 +31,8 @@ const DEFAULT_NODES: NodeId = 3;
 const CONTROLLER_OFFSET: u16 = 100;
 /// Gives the first node the default metrics port, 9644.
 const METRICS_OFFSET: u16 = 552;
+/// A node's console port is this much lower than its client port, which gives the first node the default one.
+const CONSOLE_DISTANCE: u16 = DEFAULT_PORT - console::DEFAULT_PORT;
 const CLUSTER_FILE: &str = "cluster.properties";
 
 /// Keys that `--set` rejects because they contradict the layout, besides those of [`Layout::identity`].
@@ -47,6 +51,8 @@ pub(super) struct Layout {
     set: Vec<(String, String)>,
     /// The address of the first node's Schema Registry, unless `--set` decides about registries.
     registry: Option<String>,
+    /// The address of each node's console, unless `--set` decides about consoles.
+    consoles: BTreeMap<NodeId, String>,
 }
 
 impl Layout {
@@ -75,7 +81,16 @@ impl Layout {
             (Some(stored), _) => stored,
             (None, nodes) => (Uuid::from_random(runtime::random_bytes()).to_string(), nodes.unwrap_or(DEFAULT_NODES)),
         };
-        Ok(Layout { directory: directory.to_owned(), absolute, cluster_id, nodes, port, set, registry: None })
+        Ok(Layout {
+            directory: directory.to_owned(),
+            absolute,
+            cluster_id,
+            nodes,
+            port,
+            set,
+            registry: None,
+            consoles: BTreeMap::new(),
+        })
     }
 
     /// Gives the first node a Schema Registry on the default port, if that is free.
@@ -88,6 +103,24 @@ impl Layout {
             Ok(_) => self.registry = Some(format!("localhost:{port}")),
             Err(error) => terminal::warn(&format!("the cluster runs without a Schema Registry: port {port}: {error}")),
         }
+    }
+
+    /// Gives each node a console, if its port is free.
+    pub(super) async fn add_consoles(&mut self) {
+        if self.set.iter().any(|(key, _)| key == console::LISTENER_KEY) {
+            return;
+        }
+        for id in self.ids() {
+            let Some(port) = self.port_of(id, 0).checked_sub(CONSOLE_DISTANCE).filter(|it| *it > 0) else { continue };
+            match Port::open("localhost", port, 1).await {
+                Ok(_) => _ = self.consoles.insert(id, format!("localhost:{port}")),
+                Err(error) => terminal::warn(&format!("node {id} runs without a console: port {port}: {error}")),
+            }
+        }
+    }
+
+    pub(super) fn console_url(&self, id: NodeId) -> Option<String> {
+        self.consoles.get(&id).map(|address| format!("http://{address}"))
     }
 
     pub(super) fn registry_url(&self) -> Option<String> {
@@ -154,6 +187,10 @@ impl Layout {
         defaults.iter().for_each(|(key, value)| connect::set(&mut pairs, key, value));
         if let Some(address) = self.registry.as_ref().filter(|_| id == 1) {
             connect::set(&mut pairs, registry::LISTENER_KEY, address);
+        }
+        if let Some(address) = self.consoles.get(&id) {
+            connect::set(&mut pairs, console::LISTENER_KEY, address);
+            self.registry_url().inspect(|url| connect::set(&mut pairs, "vltava.console.registry.url", url));
         }
         self.set.iter().for_each(|(key, value)| connect::set(&mut pairs, key, value));
         pairs

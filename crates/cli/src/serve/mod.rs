@@ -1,6 +1,7 @@
 //! `vltava serve [FILE] [--set KEY=VALUE]…`: a node, until Ctrl-C or SIGTERM.
 
 mod check;
+pub(crate) mod console;
 mod environment;
 mod parent;
 mod roles;
@@ -83,9 +84,13 @@ impl Serve {
             return environment::load(self.file.as_deref(), &self.set, &self.default);
         }
         let (mut settings, mut warnings) = config_file::load(self.file.as_deref(), &self.set)?;
-        if self.file.is_none() && registry::is_on_by_default(&settings) {
-            let default = format!("{}=localhost:{}", registry::LISTENER_KEY, registry::DEFAULT_PORT);
-            (settings, _) = config_file::load(None, &[&self.set[..], &[default]].concat())?;
+        if self.file.is_none() {
+            let services = [
+                (registry::is_on_by_default(&settings), registry::LISTENER_KEY, registry::DEFAULT_PORT),
+                (console::is_on_by_default(&settings), console::LISTENER_KEY, console::DEFAULT_PORT),
+            ];
+            let defaults = services.iter().filter(|it| it.0).map(|(_, key, port)| format!("{key}=localhost:{port}"));
+            (settings, _) = config_file::load(None, &self.set.iter().cloned().chain(defaults).collect::<Vec<_>>())?;
         }
         warnings.extend(environment::ignored(&settings));
         Ok((ServerOptions { formats_itself: self.file.is_none(), ..ServerOptions::new(settings) }, warnings))

@@ -1,5 +1,6 @@
 //! Services inside a node. Each is a client of the node and has its own threads, so that it cannot stall or stop the broker.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::mpsc;
@@ -20,8 +21,12 @@ const MAX_THREADS: usize = 4;
 /// Runs a service until `Service::stop` completes.
 pub(crate) type Run = fn(Service) -> Pin<Box<dyn Future<Output = Result<(), Failure>>>>;
 
-/// The services. `vltava.NAME.listener` turns one on.
-const SERVICES: &[(&str, Run)] = &[("connect", crate::worker::serve::in_node), ("registry", crate::registry::in_node)];
+/// The services. `vltava.NAME.listener` turns one on. The console is last, because it needs the others' URLs.
+const SERVICES: &[(&str, Run)] = &[
+    ("connect", crate::worker::serve::in_node),
+    ("registry", crate::registry::in_node),
+    ("console", super::console::in_node),
+];
 
 /// What a service is started with.
 pub(crate) struct Service {
@@ -30,6 +35,10 @@ pub(crate) struct Service {
     pub(crate) properties: Vec<(String, String)>,
     /// The node's settings.
     pub(crate) node: Settings,
+    /// The name and the bound address of each of the node's listeners.
+    pub(crate) addresses: Vec<(String, SocketAddr)>,
+    /// The name and the URL of each service that has started before this one.
+    pub(crate) started: Vec<(&'static str, String)>,
     /// The file that the node's settings were read from.
     pub(crate) file: Option<PathBuf>,
     /// Takes the service's URL, for the start page. Send it as soon as the port is bound.
@@ -55,8 +64,15 @@ impl Services {
             let Some(properties) = properties(name, server, settings) else { continue };
             let ((listening, address), (stop, stopped), (end, ended)) =
                 (mpsc::channel(), oneshot::channel(), oneshot::channel());
-            let service =
-                Service { properties, node: settings.clone(), file: file.map(Into::into), listening, stop: stopped };
+            let service = Service {
+                properties,
+                node: settings.clone(),
+                addresses: server.addresses().to_vec(),
+                started: services.addresses.clone(),
+                file: file.map(Into::into),
+                listening,
+                stop: stopped,
+            };
             let thread = runtime::spawn_thread(name, move || {
                 if let Err(failure) = run_on_own_threads(name, *run, service) {
                     terminal::warn(&format!("the node runs without its {name} service: {failure}"));

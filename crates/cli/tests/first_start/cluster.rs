@@ -41,7 +41,14 @@ impl Cluster {
         let mut command = Command::new(VLTAVA);
         command
             .args(arguments)
-            .args(["--port", &port.to_string(), "--set", "vltava.registry.listener="])
+            .args([
+                "--port",
+                &port.to_string(),
+                "--set",
+                "vltava.registry.listener=",
+                "--set",
+                "vltava.console.listener=",
+            ])
             .current_dir(directory);
         let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log).spawn().expect("it runs");
         let mut output = BufReader::new(child.stdout.take().expect("a pipe"));
