@@ -79,6 +79,14 @@ auth:
 # For example {name: orders, partitions: 6, config: {retention.ms: 86400000}}. replicationFactor is optional.
 topics: []
 
+# The web console on every broker, behind the Service NAME-console on port 9080. It uses HTTPS with tls.enabled, and
+# requires a login with auth.enabled.
+console:
+  enabled: false
+  readOnly: false
+  # Further host names under which browsers reach it, such as that of an Ingress.
+  hosts: []
+
 serviceMonitor:
   enabled: false
   interval: 30s

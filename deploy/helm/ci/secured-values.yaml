@@ -9,6 +9,7 @@ brokers:
   resources:
     requests: {cpu: 100m}
 external: {enabled: true}
+console: {enabled: true, readOnly: true, hosts: [kafka.example.com]}
 rack: {enabled: true}
 tls: {enabled: true, secretName: node-certificate}
 auth:

@@ -24,6 +24,20 @@ listener.name.controller.sasl.enabled.mechanisms: PLAIN
 sasl.mechanism.inter.broker.protocol: PLAIN
 sasl.mechanism.controller.protocol: PLAIN
 {{- end }}
+{{- if .Values.console.enabled }}
+vltava.console.read.only: {{ .Values.console.readOnly }}
+vltava.console.http.allowed.hosts: {{ concat (include "vltava.consoleNames" . | splitList ",") .Values.console.hosts | join "," }}
+{{- if .Values.tls.enabled }}
+vltava.console.listeners.https.ssl.keystore.type: PEM
+vltava.console.listeners.https.ssl.keystore.location: /run/vltava/node.pem
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The names of the console's Service, separated by commas. */}}
+{{- define "vltava.consoleNames" -}}
+{{- $name := printf "%s-console" (include "vltava.name" .) -}}
+{{ $name }},{{ $name }}.{{ .Release.Namespace }},{{ $name }}.{{ .Release.Namespace }}.svc,{{ $name }}.{{ include "vltava.domain" . }}
 {{- end }}
 
 {{/* The keys that `config` may override. */}}

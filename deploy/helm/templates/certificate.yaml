@@ -2,6 +2,7 @@
 {{- $name := include "vltava.name" . }}
 {{- $names := list (printf "*.%s" (include "vltava.podDomain" .)) (printf "%s.%s" $name (include "vltava.domain" .)) }}
 {{- $names = concat $names (list $name (printf "%s.%s" $name .Release.Namespace) (printf "%s.%s.svc" $name .Release.Namespace)) }}
+{{- if .Values.console.enabled }}{{ $names = concat $names (include "vltava.consoleNames" . | splitList ",") }}{{ end }}
 {{- $addresses := list }}
 {{- range .Values.external.hosts }}
   {{- if regexMatch "^[0-9.]+$" . }}{{ $addresses = append $addresses . }}{{ else }}{{ $names = append $names . }}{{ end }}

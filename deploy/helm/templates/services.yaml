@@ -24,6 +24,21 @@ spec:
   ports:
     - {name: client, port: 9092}
     - {name: internal, port: 9094}
+{{- if .Values.console.enabled }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "vltava.metadata" (list . "-console") | nindent 2 }}
+spec:
+  {{- /* A session exists only on the broker where its user logged in. */}}
+  sessionAffinity: ClientIP
+  selector:
+    {{- include "vltava.selector" . | nindent 4 }}
+    app.kubernetes.io/component: broker
+  ports:
+    - {name: console, port: 9080}
+{{- end }}
 {{- if .Values.external.enabled }}
 {{- range until (int .Values.brokers.count) }}
 ---

@@ -72,6 +72,9 @@ spec:
             - {name: FIRST_NODE_ID, value: {{ quote $set.firstNodeId }}}
             - {name: CONTROLLER_PODS, value: {{ quote $set.controllerPods }}}
             - {name: IS_BROKER, value: {{ quote $isBroker }}}
+            {{- if and $isBroker $.Values.console.enabled }}
+            - {name: KAFKA_VLTAVA_CONSOLE_LISTENER, value: "{{ ternary "https" "http" $.Values.tls.enabled }}://:9080"}
+            {{- end }}
             {{- if and $isBroker $.Values.external.enabled }}
             {{- $addresses := list }}
             {{- range until (int $set.count) }}
@@ -94,6 +97,9 @@ spec:
             {{- if $isBroker }}
             - {name: client, containerPort: 9092}
             - {name: internal, containerPort: 9094}
+            {{- if $.Values.console.enabled }}
+            - {name: console, containerPort: 9080}
+            {{- end }}
             {{- if $.Values.external.enabled }}
             - {name: external, containerPort: 9095}
             {{- end }}
