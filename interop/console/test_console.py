@@ -180,11 +180,11 @@ class ConsoleTest(unittest.TestCase):
         (self.cluster.folder / "lines.txt").write_text("a line\n")
         self.fill({"name": "lines", "config.file": "lines.txt", "config.topic": "payments"})
         self.press("Create the connector")
-        self.see("Running")
+        self.see("RUNNING")
         self.press("Pause")
-        self.see("Paused")
+        self.see("PAUSED")
         self.press("Resume")
-        self.see("Running")
+        self.see("RUNNING")
 
     def test_7_security(self) -> None:
         self.open("security/create-user")

@@ -36,16 +36,16 @@
 mod frame;
 mod sections;
 
-mod connect;
-mod groups;
-mod security;
 mod clients;
+mod connect;
 mod findings;
+mod groups;
 mod operations;
 mod overview;
-mod survey;
 mod records;
 mod schemas;
+mod security;
+mod survey;
 mod topics;
 
 use std::sync::Arc;

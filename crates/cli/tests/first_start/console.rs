@@ -16,7 +16,7 @@ fn the_start_page_names_a_console_that_reaches_the_node_and_its_registry() {
     let node = Node::start(directory.path(), &[&["--set", &listeners()], &services[..]].concat());
     let line = node.page.lines().find(|line| line.starts_with("  console"));
     let (_, address) = line.and_then(|line| line.split_once("http://")).expect("the page has the URL");
-    for (path, text) in [("/topics", "No topics yet")] {
+    for (path, text) in [("/topics", "No topics yet"), ("/schemas?as=json", r#""subjects":[]"#)] {
         let (mut stream, mut response) = (TcpStream::connect(address).expect("the console listens"), String::new());
         write!(stream, "GET {path} HTTP/1.1\r\nConnection: close\r\n\r\n").expect("sent");
         stream.read_to_string(&mut response).expect("a response");

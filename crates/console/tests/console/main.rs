@@ -2,12 +2,12 @@
 
 mod support;
 
-mod connect;
 mod cluster;
+mod connect;
 mod every_route;
 mod groups;
-mod security;
 mod records;
 mod schemas;
+mod security;
 mod sessions;
 mod topics;
