@@ -18,10 +18,14 @@ mod api;
 mod config;
 mod decide;
 mod error;
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod fuzzing;
 mod model;
 mod parse;
 mod permissions;
 mod records;
+mod schema_text;
+mod sorted_map;
 mod state;
 mod store;
 mod subject;

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use formats::schema::SchemaType;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use serde_json::value::RawValue;
 
-use crate::model::{Config, Definition, Metadata, Mode, Reference, RuleSet, nullable};
-use crate::subject;
+use crate::model::{Config, Definition, Guid, Metadata, Mode, Reference, RuleSet, nullable};
+use crate::{schema_text, subject};
 
 /// The subject of the NOOP record that keeps a context's highest id. Other registries skip NOOP records.
 const HIGHEST_ID: &str = "__vltava_highest_id";
@@ -54,6 +55,35 @@ pub(crate) struct Record {
     pub(crate) change: Change,
 }
 
+/// The work on a record of the topic that does not need the state, and so can be done on another thread.
+pub(crate) enum Decoded {
+    /// With the GUID of a schema.
+    Valid(Record, Option<Guid>),
+    /// Its key type is not one that this registry uses.
+    Foreign,
+    /// With the context and the id of a schema, if they can be read.
+    Invalid(String, Option<(String, i32)>),
+}
+
+impl Decoded {
+    pub(crate) fn new(key: &[u8], value: Option<&[u8]>) -> Decoded {
+        match Record::decode(key, value) {
+            Ok(Some(record)) => {
+                let guid = record.change.guid();
+                Decoded::Valid(record, guid)
+            }
+            Ok(None) => Decoded::Foreign,
+            Err(error) => Decoded::Invalid(error, salvage_id(key, value.unwrap_or_default())),
+        }
+    }
+}
+
+impl Change {
+    fn guid(&self) -> Option<Guid> {
+        if let Change::Schema { definition, .. } = self { Some(definition.guid()) } else { None }
+    }
+}
+
 #[derive(Serialize, Deserialize)]
 struct KeyFields<'a> {
     #[serde(borrow)]
@@ -72,16 +102,25 @@ struct KeyFields<'a> {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct SchemaValue {
+struct SchemaValue<Text> {
     id: i32,
     schema_type: Option<SchemaType>,
     #[serde(default, deserialize_with = "nullable")]
     references: Vec<Reference>,
     metadata: Option<Box<Metadata>>,
     rule_set: Option<Box<RuleSet>>,
-    schema: String,
+    schema: Text,
     #[serde(default, deserialize_with = "nullable")]
     deleted: bool,
+}
+
+impl<Text> SchemaValue<Text> {
+    fn into_change(self, text: impl FnOnce(Text) -> String) -> Change {
+        let SchemaValue { id, schema_type, references, metadata, rule_set, schema, deleted } = self;
+        let (schema_type, schema) = (schema_type.unwrap_or_default(), text(schema));
+        let definition = Arc::new(Definition { schema_type, references, metadata, rule_set, schema });
+        Change::Schema { id, definition, is_deleted: deleted }
+    }
 }
 
 #[derive(Serialize)]
@@ -214,17 +253,22 @@ impl Record {
     }
 }
 
+pub(crate) fn decode_schema(bytes: &[u8]) -> serde_json::Result<Change> {
+    serde_json::from_slice::<SchemaValue<String>>(bytes).map(|value| value.into_change(|text| text))
+}
+
+/// The result of [`decode_schema`] for a usual record. `None` for any other.
+pub(crate) fn decode_usual_schema(bytes: &[u8]) -> Option<Change> {
+    let schema_text::Split { text, rest, position } = schema_text::split(bytes)?;
+    let value: SchemaValue<&RawValue> = serde_json::from_str(str::from_utf8(&rest).ok()?).ok()?;
+    (value.schema.get().as_ptr() == rest[position..].as_ptr()).then(|| value.into_change(|_| text))
+}
+
 fn decode_value(key: &Key, bytes: &[u8]) -> serde_json::Result<Change> {
     let small = || serde_json::from_slice::<SmallValue>(bytes);
     let missing = <serde_json::Error as serde::de::Error>::missing_field;
     Ok(match key {
-        Key::Schema(..) => {
-            let SchemaValue { id, schema_type, references, metadata, rule_set, schema, deleted } =
-                serde_json::from_slice(bytes)?;
-            let definition =
-                Definition { schema_type: schema_type.unwrap_or_default(), references, metadata, rule_set, schema };
-            Change::Schema { id, definition: Arc::new(definition), is_deleted: deleted }
-        }
+        Key::Schema(..) => decode_usual_schema(bytes).map_or_else(|| decode_schema(bytes), Ok)?,
         Key::DeleteSubject(_) => Change::DeleteUpTo(small()?.version.ok_or_else(|| missing("version"))?),
         Key::ClearSubject(_) => Change::Clear,
         Key::Config(_) => Change::Config(serde_json::from_slice(bytes)?),
@@ -236,7 +280,7 @@ fn decode_value(key: &Key, bytes: &[u8]) -> serde_json::Result<Change> {
 }
 
 /// The context and the id of a SCHEMA record that cannot be decoded, such as one with a custom schema type.
-pub(crate) fn salvage_id(key: &[u8], value: &[u8]) -> Option<(String, i32)> {
+fn salvage_id(key: &[u8], value: &[u8]) -> Option<(String, i32)> {
     let Key::Schema(subject, _) = Key::decode(key).ok()?? else { return None };
     Some((subject::context_of(&subject).to_owned(), serde_json::from_slice::<SmallValue>(value).ok()?.id?))
 }
@@ -244,6 +288,23 @@ pub(crate) fn salvage_id(key: &[u8], value: &[u8]) -> Option<(String, i32)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_fast_path_takes_only_the_top_level_schema() {
+        for (value, is_usual) in [
+            (r#"{"id":1,"schema":"\"é\\\n","deleted":true}"#, true),
+            (r#"{"id": 1, "schema": ""}"#, true),
+            (r#"{"id":1,"schema":"\u00e9"}"#, false),
+            (r#"{"id":1,"metadata":{"properties":{"schema":"a"}},"schema":""}"#, false),
+            (r#"{"id":1,"a\"schema":"a","schema":""}"#, false),
+            (r#"{"id":1,"schema":"a","schema":""}"#, false),
+            ("{\"id\":1,\"schema\":\"\n\"}", false),
+            (r#"{"id":1,"schema":"a\"}"#, false),
+        ] {
+            let expected = is_usual.then(|| decode_schema(value.as_bytes()).unwrap());
+            assert_eq!(decode_usual_schema(value.as_bytes()), expected, "{value}");
+        }
+    }
 
     #[test]
     fn confluents_records_encode_to_the_same_bytes() {

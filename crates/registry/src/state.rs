@@ -1,14 +1,14 @@
-//! The registry's state: the replay of its topic. Only [`State::apply`] changes it.
+//! The registry's state: the replay of its topic. Only [`State::load`] and [`State::apply`] change it.
 //!
 //! The maps are persistent, so a clone is cheap. Requests work on a snapshot and hold no lock while they parse.
 
+use std::cmp::Ordering;
 use std::sync::Arc;
-
-use machine::SharedMap;
 
 use crate::error::{Result, subject_not_found, version_not_found};
 use crate::model::{Config, Definition, Guid, Mode};
-use crate::records::{Change, Key, Record};
+use crate::records::{Change, Decoded, Key, Record};
+use crate::sorted_map::SortedMap;
 use crate::subject::{self, GLOBAL, context_of};
 
 /// A subject and a version number.
@@ -45,7 +45,7 @@ pub(crate) enum Selector {
     Number(i32),
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 struct Context {
     /// The highest id that was ever used.
     highest_id: i32,
@@ -54,26 +54,45 @@ struct Context {
     /// Whether it has a CONTEXT record.
     is_declared: bool,
     /// The versions of each id.
-    uses: SharedMap<(i32, Option<VersionKey>), Arc<Version>>,
-    ids: SharedMap<(Guid, i32), ()>,
+    uses: SortedMap<(i32, VersionKey), Arc<Version>>,
+    ids: SortedMap<(Guid, i32), ()>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct State {
-    subjects: SharedMap<Arc<str>, SharedMap<i32, Arc<Version>>>,
-    contexts: SharedMap<String, Context>,
+    versions: SortedMap<VersionKey, Arc<Version>>,
+    contexts: SortedMap<String, Context>,
     /// Pairs of a referenced version and the version that refers to it.
-    referrers: SharedMap<(VersionKey, Option<VersionKey>), ()>,
-    configs: SharedMap<String, Arc<Config>>,
-    modes: SharedMap<String, Mode>,
+    referrers: SortedMap<(VersionKey, VersionKey), ()>,
+    configs: SortedMap<String, Arc<Config>>,
+    modes: SortedMap<String, Mode>,
     /// Keys that are in the topic without a tombstone, and that a tombstone in today's spelling would miss. Also the
     /// keys of versions that CLEAR_SUBJECT made the registry forget.
-    spellings: SharedMap<Key, Vec<Arc<[u8]>>>,
+    spellings: SortedMap<Key, Vec<Arc<[u8]>>>,
 }
 
 impl State {
+    /// Applies a record of the topic. An invalid one changes nothing, except that its id is not used again.
+    pub(crate) fn load(&mut self, decoded: Decoded, timestamp_ms: i64) -> std::result::Result<(), String> {
+        match decoded {
+            Decoded::Valid(record, guid) => self.apply_with_guid(record, guid, timestamp_ms),
+            Decoded::Foreign => {}
+            Decoded::Invalid(error, id) => {
+                if let Some((context, id)) = id {
+                    self.change_context(&context, |it| it.highest_id = it.highest_id.max(id));
+                }
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+
     /// Applies a record. It makes none of the API's checks, because compaction may have removed any earlier record.
     pub(crate) fn apply(&mut self, record: Record, timestamp_ms: i64) {
+        self.apply_with_guid(record, None, timestamp_ms);
+    }
+
+    fn apply_with_guid(&mut self, record: Record, guid: Option<Guid>, timestamp_ms: i64) {
         if let Some(owner) = self.other_owner_of_id(&record) {
             let (id, key, owner) = (owner.id, &record.key, &*owner.subject);
             tracing::warn!(id, ?key, owner, "skipped a schema whose id belongs to another schema");
@@ -82,13 +101,13 @@ impl State {
         self.track_spelling(&record);
         match (record.key, record.change) {
             (Key::Schema(subject, number), Change::Schema { id, definition, is_deleted }) => {
-                // The versions of an id share their definition, which is hashed once.
+                // The versions of an id share their definition.
                 let twin = self.uses(context_of(&subject), id).next().filter(|twin| twin.definition == definition);
-                let (guid, definition) =
-                    twin.map_or_else(|| (definition.guid(), definition), |twin| (twin.guid, twin.definition.clone()));
+                let guid = guid.or(twin.map(|twin| twin.guid)).unwrap_or_else(|| definition.guid());
+                let definition = twin.map_or(definition, |twin| twin.definition.clone());
                 self.insert(Version { subject, number, id, guid, definition, is_deleted, timestamp_ms });
             }
-            (Key::Schema(subject, number), _) => self.remove(&subject, number),
+            (Key::Schema(subject, number), _) => self.remove(subject, number),
             (Key::DeleteSubject(subject), Change::DeleteUpTo(last)) => {
                 let live: Vec<Version> =
                     self.versions(&subject, false).filter(|it| it.number <= last).cloned().collect();
@@ -97,8 +116,8 @@ impl State {
             (Key::ClearSubject(scope), Change::Clear) => {
                 let deleted: Vec<Version> = self.versions_in(&scope).filter(|it| it.is_deleted).cloned().collect();
                 for version in deleted {
-                    self.remove(&version.subject, version.number);
-                    self.add_spelling(version.key(), version.key().encode().into());
+                    self.remove(version.subject.clone(), version.number);
+                    self.add_spelling(&version.key(), version.key().encode().into());
                 }
             }
             (Key::Config(scope), Change::Config(config)) => drop(self.configs.insert(scope, config.into())),
@@ -124,15 +143,10 @@ impl State {
         other.filter(|it| it.definition.schema != definition.schema)
     }
 
-    /// Keeps the id of a record that cannot be decoded from being used again.
-    pub(crate) fn reserve_id(&mut self, context: &str, id: i32) {
-        self.change_context(context, |it| it.highest_id = it.highest_id.max(id));
-    }
-
     fn track_spelling(&mut self, record: &Record) {
         if record.change != Change::Tombstone {
             if let Some(spelling) = &record.spelling {
-                self.add_spelling(record.key.clone(), spelling.clone());
+                self.add_spelling(&record.key, spelling.clone());
             }
         } else if let Some(mut spellings) = self.spellings.remove(&record.key) {
             let (deleted, _) = record.encode();
@@ -143,59 +157,40 @@ impl State {
         }
     }
 
-    fn add_spelling(&mut self, key: Key, spelling: Arc<[u8]>) {
-        let mut spellings = self.spellings.remove(&key).unwrap_or_default();
+    fn add_spelling(&mut self, key: &Key, spelling: Arc<[u8]>) {
+        let spellings = self.spellings.get_or_default(key);
         if !spellings.contains(&spelling) {
+            spellings.reserve_exact(1);
             spellings.push(spelling);
         }
-        self.spellings.insert(key, spellings);
     }
 
     fn change_context(&mut self, name: &str, change: impl FnOnce(&mut Context)) {
-        if !self.contexts.contains_key(name) {
-            self.contexts.insert(name.to_owned(), Context::default());
-        }
-        self.contexts.get_mut(name).map(change);
+        change(self.contexts.get_or_default(name));
     }
 
-    fn insert(&mut self, mut version: Version) {
-        // Searching the subjects dominates loading, so a new subject is searched for only once.
-        let known = self.subjects.get_key_value(&version.subject);
-        let is_known = known.is_some();
-        if let Some((name, versions)) = known {
-            // Versions share the name of their subject.
-            version.subject = name.clone();
-            // A soft deletion keeps all keys of the version, so the insertions below replace it.
-            let has_other_keys = |old: &Arc<Version>| old.id != version.id || old.definition != version.definition;
-            if versions.get(&version.number).is_some_and(has_other_keys) {
-                self.remove(&version.subject, version.number);
-            }
-        }
+    fn insert(&mut self, version: Version) {
         let (key, version) = ((version.subject.clone(), version.number), Arc::new(version));
-        for target in version.targets() {
-            self.referrers.insert((target, Some(key.clone())), ());
+        if let Some(replaced) = self.versions.insert(key.clone(), version.clone()) {
+            self.remove_from_indexes(&replaced);
         }
-        self.change_context(context_of(&version.subject), |context| {
-            context.highest_id = context.highest_id.max(version.id);
-            context.uses.insert((version.id, Some(key.clone())), version.clone());
-            context.ids.insert((version.guid, version.id), ());
-        });
-        match is_known.then(|| self.subjects.get_mut(&key.0)).flatten() {
-            Some(versions) => drop(versions.insert(key.1, version)),
-            None => drop(self.subjects.insert(key.0, [(key.1, version)].into_iter().collect())),
+        for target in version.targets() {
+            self.referrers.insert((target, key.clone()), ());
+        }
+        let context = self.contexts.get_or_default(context_of(&version.subject));
+        context.highest_id = context.highest_id.max(version.id);
+        context.ids.insert((version.guid, version.id), ());
+        context.uses.insert((version.id, key), version);
+    }
+
+    fn remove(&mut self, subject: Arc<str>, number: i32) {
+        if let Some(version) = self.versions.remove(&(subject, number)) {
+            self.remove_from_indexes(&version);
         }
     }
 
-    fn remove(&mut self, subject: &str, number: i32) {
-        if self.version(subject, number).is_none() {
-            return;
-        }
-        let Some(versions) = self.subjects.get_mut(subject) else { return };
-        let Some(version) = versions.remove(&number) else { return };
-        if versions.is_empty() {
-            self.subjects.remove(subject);
-        }
-        let (key, name) = (Some((version.subject.clone(), number)), context_of(subject));
+    fn remove_from_indexes(&mut self, version: &Version) {
+        let (key, name) = ((version.subject.clone(), version.number), context_of(&version.subject));
         for target in version.targets() {
             self.referrers.remove(&(target, key.clone()));
         }
@@ -205,9 +200,15 @@ impl State {
         }
     }
 
+    /// All versions from this subject and number on, ordered by both.
+    fn versions_from<'a>(&'a self, subject: &str, number: i32) -> impl Iterator<Item = &'a Version> + use<'a> {
+        self.versions.iter_from(|key| (&*key.0, key.1).cmp(&(subject, number))).map(|(_, version)| version.as_ref())
+    }
+
     /// The subjects that start with `prefix`, in order, including soft-deleted ones.
     pub(crate) fn subjects<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
-        self.subjects.iter_from(prefix).map(|(name, _)| &**name).take_while(move |name| name.starts_with(prefix))
+        let (names, mut previous) = (self.versions_from(prefix, i32::MIN).map(|version| &*version.subject), None);
+        names.take_while(move |name| name.starts_with(prefix)).filter(move |name| previous.replace(*name) != Some(name))
     }
 
     /// The versions of a subject in ascending order.
@@ -216,19 +217,22 @@ impl State {
         subject: &str,
         with_deleted: bool,
     ) -> impl Iterator<Item = &'a Version> + use<'a> {
-        let all = self.subjects.get(subject).into_iter().flat_map(|versions| versions.values());
-        all.map(Arc::as_ref).filter(move |version| with_deleted || !version.is_deleted)
+        let mut from = self.versions_from(subject, i32::MIN).peekable();
+        let stored_name = from.peek().map(|first| &*first.subject).filter(|name| *name == subject);
+        let all = from.take_while(move |version| Some(&*version.subject) == stored_name);
+        all.filter(move |version| with_deleted || !version.is_deleted)
     }
 
     /// All versions in a scope, including soft-deleted ones.
     pub(crate) fn versions_in<'a>(&'a self, scope: &'a str) -> impl Iterator<Item = &'a Version> {
-        let subjects = self.subjects(if scope == GLOBAL { "" } else { scope });
-        subjects.filter(move |name| subject::is_in_scope(name, scope)).flat_map(|name| self.versions(name, true))
+        let prefix = if scope == GLOBAL { "" } else { scope };
+        let candidates = self.versions_from(prefix, i32::MIN).take_while(move |it| it.subject.starts_with(prefix));
+        candidates.filter(move |version| subject::is_in_scope(&version.subject, scope))
     }
 
     /// A version, even if it is soft-deleted.
     pub(crate) fn version(&self, subject: &str, number: i32) -> Option<&Version> {
-        self.subjects.get(subject)?.get(&number).map(Arc::as_ref)
+        self.versions_from(subject, number).next().filter(|it| (&*it.subject, it.number) == (subject, number))
     }
 
     /// A version, or the API's error for the subject or the version that is missing.
@@ -246,21 +250,28 @@ impl State {
     /// The versions that have an id, ordered by subject and number, including soft-deleted ones.
     pub(crate) fn uses<'a>(&'a self, context: &str, id: i32) -> impl Iterator<Item = &'a Version> + use<'a> {
         let context = self.contexts.get(context).filter(|it| id <= it.highest_id);
-        let from = context.into_iter().flat_map(move |it| it.uses.iter_from(&(id, None)));
+        let from = context.into_iter().flat_map(move |it| it.uses.iter_from(|(other, _)| lowest(other, &id)));
         from.map(|(_, version)| version.as_ref()).take_while(move |version| version.id == id)
     }
 
     /// The ids of a GUID. There are several only after an import.
     pub(crate) fn ids<'a>(&'a self, context: &str, guid: Guid) -> impl Iterator<Item = i32> + use<'a> {
-        let from = self.contexts.get(context).into_iter().flat_map(move |it| it.ids.iter_from(&(guid, i32::MIN)));
+        let from = self
+            .contexts
+            .get(context)
+            .into_iter()
+            .flat_map(move |it| it.ids.iter_from(|(other, _)| lowest(other, &guid)));
         from.take_while(move |((other, _), ())| *other == guid).map(|((_, id), ())| *id)
     }
 
     /// The versions that refer to this one directly, including soft-deleted ones.
     pub(crate) fn referrers<'a>(&'a self, version: &Version) -> impl Iterator<Item = &'a Version> + use<'a> {
         let target = (version.subject.clone(), version.number);
-        let pairs = self.referrers.iter_from(&(target.clone(), None)).take_while(move |((it, _), ())| *it == target);
-        pairs.filter_map(|((_, key), ())| key.as_ref().and_then(|(subject, number)| self.version(subject, *number)))
+        let pairs = self
+            .referrers
+            .iter_from(|(other, _)| lowest(other, &target))
+            .take_while(move |((it, _), ())| *it == target);
+        pairs.filter_map(|((_, (subject, number)), ())| self.version(subject, *number))
     }
 
     /// The contexts that have a CONTEXT record or a schema, in order.
@@ -308,10 +319,10 @@ impl State {
 
     /// Keys that are deleted, but whose records another registry has left in the topic. Compaction would revive them.
     pub(crate) fn orphans(&self) -> impl Iterator<Item = &Key> {
-        self.spellings.keys().filter(|key| match key {
+        self.spellings.iter().map(|(key, _)| key).filter(|key| match key {
             Key::Schema(subject, number) => self.version(subject, *number).is_none(),
-            Key::Config(scope) => !self.configs.contains_key(scope),
-            Key::Mode(scope) => !self.modes.contains_key(scope),
+            Key::Config(scope) => self.configs.get(scope).is_none(),
+            Key::Mode(scope) => self.modes.get(scope).is_none(),
             _ => false,
         })
     }
@@ -322,4 +333,9 @@ impl State {
         let endangered = unrecorded.filter(|(name, it)| self.uses(name, it.highest_id).next().is_none());
         endangered.map(|(name, it)| Record::new(Key::HighestId(name.clone()), Change::HighestId(it.highest_id)))
     }
+}
+
+/// The order that finds the lowest key whose first part is `wanted`.
+fn lowest<T: Ord>(first_part: &T, wanted: &T) -> Ordering {
+    first_part.cmp(wanted).then(Ordering::Greater)
 }

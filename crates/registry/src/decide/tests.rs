@@ -89,7 +89,7 @@ fn a_new_writer_deletes_what_another_registrys_tombstone_missed() {
 
 #[test]
 fn corrupt_records_are_rejected_or_round_trip() {
-    let (random, mut source, mut state) = (Random::seeded(1), State::default(), State::default());
+    let (random, mut source, mut lines) = (Random::seeded(1), State::default(), Vec::new());
     let below = |bound: usize| random.next_u64() as usize % bound;
     for _ in 0..500 {
         let Ok(decision) = decide(&source, DEFAULTS, &random_command(&random)) else { continue };
@@ -99,19 +99,10 @@ fn corrupt_records_are_rejected_or_round_trip() {
                 let bytes = value.as_mut().filter(|_| below(2) == 0).unwrap_or(&mut key);
                 let at = below(bytes.len());
                 bytes[at] = b"09-:.\" \\{\xff"[below(10)];
-                if let Ok(Some(decoded)) = Record::decode(&key, value.as_deref()) {
-                    let (key, value) = decoded.encode();
-                    assert_eq!(Record::decode(&key, value.as_deref()), Ok(Some(decoded.clone())));
-                    state.apply(decoded, 0);
-                }
+                lines.push(std::iter::once(key).chain(value).collect::<Vec<_>>().join(&b'\t'));
             }
             source.apply(record, 0);
         }
     }
-    for version in state.versions_in(GLOBAL) {
-        let context = context_of(&version.subject);
-        assert!(state.uses(context, version.id).any(|it| it == version));
-        assert!(state.uses(context, version.id).all(|it| it.definition.schema == version.definition.schema));
-        assert!(state.ids(context, version.guid).any(|id| id == version.id));
-    }
+    crate::fuzzing::load_topic(&lines.join(&b'\n'));
 }

@@ -7,16 +7,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use vltava_client::{
-    Consumer, ConsumerConfig, ConsumerError, ConsumerRecord, IsolationLevel, OffsetReset, OffsetSpec, TopicPartition,
+    Consumer, ConsumerConfig, ConsumerRecord, IsolationLevel, OffsetReset, OffsetSpec, TopicPartition,
 };
 
 use super::{Instance, store_failed, topic};
 use crate::RegistryConfig;
 use crate::error::{Code, Result};
-use crate::records::{self, Record};
+use crate::records::Decoded;
 use crate::state::State;
 
 /// The header in which a new writer announces its [`Instance`].
@@ -63,7 +64,7 @@ impl Reader {
         let ((published, snapshots), (requests, queue)) =
             (watch::channel(Snapshot::default()), mpsc::channel(MAX_WAITING));
         let (load_timeout, partition) = (config.load_timeout, TopicPartition::new(config.topic.as_str(), 0));
-        let task = Task { config, partition, published, consumer: None, current: Snapshot::default() };
+        let task = Task { config, partition, published, consumer: None, decoding: None, current: Snapshot::default() };
         let _task = AbortOnDropHandle::new(tokio::spawn(task.run(queue)));
         Reader { snapshots, requests, load_timeout, stale_until: watch::Sender::new(None), _task }
     }
@@ -118,11 +119,15 @@ impl Reader {
     }
 }
 
+type Decoding = JoinHandle<Vec<(ConsumerRecord, Decoded)>>;
+
 struct Task {
     config: Arc<RegistryConfig>,
     partition: TopicPartition,
     published: watch::Sender<Snapshot>,
     consumer: Option<Consumer>,
+    /// While the topic is loaded, the records that were polled last and are not applied yet.
+    decoding: Option<Decoding>,
     current: Snapshot,
 }
 
@@ -172,8 +177,9 @@ impl Task {
             } else if Instant::now() > deadline {
                 return Err(Code::TimedOut.with(format!("Timed out at offset {position} of {end} in {partition}.")));
             }
-            self.poll(CATCH_UP_POLL).await?;
+            if self.current.is_loaded { self.poll(CATCH_UP_POLL).await? } else { self.load_next().await? }
         }
+        self.apply_decoded(None).await?;
         if !std::mem::replace(&mut self.current.is_loaded, true) {
             tracing::info!(topic = self.config.topic, end_offset = end, "loaded the Schema Registry's topic");
             self.published.send_replace(self.current.clone());
@@ -216,36 +222,49 @@ impl Task {
     /// Applies the next records. It can be cancelled.
     async fn poll(&mut self, wait: Duration) -> Result<()> {
         let records = self.consumer()?.poll(wait).await.map_err(|error| self.reset(&error))?;
-        records.iter().for_each(|record| self.apply(record));
+        records.iter().for_each(|record| self.apply(record, decode(record)));
         if self.current.is_loaded && !records.is_empty() {
             self.published.send_replace(self.current.clone());
         }
         Ok(())
     }
 
+    /// Starts to decode the next records on another thread, and applies the previous ones meanwhile.
+    async fn load_next(&mut self) -> Result<()> {
+        let records = self.consumer()?.poll(CATCH_UP_POLL).await.map_err(|error| self.reset(&error))?;
+        let with_decoded = |record| {
+            let decoded = decode(&record);
+            (record, decoded)
+        };
+        self.apply_decoded(Some(spawn_blocking(move || records.into_iter().map(with_decoded).collect()))).await
+    }
+
+    async fn apply_decoded(&mut self, next: Option<Decoding>) -> Result<()> {
+        let Some(previous) = std::mem::replace(&mut self.decoding, next) else { return Ok(()) };
+        for (record, decoded) in previous.await.map_err(|error| self.reset(&error))? {
+            self.apply(&record, decoded);
+        }
+        Ok(())
+    }
+
     /// The log may have been truncated or replaced, so the next request reads it again. Until that is complete, the
     /// published snapshot stays.
-    fn reset(&mut self, error: &ConsumerError) -> vltava_http::HttpError {
+    fn reset(&mut self, error: &dyn std::error::Error) -> vltava_http::HttpError {
         tracing::warn!(topic = self.config.topic, %error, "cannot read the Schema Registry's topic; it will be reloaded");
-        (self.consumer, self.current) = (None, Snapshot::default());
+        (self.consumer, self.decoding, self.current) = (None, None, Snapshot::default());
         store_failed(error)
     }
 
-    fn apply(&mut self, record: &ConsumerRecord) {
+    fn apply(&mut self, record: &ConsumerRecord, decoded: Decoded) {
         if let Some(header) = record.headers.iter().find(|header| header.key == WRITER_HEADER) {
             self.current.writer = header.value.as_ref().and_then(|value| serde_json::from_slice(value).ok());
         }
-        let (key, value) = (record.key.as_deref().unwrap_or_default(), record.value.as_deref());
-        let state = Arc::make_mut(&mut self.current.state);
-        match Record::decode(key, value) {
-            Ok(Some(decoded)) => state.apply(decoded, record.timestamp_ms),
-            Ok(None) => {}
-            Err(error) => {
-                tracing::warn!(topic = self.config.topic, offset = record.offset, error, "skipped an invalid record");
-                if let Some((context, id)) = records::salvage_id(key, value.unwrap_or_default()) {
-                    state.reserve_id(&context, id);
-                }
-            }
+        if let Err(error) = Arc::make_mut(&mut self.current.state).load(decoded, record.timestamp_ms) {
+            tracing::warn!(topic = self.config.topic, offset = record.offset, error, "skipped an invalid record");
         }
     }
+}
+
+fn decode(record: &ConsumerRecord) -> Decoded {
+    Decoded::new(record.key.as_deref().unwrap_or_default(), record.value.as_deref())
 }
