@@ -1,12 +1,14 @@
 //! Converts the bare payloads of one schema. The wire format's prefix is not part of a payload.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use prost_reflect::MessageDescriptor;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::avro::AvroSchema;
+use crate::avro::binary::{Reader, write_bytes};
+use crate::avro::{AvroSchema, Kind};
 use crate::json::JsonSchema;
 use crate::protobuf::ProtobufSchema;
 use crate::schema::limits::MAX_DECODED_BYTES;
@@ -80,7 +82,7 @@ impl Codec {
         let max_bytes = max_bytes.min(MAX_DECODED_BYTES);
         append(out, |out| {
             let decoded = match &self.0 {
-                Format::Avro(schema) => schema.to_json(payload, max_bytes, out),
+                Format::Avro(schema) => schema.to_json(&avro_datum(schema, payload), max_bytes, out),
                 Format::Json(_) => json::compact(payload, out),
                 Format::Protobuf(_, message) => protobuf::to_json(message, payload, max_bytes, out),
             };
@@ -93,7 +95,7 @@ impl Codec {
         append(out, |out| {
             let encoded = match &self.0 {
                 Format::Avro(schema) => {
-                    tree::parse(json).map_err(DataError::new).and_then(|tree| schema.encode(&tree, out))
+                    tree::parse(json).map_err(DataError::new).and_then(|tree| encode_avro(schema, &tree, out))
                 }
                 Format::Json(schema) => {
                     schema.validate(json.as_bytes())?;
@@ -109,7 +111,9 @@ impl Codec {
     pub fn decode<T: DeserializeOwned>(&self, payload: &[u8]) -> Result<T, Error> {
         let mut converted = Vec::new();
         let json = match &self.0 {
-            Format::Avro(schema) => return schema.deserialize(payload).map_err(Error::CorruptPayload),
+            Format::Avro(schema) => {
+                return schema.deserialize(&avro_datum(schema, payload)).map_err(Error::CorruptPayload);
+            }
             Format::Json(_) => payload,
             Format::Protobuf(..) => self.decode_json(payload, &mut converted).map(|()| &converted)?,
         };
@@ -127,12 +131,37 @@ impl Codec {
 
     fn encode_tree(&self, tree: &Tree, out: &mut Vec<u8>) -> Result<(), Error> {
         if let Format::Avro(schema) = &self.0 {
-            return append(out, |out| schema.encode(tree, out).map_err(Error::InvalidValue));
+            return append(out, |out| encode_avro(schema, tree, out).map_err(Error::InvalidValue));
         }
         let mut json = String::new();
         tree.print(Numbers::AsWritten, false, &mut json);
         self.encode_json(&json, out)
     }
+}
+
+/// Confluent's serializers omit the length if the whole schema is `bytes`.
+fn omits_length(schema: &AvroSchema) -> bool {
+    matches!(schema.node(schema.root()).kind, Kind::Bytes)
+}
+
+/// A payload in Avro's own encoding.
+fn avro_datum<'a>(schema: &AvroSchema, payload: &'a [u8]) -> Cow<'a, [u8]> {
+    if !omits_length(schema) {
+        return Cow::Borrowed(payload);
+    }
+    let mut datum = Vec::new();
+    write_bytes(&mut datum, payload);
+    Cow::Owned(datum)
+}
+
+fn encode_avro(schema: &AvroSchema, value: &Tree, out: &mut Vec<u8>) -> Result<(), DataError> {
+    if !omits_length(schema) {
+        return schema.encode(value, out);
+    }
+    let mut datum = Vec::new();
+    schema.encode(value, &mut datum)?;
+    out.extend_from_slice(Reader::new(&datum).bytes()?);
+    Ok(())
 }
 
 /// Removes what `write` has appended if it fails.

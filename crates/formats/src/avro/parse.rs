@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use super::schema::{AvroSchema, Enum, Field, Fixed, Kind, Logical, Name, Node, NodeId, Record};
-use crate::schema::limits::{MAX_COMPARISON_STEPS, MAX_NAME_BYTES};
+use crate::schema::limits::{MAX_COMPARISON_STEPS, MAX_NAME_BYTES, MAX_TOTAL_NAME_BYTES};
 use crate::schema::{Origin, ResolvedReference, SchemaError};
 use crate::tree::{self, Members, Tree, Value};
 
@@ -15,7 +15,7 @@ type Parsed<T> = Result<T, SchemaError>;
 
 impl AvroSchema {
     pub(crate) fn parse(text: &str, references: &[&ResolvedReference], origin: Origin) -> Parsed<Self> {
-        let mut parser = Parser { text, nodes: Vec::new(), names: HashMap::new(), first_own: 0 };
+        let mut parser = Parser { text, nodes: Vec::new(), names: HashMap::new(), first_own: 0, name_bytes: 0 };
         for reference in references {
             parser.document(&reference.text).map_err(|error| error.in_reference(&reference.name))?;
         }
@@ -82,6 +82,8 @@ struct Parser<'a> {
     names: HashMap<String, NodeId>,
     /// The first node of the current document.
     first_own: usize,
+    /// The length of all full names and aliases so far.
+    name_bytes: usize,
 }
 
 impl<'a> Parser<'a> {
@@ -199,9 +201,22 @@ impl<'a> Parser<'a> {
             return Err(self.error(tree, format!("the type {} is defined twice", name.full())));
         }
         self.nodes[id.0].doc = doc(tree);
-        self.nodes[id.0].aliases =
-            self.aliases(tree)?.into_iter().map(|alias| Name::new(alias, name.namespace())).collect();
+        self.count_name(name, tree)?;
+        for alias in self.aliases(tree)? {
+            let alias = Name::new(alias, name.namespace());
+            self.count_name(&alias, tree)?;
+            self.nodes[id.0].aliases.push(alias);
+        }
         Ok(id)
+    }
+
+    fn count_name(&mut self, name: &Name, at: &Tree) -> Parsed<()> {
+        self.name_bytes += name.full().len();
+        if self.name_bytes <= MAX_TOTAL_NAME_BYTES {
+            return Ok(());
+        }
+        let what = "the names and aliases, each with its namespace,";
+        Err(self.error(at, format!("{what} exceed the limit of {MAX_TOTAL_NAME_BYTES} bytes")))
     }
 
     fn record(&mut self, tree: &Tree, is_error: bool, enclosing: &str) -> Parsed<NodeId> {

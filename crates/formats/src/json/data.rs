@@ -7,8 +7,9 @@ use serde_json::Value;
 
 use super::JsonSchema;
 use super::documents::{DEFAULT_BASE, Draft};
+use super::metered::{self, Metered, MeteredJson, STEPS_PER_ERROR};
 use crate::DataError;
-use crate::schema::limits::MAX_DATA_DEPTH;
+use crate::schema::limits::{MAX_DATA_DEPTH, MAX_VALIDATION_STEPS, VALIDATION_STEPS_PER_BYTE};
 use crate::schema::{ResolvedReference, SchemaError};
 use crate::tree::shorten;
 
@@ -28,13 +29,36 @@ impl JsonSchema {
         if depth(&document) > limit {
             return Err(invalid(&format_args!("the value nests deeper than the limit of {limit}")));
         }
-        validator.validate(&document).map_err(|error| {
-            let reason = error.masked_with(shorten(error.instance().to_string())).to_string();
-            crate::Error::InvalidValue(DataError::new(reason).within(error.instance_path().as_str()))
-        })
+        let steps = MAX_VALIDATION_STEPS.saturating_add(json.len().saturating_mul(VALIDATION_STEPS_PER_BYTE));
+        match metered::within(steps, || validator.is_valid(Metered(&document))) {
+            Some(true) => Ok(()),
+            Some(false) => {
+                Err(crate::Error::InvalidValue(self.explain(validator, &document, steps).unwrap_or_else(|| {
+                    DataError::new(format_args!(
+                        "the value does not match the schema; finding the cause could exceed the limit of {steps} steps"
+                    ))
+                })))
+            }
+            None => Err(invalid(&format_args!("validating the value exceeds the limit of {steps} steps"))),
+        }
     }
 
-    fn build_validator(&self) -> Result<Validator, SchemaError> {
+    /// The first error in an invalid document. `None` if finding it could take more than `steps`.
+    ///
+    /// The validator caches verdicts but not errors. It collects those of each branch of each failed `anyOf` and
+    /// `oneOf`, so their number can be exponential.
+    fn explain(&self, validator: &Validator<MeteredJson>, document: &Value, steps: usize) -> Option<DataError> {
+        // After the last step, the validator still completes the subschemas of each value that it has entered.
+        let errors_after_last_step = self.model.width * (depth(document) + 1);
+        if self.model.has_dynamic_references || errors_after_last_step > steps / STEPS_PER_ERROR {
+            return None;
+        }
+        let error = metered::within(steps, || validator.validate(Metered(document)))?.err()?;
+        let reason = error.masked_with(shorten(error.instance().to_string())).to_string();
+        Some(DataError::new(reason).within(error.instance_path().as_str()))
+    }
+
+    fn build_validator(&self) -> Result<Validator<MeteredJson>, SchemaError> {
         let draft = match Draft::of(&self.tree).unwrap_or(Draft::Seven) {
             Draft::Four => jsonschema::Draft::Draft4,
             Draft::Six => jsonschema::Draft::Draft6,
@@ -44,7 +68,7 @@ impl JsonSchema {
         };
         let schema = serde_json::from_str(&self.print(false)).map_err(|error| SchemaError::new(error.to_string()))?;
         let options =
-            jsonschema::options().with_draft(draft).with_base_uri(DEFAULT_BASE).should_validate_formats(false);
+            jsonschema::options_for().with_draft(draft).with_base_uri(DEFAULT_BASE).should_validate_formats(false);
         let built = options.with_retriever(References(self.references.clone())).build(&schema);
         built.map_err(|error| {
             SchemaError::new(format!("cannot validate with this schema: {}", shorten(error.to_string())))

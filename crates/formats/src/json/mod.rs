@@ -2,6 +2,7 @@
 
 mod data;
 mod documents;
+mod metered;
 pub(crate) mod model;
 
 use std::sync::OnceLock;
@@ -19,7 +20,7 @@ pub struct JsonSchema {
     pub(crate) model: Model,
     references: Vec<ResolvedReference>,
     /// Built on first use, since a registry validates no data.
-    validator: OnceLock<Result<jsonschema::Validator, SchemaError>>,
+    validator: OnceLock<Result<jsonschema::Validator<metered::MeteredJson>, SchemaError>>,
 }
 
 impl JsonSchema {

@@ -16,6 +16,8 @@ pub const MAX_JSON_NESTING: usize = 100;
 pub const MAX_PROTOBUF_NESTING: usize = 31;
 /// The length of a type's full name.
 pub const MAX_NAME_BYTES: usize = 1024;
+/// The length of all full names and aliases in an Avro schema and its references. Each of them repeats its namespace.
+pub const MAX_TOTAL_NAME_BYTES: usize = 16 << 20;
 /// The steps of one compatibility check. A step is about one pair of types or values.
 pub const MAX_COMPARISON_STEPS: usize = 1_000_000;
 /// The nesting of one compatibility check, which follows names and `$ref`.
@@ -24,6 +26,11 @@ pub const MAX_COMPARISON_DEPTH: usize = 200;
 pub const MAX_DIFFERENCES: usize = 100;
 /// Nested values in a record.
 pub const MAX_DATA_DEPTH: usize = 100;
+/// The steps of validating one payload with a JSON Schema, besides [`VALIDATION_STEPS_PER_BYTE`]. A step is one access
+/// to a value.
+pub const MAX_VALIDATION_STEPS: usize = 10_000_000;
+/// The steps that each byte of the payload adds to [`MAX_VALIDATION_STEPS`].
+pub const VALIDATION_STEPS_PER_BYTE: usize = 100;
 /// Items and fields of an Avro record that take no bytes, such as nulls, beyond what the payload's size accounts for.
 pub const MAX_EMPTY_VALUES: usize = 1 << 20;
 /// The digits of an Avro decimal.

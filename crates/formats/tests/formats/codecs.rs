@@ -252,6 +252,39 @@ fn json_validation_fits_the_stack_at_the_limits() {
 }
 
 #[test]
+fn json_validation_stops_at_its_step_limit() {
+    let nested = |inner: &str| format!("{}{inner}{}", "[".repeat(40), "]".repeat(40));
+    // Each level of an invalid value doubles the number of errors.
+    let (first, second) =
+        (r##"{"type":"array","items":{"$ref":"#"}}"##, r##"{"minItems":1,"type":"array","items":{"$ref":"#"}}"##);
+    let doubling = codec(Json, &format!(r#"{{"anyOf":[{first},{second}]}}"#));
+    assert!(encode(&doubling, &nested("")).is_ok());
+    assert_fails(
+        encode(&doubling, &nested("1")),
+        "does not match the schema; finding the cause could exceed the limit",
+    );
+    assert_fails(encode(&doubling, "[[1]]"), "anyOf");
+
+    // Each item is compared with thousands of constants.
+    let constants: Vec<_> = (0..4000).map(|n| format!(r#"{{"not":{{"maximum":-{n}.5}}}}"#)).collect();
+    let wide = codec(Json, &format!(r#"{{"items":{{"allOf":[{}]}}}}"#, constants.join(",")));
+    assert!(encode(&wide, "[1,2]").is_ok());
+    assert_fails(
+        encode(&wide, &format!("{:?}", [1; 4000])),
+        "validating the value exceeds the limit of 11200000 steps",
+    );
+}
+
+#[test]
+fn a_schema_of_only_bytes_has_payloads_without_a_length() {
+    let codec = avro(r#""bytes""#);
+    assert_eq!(encode(&codec, r#""abc""#).unwrap(), b"abc");
+    assert_eq!(decode(&codec, b"abc").unwrap(), r#""abc""#);
+    assert_eq!(codec.decode::<Vec<u8>>(b"").unwrap(), b"");
+    assert_eq!(encode(&avro(r#"["null","bytes"]"#), r#""abc""#).unwrap(), b"\x02\x06abc");
+}
+
+#[test]
 fn message_indexes_are_zigzag_varints() {
     for (indexes, bytes) in [(&[0][..], &[0][..]), (&[1, 0], &[4, 2, 0]), (&[64], &[2, 0x80, 1])] {
         let mut written = Vec::new();

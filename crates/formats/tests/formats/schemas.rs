@@ -240,3 +240,13 @@ fn a_message_index_that_counts_map_entries_is_understood() {
     let names = [0, 1, 2].map(|index| file.message(&[0, index]).map(|message| message.name().to_owned()));
     assert_eq!(names.each_ref().map(Option::as_deref), [Some("B"), Some("B"), None]);
 }
+
+#[test]
+fn avro_aliases_cannot_multiply_a_long_namespace() {
+    let fixed = |count: usize| {
+        let aliases: Vec<_> = (0..count).map(|n| format!("a{n}")).collect();
+        format!(r#"{{"type":"fixed","name":"F","namespace":"{}","size":1,"aliases":{aliases:?}}}"#, "n".repeat(1000))
+    };
+    parse(Avro, &fixed(1000));
+    assert_rejected(Avro, &fixed(limits::MAX_TOTAL_NAME_BYTES / 1000), "names and aliases");
+}

@@ -39,7 +39,14 @@ const UNCOMPARED: [&str; 4] = ["contains", "propertyNames", "unevaluatedProperti
 
 impl Model {
     pub(in crate::json) fn build(documents: &Documents<'_>) -> Built<Self> {
-        let model = Self { shapes: vec![Shape::Any], root: ANY, defaults: HashSet::new(), height: 1 };
+        let model = Self {
+            shapes: vec![Shape::Any],
+            root: ANY,
+            defaults: HashSet::new(),
+            height: 1,
+            width: 1,
+            has_dynamic_references: false,
+        };
         let mut builder = Builder { documents, model, ids: HashMap::new(), subschemas: Vec::new() };
         builder.model.root = builder.id(documents.root(0));
         let mut next = 0;
@@ -50,8 +57,8 @@ impl Model {
         let Builder { mut model, subschemas, .. } = builder;
         let mut extents = vec![Extent::Unknown; model.shapes.len()];
         for (id, at) in subschemas {
-            let (height, _) = model.measure(id, 0, &mut extents).map_err(|reason| documents.error(at, reason))?;
-            model.height = model.height.max(height);
+            let (height, width) = model.measure(id, 0, &mut extents).map_err(|reason| documents.error(at, reason))?;
+            (model.height, model.width) = (model.height.max(height), model.width.max(width));
         }
         Ok(model)
     }
@@ -153,6 +160,7 @@ impl<'a> Builder<'a> {
             Value::Object(_) => {}
             _ => return Err(self.expected(at, "a schema", "an object or a boolean")),
         }
+        self.model.has_dynamic_references |= at.get("$dynamicRef").or(at.get("$recursiveRef")).is_some();
         let mut parts = Vec::new();
         if let Some(reference) = at.get("$ref") {
             let target = self.reference(at, reference)?;

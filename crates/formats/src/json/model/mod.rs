@@ -20,6 +20,10 @@ pub(crate) struct Model {
     pub defaults: HashSet<Id>,
     /// The longest chain of subschemas that apply to one value.
     pub height: usize,
+    /// The highest number of subschemas that apply to one value.
+    pub width: usize,
+    /// Whether a subschema has `$dynamicRef` or `$recursiveRef`. `height` and `width` do not follow them.
+    pub has_dynamic_references: bool,
 }
 
 impl Model {
