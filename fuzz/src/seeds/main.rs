@@ -25,6 +25,7 @@ fn main() -> std::io::Result<()> {
         ("pattern", logins::patterns()),
         ("schemas", schemas::schemas()),
         ("payloads", schemas::payloads()),
+        ("registry_record", schemas::registry_records()),
     ];
     for (target, seeds) in targets {
         let folder = corpus.join(target);

@@ -1,4 +1,4 @@
-//! Schemas of the three formats, and payloads for them.
+//! Schemas of the three formats, payloads for them, and records of a registry's topic.
 
 use crate::messages::Seed;
 
@@ -34,4 +34,60 @@ pub fn payloads() -> Vec<Seed> {
             .map(|(action, input)| (format!("{name}-{action}"), [schema.as_bytes(), b"\n", input].concat()))
     });
     seeds.collect()
+}
+
+/// Keys and values of `_schemas`. An empty value is a tombstone.
+const TOPICS: [(&str, &[(&str, &str)]); 2] = [
+    (
+        "versions",
+        &[
+            (
+                r#"{"keytype":"SCHEMA","subject":"a","version":1,"magic":1}"#,
+                r#"{"subject":"a","version":1,"id":1,"schema":"\"int\"","deleted":false}"#,
+            ),
+            (
+                r#"{"subject":"b","version":1,"magic":0,"keytype":"SCHEMA"}"#,
+                r#"{"id":2,"schemaType":"JSON","references":[{"name":"n","subject":"a","version":1}],"schema":"{}\n\u00e9"}"#,
+            ),
+            (
+                r#"{"keytype":"SCHEMA","subject":"a","version":2,"magic":1}"#,
+                r#"{"id":1,"metadata":{"tags":{"f":["t"]},"properties":{"p":1}},"ruleSet":{"domainRules":[{"name":"r","type":"CEL"}]},"schema":"\"int\""}"#,
+            ),
+            (
+                r#"{"keytype":"SCHEMA","subject":"c","version":1,"magic":1}"#,
+                r#"{"id":7,"schemaType":"XML","schema":""}"#,
+            ),
+            (r#"{"keytype":"SCHEMA","subject":"b","version":1,"magic":1}"#, ""),
+            (r#"{"keytype":"DELETE_SUBJECT","subject":"a","magic":0}"#, r#"{"subject":"a","version":1}"#),
+            (r#"{"keytype":"CLEAR_SUBJECT","subject":"a","magic":0}"#, r#"{"subject":"a"}"#),
+        ],
+    ),
+    (
+        "settings",
+        &[
+            (
+                r#"{"keytype":"CONTEXT","tenant":"default","context":".c","magic":0}"#,
+                r#"{"tenant":"default","context":".c"}"#,
+            ),
+            (
+                r#"{"keytype":"SCHEMA","subject":":.c:a","version":1,"magic":1}"#,
+                r#"{"id":1,"schema":"\"int\"","deleted":true}"#,
+            ),
+            (
+                r#"{"keytype":"CONFIG","subject":null,"magic":0}"#,
+                r#"{"compatibilityLevel":"FULL","alias":"a","normalize":true}"#,
+            ),
+            (r#"{"keytype":"CONFIG","magic":0}"#, ""),
+            (r#"{"keytype":"MODE","subject":":.c:","magic":0}"#, r#"{"mode":"IMPORT"}"#),
+            (r#"{"keytype":"NOOP","subject":":.c:__vltava_highest_id","magic":0}"#, r#"{"id":9}"#),
+        ],
+    ),
+];
+
+pub fn registry_records() -> Vec<Seed> {
+    let line = |(key, value): &(&str, &str)| format!("{key}{}{value}\n", if value.is_empty() { "" } else { "\t" });
+    TOPICS
+        .iter()
+        .map(|(name, records)| (name.to_string(), records.iter().map(line).collect::<String>().into()))
+        .collect()
 }
