@@ -7,7 +7,7 @@ use formats::avro::binary::{Reader, write_bytes, write_long};
 use formats::avro::{self, AvroSchema, Kind, NodeId, Record};
 
 use super::avro_schema::UNION;
-use super::from_avro::{self, is_null};
+use super::from_avro::{self, has_one_type, is_null};
 use super::{Options, integer, mismatch, or_default, scrub};
 
 /// A registered schema may declare a fixed of any size.
@@ -26,7 +26,17 @@ pub(super) struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    pub fn write(&self, id: NodeId, schema: &Schema, value: &Value, out: &mut Vec<u8>) -> Result<()> {
+    pub fn write_payload(&self, schema: &Schema, value: &Value, out: &mut Vec<u8>) -> Result<()> {
+        if !omits_length(self.avro) {
+            return self.write(self.avro.root(), schema, value, out);
+        }
+        let mut datum = Vec::new();
+        self.write(self.avro.root(), schema, value, &mut datum)?;
+        out.extend_from_slice(Reader::new(&datum).bytes().map_err(Error::data)?);
+        Ok(())
+    }
+
+    fn write(&self, id: NodeId, schema: &Schema, value: &Value, out: &mut Vec<u8>) -> Result<()> {
         let (node, value) = (self.avro.node(id), or_default(schema, value, self.options));
         match (&node.kind, value, &schema.kind) {
             (Kind::Union(branches), ..) => return self.union(branches, schema, value, out),
@@ -108,7 +118,7 @@ impl Writer<'_> {
     fn default(&self, field: &avro::Field, out: &mut Vec<u8>) -> Result<()> {
         let schema = match field.default_json().as_deref() {
             Some("null") => Some(Schema::of(Type::String).with_optional(true)),
-            _ => from_avro::of_node(self.avro, field.node),
+            _ => from_avro::of_node(self.avro, field.node, self.options),
         };
         let default = schema.as_ref().and_then(|schema| Some((schema, from_avro::default_of(field, schema)?)));
         let (schema, value) = default.ok_or_else(|| Error::data("the record lacks it, and it has no default"))?;
@@ -136,6 +146,11 @@ impl Writer<'_> {
         }
         Err(failure.unwrap_or_else(|| mismatch("union", value)))
     }
+}
+
+/// Confluent's serializers omit the length if the whole schema is `bytes`.
+fn omits_length(avro: &AvroSchema) -> bool {
+    matches!(avro.node(avro.root()).kind, Kind::Bytes)
 }
 
 fn entry_types(avro: &AvroSchema, entry: NodeId) -> Option<(NodeId, NodeId)> {
@@ -173,6 +188,9 @@ fn write_decimal(node: &avro::Node, schema: &Schema, decimal: &Decimal, out: &mu
 
 /// Reads a payload. `schema` must be the result of [`from_avro::schema`].
 pub(super) fn read(avro: &AvroSchema, schema: &Schema, payload: &Bytes) -> Result<Value> {
+    if omits_length(avro) {
+        return binary(payload.clone(), schema).map_err(|error| Error::data(formats::Error::CorruptPayload(error)));
+    }
     Input::new(payload).whole(|input| input.value(avro, avro.root(), schema))
 }
 
@@ -240,7 +258,7 @@ impl<'a> Input<'a> {
 
     fn union(&mut self, avro: &AvroSchema, branches: &[NodeId], schema: &Schema) -> Read<Value> {
         let branch = self.reader.branch(branches)?;
-        if is_null(avro, branch) || (branches.len() == 2 && branches.iter().any(|id| is_null(avro, *id))) {
+        if is_null(avro, branch) || has_one_type(avro, branches) {
             return self.value(avro, branch, schema);
         }
         self.reader.enter(branches.len())?;

@@ -12,11 +12,20 @@ pub(super) const ANYTHING: &str = "io.confluent.connect.avro.Anything";
 pub(super) const UNION: &str = "io.confluent.connect.avro.Union";
 /// The parameter with an enum's name. Each symbol has a parameter that starts with this and a dot.
 pub(super) const ENUM: &str = "io.confluent.connect.avro.Enum";
+/// The parameters that keep Avro's attributes. The name of a field or the short name of an enum follows the last dot.
+pub(super) const RECORD_DOC: &str = "io.confluent.connect.avro.record.doc";
+pub(super) const FIELD_DOC: &str = "io.confluent.connect.avro.field.doc.";
+pub(super) const ENUM_DOC: &str = "io.confluent.connect.avro.enum.doc.";
+pub(super) const ENUM_DEFAULT: &str = "io.confluent.connect.avro.enum.default.";
+/// The parameter that marks a default as that of an Avro field, and not of its type.
+pub(super) const FIELD_DEFAULT: &str = "io.confluent.connect.avro.field.default";
+/// Attributes that start with this, such as `avro.java.string`, are parameters with the same name.
+pub(super) const AVRO_PREFIX: &str = "avro";
 pub(super) const FIXED_SIZE: &str = "connect.fixed.size";
 pub(super) const DEFAULT_PRECISION: u32 = 64;
 
 /// The members of a JSON object, each with its JSON text.
-type Members = Vec<(&'static str, String)>;
+type Members<'a> = Vec<(&'a str, String)>;
 
 pub(super) fn text(schema: Option<&Schema>, options: Options) -> Result<String> {
     let Some(schema) = schema else { return Ok(anything()) };
@@ -72,7 +81,7 @@ impl Mapper {
         };
         let mut members = match (&schema.kind, named_kind) {
             (_, Some(kind)) => match self.define(schema, self.full_name(schema)) {
-                (name, true) => [of_type(kind), name_members(&name), self.contents(schema)?].concat(),
+                (name, true) => [of_type(kind), name_members(&name), self.contents(schema, &name)?].concat(),
                 (name, false) => return Ok(quoted(&name)),
             },
             (Type::Int8 | Type::Int16 | Type::Int32, _) => of_type("int"),
@@ -90,16 +99,27 @@ impl Mapper {
         Ok(object(&members))
     }
 
-    /// The fields, the symbols or the size of a named type.
-    fn contents(&mut self, schema: &Schema) -> Result<Members> {
-        Ok(vec![match &schema.kind {
-            Type::Struct(fields) => ("fields", self.fields(fields)?),
-            Type::String => {
-                let symbols = schema.parameters.iter().filter_map(|(key, _)| key.strip_prefix(ENUM)?.strip_prefix('.'));
-                ("symbols", format!("[{}]", symbols.map(quoted).collect::<Vec<_>>().join(",")))
+    /// The fields, the symbols or the size of a named type, with its doc and an enum's default.
+    fn contents(&mut self, schema: &Schema, full_name: &str) -> Result<Members<'static>> {
+        let members = match &schema.kind {
+            Type::Struct(fields) => {
+                vec![attribute("doc", schema, RECORD_DOC), Some(("fields", self.fields(fields, schema)?))]
             }
-            _ => ("size", schema.parameter(FIXED_SIZE).and_then(|it| it.parse::<u32>().ok()).unwrap_or(0).to_string()),
-        }])
+            Type::String => {
+                let name = full_name.rsplit('.').next().unwrap_or_default();
+                let symbols = schema.parameters.iter().filter_map(|(key, _)| key.strip_prefix(ENUM)?.strip_prefix('.'));
+                vec![
+                    attribute("doc", schema, &format!("{ENUM_DOC}{name}")),
+                    Some(("symbols", format!("[{}]", symbols.map(quoted).collect::<Vec<_>>().join(",")))),
+                    attribute("default", schema, &format!("{ENUM_DEFAULT}{name}")),
+                ]
+            }
+            _ => {
+                let size = schema.parameter(FIXED_SIZE).and_then(|it| it.parse::<u32>().ok());
+                vec![Some(("size", size.unwrap_or(0).to_string()))]
+            }
+        };
+        Ok(members.into_iter().flatten().collect())
     }
 
     /// The record for the entries of a map whose keys are not plain strings.
@@ -109,15 +129,17 @@ impl Mapper {
             return Ok(quoted(&name));
         }
         let mut members = [vec![("type", quoted("record"))], name_members(&name)].concat();
-        members.push(("fields", self.fields(&[Field::new("key", key.clone()), Field::new("value", value.clone())])?));
+        members
+            .push(("fields", self.fields(&[Field::new("key", key.clone()), Field::new("value", value.clone())], map)?));
         members.extend((name != MAP_ENTRY).then(|| ("connect.internal.type", quoted("MapEntry"))));
         Ok(object(&members))
     }
 
-    fn fields(&mut self, fields: &[Field]) -> Result<String> {
+    fn fields(&mut self, fields: &[Field], parent: &Schema) -> Result<String> {
         let mut texts = Vec::new();
         for Field { name, schema } in fields {
             let mut members = vec![("name", quoted(&self.name(name))), ("type", self.of(schema)?)];
+            members.extend(attribute("doc", parent, &format!("{FIELD_DOC}{name}")));
             match field_default(schema) {
                 Some(default) => members.push(("default", self.default(schema, default)?)),
                 None if schema.optional => members.push(("default", "null".to_owned())),
@@ -131,7 +153,7 @@ impl Mapper {
     /// The full name of a named type, and whether this is its first use. A different type with a name that is taken
     /// gets a number after it.
     fn define(&mut self, schema: &Schema, name: Option<String>) -> (String, bool) {
-        let content = |schema: &Schema| (!matches!(schema.kind, Type::Struct(_))).then(|| schema.parameters.clone());
+        let content = |schema: &Schema| (!matches!(schema.kind, Type::Struct(_))).then(|| object(&parameters(schema)));
         let is_same = |it: &Schema| it.name == schema.name && it.kind == schema.kind && content(it) == content(schema);
         if let Some((name, _)) = self.defined.iter().find(|(_, defined)| is_same(defined)) {
             return (name.clone(), false);
@@ -153,15 +175,16 @@ impl Mapper {
     }
 
     /// The attributes for Connect's metadata and for logical types.
-    fn properties(&self, schema: &Schema) -> Result<Members> {
+    fn properties<'a>(&self, schema: &'a Schema) -> Result<Members<'a>> {
         let mut members = Members::new();
         if let Some(Logical::Decimal(scale)) = schema.logical() {
             let precision = schema.parameter(PRECISION).and_then(|it| it.parse().ok()).unwrap_or(DEFAULT_PRECISION);
             members.extend([("scale", scale.to_string()), ("precision", precision.to_string())]);
         }
         if self.options.has_metadata {
-            let parameters: Vec<_> = schema.parameters.iter().map(|(key, value)| (&**key, quoted(value))).collect();
-            let default = schema.default.as_ref().map(|default| self.default(schema, default)).transpose()?;
+            let parameters = parameters(schema);
+            let default = schema.default.as_ref().filter(|_| schema.parameter(FIELD_DEFAULT).is_none());
+            let default = default.map(|default| self.default(schema, default)).transpose()?;
             let is_narrow = matches!(schema.kind, Type::Int8 | Type::Int16);
             let metadata = [
                 ("connect.doc", schema.doc.as_deref().map(quoted)),
@@ -180,6 +203,7 @@ impl Mapper {
             Logical::Timestamp => "timestamp-millis",
         });
         members.extend(logical.map(|name| ("logicalType", quoted(name))));
+        members.extend(parameters(schema).into_iter().filter(|(key, _)| key.starts_with(AVRO_PREFIX)));
         Ok(members)
     }
 
@@ -218,6 +242,17 @@ impl Mapper {
     }
 }
 
+/// The parameters that belong to the type, and not to the field that has it.
+fn parameters(schema: &Schema) -> Members<'_> {
+    let own = schema.parameters.iter().filter(|(key, _)| *key != *FIELD_DEFAULT);
+    own.map(|(key, value)| (&**key, quoted(value))).collect()
+}
+
+/// An attribute with the value of a parameter, if the schema has that.
+fn attribute(name: &'static str, schema: &Schema, parameter: &str) -> Option<(&'static str, String)> {
+    Some((name, quoted(schema.parameter(parameter)?)))
+}
+
 /// The default of a field. An optional struct has null as its first branch, and so as its default.
 fn field_default(schema: &Schema) -> Option<&Value> {
     let has_none = schema.name.as_deref() == Some(UNION) || (schema.optional && matches!(schema.kind, Type::Struct(_)));
@@ -229,7 +264,7 @@ pub(super) fn has_plain_keys(key: &Schema) -> bool {
 }
 
 /// The namespace is always given, so that a type does not inherit that of the enclosing record.
-fn name_members(full_name: &str) -> Members {
+fn name_members(full_name: &str) -> Members<'static> {
     let (namespace, name) = full_name.rsplit_once('.').unwrap_or(("", full_name));
     vec![("name", quoted(name)), ("namespace", quoted(namespace))]
 }

@@ -5,20 +5,24 @@ use connect_api::{Decimal, Field, Logical, Schema, Struct, Text, Type, Value, js
 use formats::avro::{self, AvroSchema, Kind, Node, NodeId, TimeUnit};
 use serde_json::Value as Json;
 
-use super::avro_schema::{DEFAULT_NAME, DEFAULT_PRECISION, ENUM, FIXED_SIZE, MAP_ENTRY, UNION};
-use super::{Budget, PRECISION};
+use super::avro_schema::{
+    AVRO_PREFIX, DEFAULT_NAME, DEFAULT_PRECISION, ENUM, ENUM_DEFAULT, ENUM_DOC, FIELD_DEFAULT, FIELD_DOC, FIXED_SIZE,
+    MAP_ENTRY, RECORD_DOC, UNION,
+};
+use super::{Budget, Options, PRECISION};
 
 /// `None` if the schema is recursive or too large.
-pub(super) fn schema(avro: &AvroSchema) -> Option<Schema> {
-    of_node(avro, avro.root())
+pub(super) fn schema(avro: &AvroSchema, options: Options) -> Option<Schema> {
+    of_node(avro, avro.root(), options)
 }
 
-pub(super) fn of_node(avro: &AvroSchema, id: NodeId) -> Option<Schema> {
-    Mapper { avro, budget: Budget::default() }.of(id)
+pub(super) fn of_node(avro: &AvroSchema, id: NodeId, options: Options) -> Option<Schema> {
+    Mapper { avro, options, budget: Budget::default() }.of(id)
 }
 
 struct Mapper<'a> {
     avro: &'a AvroSchema,
+    options: Options,
     budget: Budget,
 }
 
@@ -28,7 +32,7 @@ impl Mapper<'_> {
         let node = self.avro.node(id);
         let schema = match &node.kind {
             Kind::Union(branches) => self.union(branches)?,
-            _ => with_metadata(self.plain(node)?, node),
+            _ => with_metadata(self.plain(node)?, node, self.options),
         };
         self.budget.leave();
         Some(schema)
@@ -43,10 +47,14 @@ impl Mapper<'_> {
             _ => None,
         };
         if let Some(schema) = logical.map(Schema::of_logical) {
-            return Some(match node.logical {
+            let schema = match node.logical {
                 Some(avro::Logical::Decimal { precision, .. }) if precision != DEFAULT_PRECISION => {
                     schema.with_parameter(PRECISION, precision.to_string())
                 }
+                _ => schema,
+            };
+            return Some(match &node.kind {
+                Kind::Fixed(fixed) => schema.with_parameter(FIXED_SIZE, fixed.size.to_string()),
                 _ => schema,
             });
         }
@@ -87,7 +95,13 @@ impl Mapper<'_> {
 
     fn field(&mut self, field: &avro::Field) -> Option<Field> {
         let schema = self.of(field.node)?;
-        let schema = match default_of(field, &schema).filter(|default| !default.is_null()) {
+        let node = self.avro.node(field.node);
+        // Confluent ignores the default of a nullable field, so that it does not replace the field's nulls.
+        let is_ignored = matches!(&node.kind, Kind::Union(branches) if has_one_type(self.avro, branches));
+        let schema = match default_of(field, &schema).filter(|default| !is_ignored && !default.is_null()) {
+            Some(default) if self.options.has_metadata && property(node, "connect.default").is_null() => {
+                schema.with_default(default).with_parameter(FIELD_DEFAULT, "true")
+            }
             Some(default) => schema.with_default(default),
             None => schema,
         };
@@ -98,15 +112,16 @@ impl Mapper<'_> {
         let avro = self.avro;
         let others: Vec<NodeId> = branches.iter().copied().filter(|id| !is_null(avro, *id)).collect();
         let is_optional = others.len() < branches.len();
-        if let ([only], true) = (&others[..], is_optional) {
-            return Some(self.of(*only)?.with_optional(true));
+        if let [only] = &others[..] {
+            return Some(self.of(*only)?.with_optional(is_optional));
         }
         let short = |id: &NodeId| avro.node(*id).name().map_or(avro.node(*id).label(), avro::Name::short);
         let mut fields = Vec::new();
         for id in &others {
-            let is_unique = others.iter().filter(|other| short(other) == short(id)).count() == 1;
+            let is_short =
+                !self.options.is_enhanced && others.iter().filter(|other| short(other) == short(id)).count() == 1;
             let schema = self.of(*id)?.with_optional(true).with(|parts| parts.default = None);
-            fields.push(Field::new(if is_unique { short(id) } else { avro.node(*id).label() }, schema));
+            fields.push(Field::new(if is_short { short(id) } else { avro.node(*id).label() }, schema));
         }
         Some(Schema::structure(fields).named(UNION).with_optional(is_optional))
     }
@@ -114,6 +129,11 @@ impl Mapper<'_> {
 
 pub(super) fn is_null(avro: &AvroSchema, id: NodeId) -> bool {
     matches!(avro.node(id).kind, Kind::Null)
+}
+
+/// Whether a union has one branch besides null. Connect's type is then that of the branch, and not a struct.
+pub(super) fn has_one_type(avro: &AvroSchema, branches: &[NodeId]) -> bool {
+    branches.iter().filter(|id| !is_null(avro, **id)).take(2).count() == 1
 }
 
 /// The types of the key and the value, if this record is the entry of a Connect map.
@@ -132,14 +152,36 @@ fn property(node: &Node, key: &str) -> Json {
     text.and_then(|(_, text)| serde_json::from_str(&text).ok()).unwrap_or_default()
 }
 
-/// Applies the attributes that a Connect converter has written.
-fn with_metadata(schema: Schema, node: &Node) -> Schema {
-    let parameters = node.properties().find(|(key, _)| *key == "connect.parameters");
+/// The parameters that keep the docs of a record or an enum, and an enum's default.
+fn docs(node: &Node) -> Vec<(Text, Text)> {
+    let all: Vec<(String, &Option<String>)> = match &node.kind {
+        Kind::Record(record) => {
+            let fields = record.fields.iter().map(|field| (format!("{FIELD_DOC}{}", field.name), &field.doc));
+            [(RECORD_DOC.to_owned(), &node.doc)].into_iter().chain(fields).collect()
+        }
+        Kind::Enum(choice) => {
+            let name = choice.name.short();
+            vec![(format!("{ENUM_DOC}{name}"), &node.doc), (format!("{ENUM_DEFAULT}{name}"), &choice.default)]
+        }
+        _ => Vec::new(),
+    };
+    all.into_iter().filter_map(|(key, value)| Some((key.into(), value.as_deref()?.into()))).collect()
+}
+
+/// Applies the attributes that a Connect converter has written, and keeps Avro's own as parameters.
+fn with_metadata(schema: Schema, node: &Node, options: Options) -> Schema {
+    let parameters = node.properties().find(|(key, _)| *key == "connect.parameters" && options.has_metadata);
     let parameters = parameters.and_then(|(_, text)| json::parse(&text.into()).ok());
     let schema = schema.with(|parts| {
         parts.name = property(node, "connect.name").as_str().map(Into::into).or(parts.name.take());
-        parts.doc = property(node, "connect.doc").as_str().map(Into::into);
+        parts.doc = property(node, "connect.doc").as_str().filter(|_| options.has_metadata).map(Into::into);
         parts.version = property(node, "connect.version").as_i64().and_then(|it| it.try_into().ok()).or(parts.version);
+        if options.has_metadata {
+            parts.parameters.splice(..0, docs(node));
+        }
+        for (key, text) in node.properties().filter(|(key, _)| key.starts_with(AVRO_PREFIX)) {
+            parts.parameters.push((key.into(), serde_json::from_str::<String>(&text).unwrap_or(text).into()));
+        }
         if let Some(Value::Map(entries)) = parameters {
             let given: Vec<(Text, Text)> =
                 entries.iter().map(|(key, it)| (key.to_string().into(), it.to_string().into())).collect();

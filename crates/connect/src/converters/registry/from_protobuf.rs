@@ -35,8 +35,12 @@ pub(super) fn oneofs(message: &MessageDescriptor) -> impl Iterator<Item = OneofD
     message.oneofs().filter(|oneof| !oneof.is_synthetic())
 }
 
+/// The fields outside those oneofs, in the order of their declaration.
 pub(super) fn plain_fields(message: &MessageDescriptor) -> impl Iterator<Item = FieldDescriptor> {
-    message.fields().filter(|field| field.containing_oneof().is_none_or(|oneof| oneof.is_synthetic()))
+    let declared = message.descriptor_proto().field.iter();
+    declared
+        .filter_map(|field| message.get_field(field.number().cast_unsigned()))
+        .filter(|field| field.containing_oneof().is_none_or(|oneof| oneof.is_synthetic()))
 }
 
 struct Mapper {
@@ -49,17 +53,18 @@ impl Mapper {
         let mut fields = Vec::new();
         for (index, oneof) in oneofs(message).enumerate() {
             let members = oneof.fields().map(|member| self.field(&member)).collect::<Option<Vec<_>>>()?;
-            let union = Schema::structure(members).named(format!("{UNION}{}", oneof.name())).with_optional(true);
+            let name = self.name(oneof.full_name());
+            let union = Schema::structure(members).named(format!("{UNION}{name}")).with_optional(true);
             fields.push(Field::new(format!("{}_{index}", oneof.name()), union));
         }
         for field in plain_fields(message) {
             fields.push(self.field(&field)?);
         }
-        Some(Schema::structure(fields).named(if self.options.is_enhanced {
-            message.full_name()
-        } else {
-            message.name()
-        }))
+        Some(Schema::structure(fields).named(self.name(message.full_name())))
+    }
+
+    fn name<'a>(&self, full_name: &'a str) -> &'a str {
+        if self.options.is_enhanced { full_name } else { full_name.rsplit('.').next().unwrap_or_default() }
     }
 
     fn field(&mut self, field: &FieldDescriptor) -> Option<Field> {
@@ -67,9 +72,10 @@ impl Mapper {
         let has_nullables = self.options.uses_optional || self.options.uses_wrappers;
         let schema = match entry(field) {
             Some((key, value)) => {
+                let name = map_name(self.name(key.parent_message().full_name()));
                 // JSON and Avro write a map as an object only if its keys are required.
                 let key = self.field(&key)?.schema.with_optional(key.kind().as_message().is_some());
-                Schema::of(Type::Map(key, self.field(&value)?.schema))
+                Schema::of(Type::Map(key, self.field(&value)?.schema)).named(name)
             }
             None if field.is_list() => Schema::of(Type::Array(self.item(field)?.with_optional(!has_nullables))),
             None => self.item(field)?,
@@ -105,7 +111,7 @@ impl Mapper {
             Kind::String => Schema::of(Type::String),
             Kind::Bytes => Schema::of(Type::Bytes),
             Kind::Enum(choice) => choice.values().fold(
-                Schema::of(Type::String).named(choice.name()).with_parameter(ENUM, choice.name()),
+                Schema::of(Type::String).named(self.name(choice.full_name())).with_parameter(ENUM, choice.name()),
                 |schema, it| schema.with_parameter(format!("{ENUM}.{}", it.name()), it.number().to_string()),
             ),
             Kind::Message(message) => match (message.full_name(), wrapped(&message)) {
@@ -125,6 +131,17 @@ impl Mapper {
             },
         })
     }
+}
+
+/// The name of a map from that of its entry type: `shop.UnitPricesEntry` gives `shop.unit_prices`.
+fn map_name(entry: &str) -> String {
+    let (scope, short) = entry.split_at(entry.rfind('.').map_or(0, |dot| dot + 1));
+    let mut name = scope.to_owned();
+    for (index, letter) in short.strip_suffix("Entry").unwrap_or(short).char_indices() {
+        name.extend((index > 0 && letter.is_ascii_uppercase()).then_some('_'));
+        name.push(letter.to_ascii_lowercase());
+    }
+    name
 }
 
 /// A parameter in the option `confluent.field_meta`.

@@ -12,6 +12,10 @@ use super::{Budget, Options, or_default};
 
 /// The name of a struct that has one optional field for each branch of a `oneOf` or an `anyOf`.
 const UNION: &str = "io.confluent.connect.json.OneOf";
+/// The parameter that marks an enum. Each symbol has a parameter that starts with this and a dot.
+const ENUM: &str = "io.confluent.connect.json.Enum";
+/// Starts the parameters that are not written to `connect.parameters`.
+const NAMESPACE: &str = "io.confluent.connect.json";
 const INDEX: &str = "connect.index";
 const TYPE: &str = "connect.type";
 
@@ -46,6 +50,10 @@ fn required(schema: &Schema, options: Options) -> Result<Json> {
     let of = |schema| from_connect(schema, options);
     let is_numeric = options.numeric_decimals && matches!(schema.logical(), Some(Logical::Decimal(_)));
     let mut text = match &schema.kind {
+        Type::String if schema.parameter(ENUM).is_some() => {
+            let symbols = schema.parameters.iter().filter_map(|(key, _)| key.strip_prefix(ENUM)?.strip_prefix('.'));
+            json!({ "enum": symbols.collect::<Vec<_>>() })
+        }
         Type::Boolean | Type::String => json!({ "type": schema.kind.name() }),
         Type::Bytes => json!({ "type": if is_numeric { "number" } else { "string" }, TYPE: "bytes" }),
         Type::Float32 | Type::Float64 => json!({ "type": "number", TYPE: schema.kind.name() }),
@@ -70,7 +78,8 @@ fn required(schema: &Schema, options: Options) -> Result<Json> {
     };
     let mut default = Vec::new();
     schema.default.iter().try_for_each(|value| write(schema, value, options, &mut default))?;
-    let parameters: Map<_, _> = schema.parameters.iter().map(|(key, it)| (key.to_string(), json!(**it))).collect();
+    let parameters = schema.parameters.iter().filter(|(key, _)| !key.starts_with(NAMESPACE));
+    let parameters: Map<_, _> = parameters.map(|(key, it)| (key.to_string(), json!(**it))).collect();
     let annotations = [
         ("title", json!(schema.name.as_deref())),
         ("description", json!(schema.doc.as_deref())),
@@ -121,11 +130,10 @@ impl Mapper<'_> {
     }
 
     fn kind(&mut self, node: &Json, name: &Json) -> Option<Type> {
-        let is_text_enum = || node["enum"].as_array().is_some_and(|values| values.iter().all(Json::is_string));
         Some(match (name.as_str(), node[TYPE].as_str()) {
             (Some("string" | "number"), Some("bytes")) => Type::Bytes,
             (Some("string"), _) => Type::String,
-            (None, _) if is_text_enum() || node["const"].is_string() => Type::String,
+            (None, _) if symbols(node).is_some() => Type::String,
             (Some("boolean"), _) => Type::Boolean,
             (Some("integer"), Some("int8")) => Type::Int8,
             (Some("integer"), Some("int16")) => Type::Int16,
@@ -177,6 +185,14 @@ fn union(others: Vec<Schema>, branches: usize) -> Option<Schema> {
     Some(Schema::structure(others.into_iter().enumerate().map(member)).named(UNION).with_optional(is_optional))
 }
 
+/// The values of an `enum` of strings, or the value of a `const` string without a type.
+fn symbols(node: &Json) -> Option<Vec<&str>> {
+    match &node["enum"] {
+        Json::Array(values) => values.iter().map(Json::as_str).collect(),
+        _ => node["const"].as_str().filter(|_| node.get("type").is_none()).map(|value| vec![value]),
+    }
+}
+
 fn annotated(schema: Schema, node: &Json) -> Schema {
     let schema = schema.with(|parts| {
         parts.name = node["title"].as_str().map(Into::into);
@@ -185,6 +201,10 @@ fn annotated(schema: Schema, node: &Json) -> Schema {
         let parameters = node["connect.parameters"].as_object().into_iter().flatten();
         parts.parameters =
             parameters.filter_map(|(key, it)| Some((key.as_str().into(), it.as_str()?.into()))).collect();
+        if let (Type::String, Some(symbols)) = (&parts.kind, symbols(node)) {
+            let symbols = symbols.into_iter().map(|symbol| (format!("{ENUM}.{symbol}").into(), symbol.into()));
+            parts.parameters.splice(..0, [(ENUM.into(), "".into())].into_iter().chain(symbols));
+        }
     });
     // The defaults of nested values could expand exponentially.
     let default = node.get("default").filter(|it| !it.is_null() && !it.is_object() && it[0].is_null());

@@ -184,7 +184,7 @@ impl RegistryConverter {
         match (codec.schema(), schema, codec.message()) {
             (Registered::Avro(avro), Some(schema), _) => {
                 let writer = avro_data::Writer { avro: &avro, options, is_positional: self.has_own_schema };
-                writer.write(avro.root(), schema, value, out)?;
+                writer.write_payload(schema, value, out)?;
             }
             (Registered::Avro(_), None, _) if self.has_own_schema => avro_data::write_anything(value, out)?,
             (Registered::Protobuf(_), Some(schema), Some(message)) => {
@@ -239,7 +239,7 @@ impl RegistryConverter {
             return schema.clone();
         }
         let schema = match (payload.codec.schema(), payload.codec.message()) {
-            (Registered::Avro(avro), _) => from_avro::schema(&avro),
+            (Registered::Avro(avro), _) => from_avro::schema(&avro, self.options),
             (_, Some(message)) => from_protobuf::schema(message, self.options),
             (registered, None) => json_schema::to_connect(&registered.stored_text(false)),
         };

@@ -147,7 +147,8 @@ impl Mapper {
         }
         let mut name = self.full_name(schema).rsplit('.').next().unwrap_or_default().to_owned();
         if let Type::Map(..) = schema.kind {
-            name = name.split('_').map(capitalized).chain(["Entry".to_owned()]).collect();
+            // Confluent changes the case only of a name with several words.
+            name = if name.contains('_') { name.split('_').map(capitalized).collect() } else { name } + "Entry";
         }
         while name == field || nested.iter().any(|(taken, ..)| *taken == name) {
             name += "Message";
@@ -170,7 +171,7 @@ impl Mapper {
     }
 
     fn full_name(&mut self, schema: &Schema) -> String {
-        let Some(name) = &schema.name else {
+        let Some(name) = schema.name.as_deref().filter(|name| !name.is_empty()) else {
             self.unnamed += 1;
             return format!("ConnectDefault{}", self.unnamed);
         };
@@ -183,5 +184,5 @@ impl Mapper {
 }
 
 fn capitalized(word: &str) -> String {
-    word.chars().take(1).flat_map(char::to_uppercase).chain(word.chars().skip(1)).collect()
+    word.chars().take(1).flat_map(char::to_uppercase).chain(word.chars().skip(1).flat_map(char::to_lowercase)).collect()
 }

@@ -173,7 +173,7 @@ async fn records_of_other_producers_are_read_and_written_again() {
             SchemaType::Protobuf,
             protobuf,
             r#"{"e":"B","m":{"k":2}}"#,
-            r#"{"o_0":{"s":null,"e":"B"},"m":{"k":2},"n":0}"#,
+            r#"{"o_0":{"s":null,"e":"B"},"n":0,"m":{"k":2}}"#,
         ),
         ("json-schema", SchemaType::Json, json, r#"{"a":"x"}"#, &json_read),
     ]
@@ -190,6 +190,76 @@ async fn records_of_other_producers_are_read_and_written_again() {
         let mut converter = stage.converter(class, &[]);
         let bytes = converter.encode(class, &data).await.unwrap();
         assert_eq!(converter.decode(&bytes).await.unwrap(), data);
+    }
+}
+
+impl Stage {
+    /// Reads a record of another producer and writes it again. Returns the data and the schema that this registers.
+    async fn copy(&self, class: &str, keys: &[(&str, &str)], schema: &str, value: &str) -> (Data, String) {
+        let (mut converter, format) = (self.converter(class, keys), class.trim_end_matches("-schema").parse().unwrap());
+        let data = converter.decode(&self.record(class, format, schema, value).await).await.unwrap();
+        converter.encode(&format!("{class}-copy"), &data).await.unwrap();
+        (data, self.client.version(&format!("{class}-copy-value"), None, false).await.unwrap().definition.schema)
+    }
+}
+
+fn assert_contains(schema: &str, parts: &[&str]) {
+    parts.iter().for_each(|part| assert!(schema.contains(part), "{part} is not in {schema}"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn schemas_are_mapped_by_confluents_rules() {
+    let stage = Stage::start().await;
+    let avro = r#"{"type":"record","name":"p.R","doc":"a row","fields":[
+        {"name":"n","type":"int","doc":"a count","default":1},
+        {"name":"note","type":["string","null"],"default":"none"},
+        {"name":"one","type":[{"type":"string","avro.java.string":"String"}]},
+        {"name":"e","type":{"type":"enum","name":"E","symbols":["A","B"],"default":"A"},"default":"B"},
+        {"name":"u","type":["int","E"]},
+        {"name":"f","type":{"type":"fixed","name":"F","size":3,"logicalType":"decimal","precision":5,"scale":1}}]}"#;
+    let value = r#"{"note":null,"one":"x","u":"A","f":-1.5}"#;
+    let (data, stored) = stage.copy("avro", &[("enhanced.avro.schema.support", "true")], avro, value).await;
+    assert_eq!(text(&data.value), r#"{"n":1,"note":null,"one":"x","e":"B","u":{"int":null,"p.E":"A"},"f":-1.5}"#);
+    assert_contains(
+        &stored,
+        &[
+            r#""doc":"a row","fields":[{"name":"n","type":"int","doc":"a count","default":1}"#,
+            r#"{"name":"note","type":["null","string"],"default":null}"#,
+            r#"{"type":"string","connect.parameters":{"avro.java.string":"String"},"avro.java.string":"String"}"#,
+            r#""symbols":["A","B"],"default":"A","connect.parameters":{"io.confluent.connect.avro.enum.default.E":"A","#,
+            r#"{"name":"u","type":["int","E"]}"#,
+            r#"{"type":"fixed","name":"Decimal","namespace":"org.apache.kafka.connect.data","size":3,"#,
+        ],
+    );
+
+    let protobuf = "syntax = 'proto3'; package p; message M { map<string, int32> unit_prices = 2;
+        map<string, string> labels = 1; E e = 3; oneof o { bool b = 4; } } enum E { A = 0; }";
+    let (data, stored) = stage.copy("protobuf", &[("enhanced.protobuf.schema.support", "true")], protobuf, "{}").await;
+    let names: Vec<_> =
+        data.schema.as_ref().unwrap().fields().iter().map(|it| it.schema.name.as_deref().unwrap()).collect();
+    assert_eq!(names, ["io.confluent.connect.protobuf.Union.p.M.o", "p.M.unit_prices", "p.M.labels", "p.E"]);
+    assert_contains(&stored, &["repeated UnitPricesEntry unit_prices = 2;", "repeated labelsEntry labels = 1;"]);
+
+    let json = r#"{"properties":{"state":{"type":"string","enum":["new","paid"]}},"required":["state"]}"#;
+    let (data, stored) = stage.copy("json-schema", &[], json, r#"{"state":"new"}"#).await;
+    assert_eq!(data.schema.unwrap().fields()[0].schema.parameter("io.confluent.connect.json.Enum.paid"), Some("paid"));
+    assert!(stored.contains(r#""enum":["new","paid"]"#) && !stored.contains("connect.parameters"), "{stored}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn payloads_have_confluents_bytes() {
+    let stage = Stage::start().await;
+    let raw = Data::new(Schema::of(Type::Bytes), Bytes::from_static(b"abc"));
+    let price =
+        row("Key", vec![("n", Schema::of_logical(Logical::Decimal(2)), "-1.25".parse::<Decimal>().unwrap().into())]);
+    // Avro's bytes have no length. Protobuf's decimal has the value -125, the precision 3 and the scale 2.
+    for (class, data, payload) in
+        [("avro", raw, &b"abc"[..]), ("protobuf", price, b"\0\x0a\x07\x0a\x01\x83\x10\x03\x18\x02")]
+    {
+        let mut converter = stage.converter(class, &[]);
+        let bytes = converter.encode(class, &data).await.unwrap();
+        assert_eq!(&bytes[5..], payload, "{class}");
+        assert_eq!(converter.decode(&bytes).await.unwrap().value.to_string(), data.value.to_string());
     }
 }
 
