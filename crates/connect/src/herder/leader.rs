@@ -66,7 +66,13 @@ impl Herder {
     async fn lead(&self) -> ApiResult<SemaphorePermit<'_>> {
         self.check_is_leader().await?;
         let permit = self.writes.acquire().await.map_err(ApiError::internal)?;
+        self.configs.finish_write().await;
         self.check_is_leader().await?;
+        // A failed write has dropped the claim. The next rebalance renews it.
+        if self.configs.needs_claim() {
+            self.rejoin.notify_one();
+            return Err(ApiError::rebalancing());
+        }
         Ok(permit)
     }
 
