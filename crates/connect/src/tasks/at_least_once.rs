@@ -98,22 +98,38 @@ impl Acknowledger {
             if let Err(error) = outcome {
                 // The batches before the failed one are delivered. The first error is the one to report.
                 let _ = self.store().await;
-                return self.shared.notify(Notice::Failed(error));
+                self.shared.notify(Notice::Failed(error));
+                return self.watch_later_batches(jobs).await;
+            }
+        }
+    }
+
+    /// After a failure, the producer still writes the later batches. Their offsets are never stored.
+    async fn watch_later_batches(&self, mut jobs: mpsc::UnboundedReceiver<Job>) {
+        while let Some(job) = jobs.recv().await {
+            let Job::Batch(sent, _) = job else { continue };
+            for delivery in sent.deliveries.into_iter().flatten() {
+                if delivery.await.is_ok() {
+                    self.shared.control.note_records_to_repeat();
+                }
             }
         }
     }
 
     async fn acknowledge(&mut self, sent: Sent) -> Result<()> {
-        let (count, mut written) = (sent.count(), 0);
+        let (count, mut written, mut outcome) = (sent.count(), 0, Ok(()));
         let mut records = Vec::with_capacity(if sent.ticket.is_some() { sent.deliveries.len() } else { 0 });
         for (index, delivery) in sent.deliveries.into_iter().enumerate() {
             let mut position = None;
             if let Some(delivery) = delivery {
                 match delivery.await {
                     Ok(metadata) => (position, written) = (delivered(&metadata), written + 1),
+                    // The rest of the batch only shows whether records were written.
+                    Err(_) if outcome.is_err() => {}
                     Err(error) => {
                         let record = sent.originals.get(index).map_or(BadRecord::Sent, BadRecord::Polled);
-                        self.shared.errors.tolerate(send_failure(&error), record).await.map_err(without_restart)?;
+                        outcome =
+                            self.shared.errors.tolerate(send_failure(&error), record).await.map_err(without_restart);
                     }
                 }
             }
@@ -121,7 +137,13 @@ impl Acknowledger {
                 records.push(position);
             }
         }
-        self.shared.errors.flush().await?;
+        if outcome.is_ok() {
+            outcome = self.shared.errors.flush().await;
+        }
+        if outcome.is_err() && written > 0 {
+            self.shared.control.note_records_to_repeat();
+        }
+        outcome?;
         self.shared.control.metrics.written.add(written);
         self.shared.control.metrics.active.add(-(count as i64));
         self.offsets.add(sent.offsets);
@@ -142,6 +164,7 @@ impl Acknowledger {
                 metrics.commit_failures.add(1);
                 self.offsets.add(changes);
                 if error.kind != ErrorKind::Retriable {
+                    self.shared.control.note_records_to_repeat();
                     return Err(error.context("cannot store the source offsets"));
                 }
                 self.shared.errors.warn(&error.message, "cannot store the source offsets; retrying");

@@ -1,6 +1,7 @@
 //! A task's link to the control plane: the target state that it follows and the status that it reports.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -19,11 +20,29 @@ pub(super) struct Control {
     targets: watch::Receiver<Target>,
     status: Mutex<TaskStatus>,
     details_changed: Notify,
+    has_records_to_repeat: AtomicBool,
 }
 
 impl Control {
     pub fn new(owner: Arc<dyn TaskOwner>, metrics: Arc<TaskMetrics>, targets: watch::Receiver<Target>) -> Control {
-        Control { owner, metrics, targets, status: Mutex::default(), details_changed: Notify::new() }
+        Control {
+            owner,
+            metrics,
+            targets,
+            status: Mutex::default(),
+            details_changed: Notify::new(),
+            has_records_to_repeat: false.into(),
+        }
+    }
+
+    /// Records that a failing source has sent records whose offsets it cannot store. A restart writes them again.
+    pub fn note_records_to_repeat(&self) {
+        self.has_records_to_repeat.store(true, Ordering::SeqCst);
+    }
+
+    /// Whether [`Control::note_records_to_repeat`] was called since the last call.
+    pub fn take_records_to_repeat(&self) -> bool {
+        self.has_records_to_repeat.swap(false, Ordering::SeqCst)
     }
 
     pub fn target(&self) -> Target {

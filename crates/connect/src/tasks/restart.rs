@@ -58,7 +58,7 @@ pub(super) async fn supervise(
 }
 
 async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, control: &Arc<Control>) {
-    let (mut attempts, mut is_restart) = (0, false);
+    let (mut attempts, mut is_restart, mut has_repeated) = (0, false, false);
     loop {
         match control.target() {
             Target::Stop => return,
@@ -77,9 +77,16 @@ async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, 
             control.update(|status| status.restarts += 1);
         }
         let started = Instant::now();
-        let Err(error) = catch_panic(Box::pin(run_once(environment, spec, control, is_restart))).await else { return };
+        let Err(mut error) = catch_panic(Box::pin(run_once(environment, spec, control, is_restart))).await else {
+            return;
+        };
         if started.elapsed() >= HEALTHY_AFTER {
-            attempts = 0;
+            (attempts, has_repeated) = (0, false);
+        }
+        // One restart shows whether the cause lasts. Further ones would fill the topics with duplicates.
+        if control.take_records_to_repeat() && std::mem::replace(&mut has_repeated, true) {
+            error =
+                Error::fatal(format!("{error}; each restart repeats records, so the task waits for a user's restart"));
         }
         let delay = environment.settings.restart.delay(&error, attempts);
         report_failure(spec, control, &error, delay);

@@ -84,6 +84,7 @@ impl Sender {
             match outcome {
                 Ok(delivery) => deliveries.push(delivery),
                 Err(error) if !self.is_transactional && deliveries.iter().any(Option::is_some) => {
+                    self.control.note_records_to_repeat();
                     return Err(without_restart(error));
                 }
                 Err(error) => return Err(error),

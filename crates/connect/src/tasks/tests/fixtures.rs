@@ -117,7 +117,7 @@ impl Connector for TestConnector {
 }
 
 /// The line `int` is sent as a number, and the line `end` ends a transaction. The line `future` has a timestamp that the
-/// broker rejects, and the line `lost` has an invalid topic.
+/// broker rejects, the line `lost` has an invalid topic, and the line `far` has a partition that does not exist.
 struct LineSource {
     world: Arc<World>,
     host: Arc<dyn TaskHost>,
@@ -136,6 +136,7 @@ impl SourceTask for LineSource {
         let data = |line: &str| if line == "int" { Data::schemaless(7) } else { Data::schemaless(line) };
         let record = |line: &String| Record {
             timestamp_ms: (line == "future").then_some(i64::MAX / 2),
+            partition: (line == "far").then_some(99),
             ..Record::new(if line == "lost" { "no topic" } else { "lines" }.into(), data(line))
         };
         Ok(SourceBatch {

@@ -5,10 +5,11 @@ use std::sync::atomic::Ordering;
 use connect_api::Properties;
 use serde_json::json;
 use testkit::eventually;
+use vltava_client::{Execution, NewTopic};
 
 use super::fixtures::{Rig, context, properties, text};
 use crate::offsets::{self, ConnectorOffsets, OffsetStore};
-use crate::tasks::TaskState;
+use crate::tasks::{TaskState, TaskStatus};
 
 const EXACTLY_ONCE: (&str, &str) = ("exactly.once.source.support", "enabled");
 
@@ -118,6 +119,29 @@ async fn a_bad_record_within_a_batch_fails_the_source_without_repeating_the_batc
     assert_eq!(status.next_restart_ms, None);
     assert_eq!(rig.world.stored.load(Ordering::SeqCst), 2, "the task learns what was stored before it failed");
     assert_eq!(rig.offsets(&config).await, json!([{ "position": 2 }]));
+}
+
+async fn waits_for_a_user_after_one_repeat(rig: &Rig) {
+    let is_final = |status: &TaskStatus| status.state == TaskState::Failed && status.next_restart_ms.is_none();
+    eventually("the task stays failed", async || rig.world.statuses.lock().last().is_some_and(is_final)).await;
+    assert_eq!(rig.values("lines").await, ["a", "a"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lasting_send_error_repeats_the_earlier_records_only_once() {
+    let rig = Rig::new(&[]).await;
+    rig.world.append(&["a", "far"]);
+    let _task = rig.spawn(0, &source(&[("producer.override.max.block.ms", "300")]));
+    waits_for_a_user_after_one_repeat(&rig).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_letter_queue_that_rejects_writes_repeats_records_only_once() {
+    let rig = Rig::new(&[]).await;
+    rig.admin().create_topics([NewTopic::new("dead", 1, 1).config("max.message.bytes", "1")], Execution::Apply).await;
+    rig.world.append(&["a", "lost"]);
+    let _task = rig.spawn(0, &source(&[("errors.tolerance", "all"), ("errors.deadletterqueue.topic.name", "dead")]));
+    waits_for_a_user_after_one_repeat(&rig).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
