@@ -2,7 +2,7 @@
 //!
 //! Two loops run side by side. One joins, applies the assignment and waits for a reason to join again. The other sends
 //! heartbeats on a connection of its own, so it also notices a lost coordinator while a JoinGroup request is delayed.
-//! When the session has expired, the worker stops all its jobs, because other workers now run them.
+//! When the session has expired, the worker aborts all its jobs, because other workers now run them.
 
 mod assignor;
 mod coordinator;
@@ -56,12 +56,12 @@ impl Member {
                 reason = self.send_heartbeats() => reason,
                 reason = self.follow_rebalances() => reason,
             };
-            tracing::warn!(reason, "lost the workers' group; stopping all connectors and tasks");
+            tracing::warn!(reason, "lost the workers' group; aborting all connectors and tasks");
             self.herder.health.send_replace(Health::Unhealthy(format!("the worker has lost its group: {reason}")));
             self.session.send_replace(None);
             self.herder.leader.send_replace(Leader::Unknown);
             self.resign();
-            self.herder.jobs.stop(&self.herder.jobs.owned()).await;
+            self.herder.jobs.abort_all().await;
         }
     }
 
@@ -69,13 +69,9 @@ impl Member {
     pub(crate) async fn leave(&self) {
         self.herder.leader.send_replace(Leader::Unknown);
         let jobs = self.herder.jobs.owned();
-        let heartbeats = async {
-            self.send_heartbeats().await;
-            std::future::pending().await
-        };
         tokio::select! {
             () = self.herder.jobs.stop(&jobs) => {}
-            () = heartbeats => {}
+            _ = self.send_heartbeats() => self.herder.jobs.abort_all().await,
         }
         self.coordinator.leave().await;
     }
@@ -91,7 +87,8 @@ impl Member {
         let config = &self.herder.config;
         let mut problem = "the coordinator does not respond".to_owned();
         loop {
-            sleep(config.heartbeat_interval()).await;
+            let elapsed = self.session.borrow().map_or(Duration::ZERO, |(_, confirmed)| confirmed.elapsed());
+            sleep(config.heartbeat_interval().min(config.session_timeout().saturating_sub(elapsed))).await;
             let Some((generation, confirmed)) = *self.session.borrow() else { continue };
             let (sent, expiry) = (Instant::now(), confirmed + config.session_timeout());
             match timeout_at(expiry, self.coordinator.heartbeat(generation)).await {

@@ -12,6 +12,8 @@ use crate::job::Job;
 #[derive(Clone, Default)]
 struct Runner {
     stop: CancellationToken,
+    /// Ends the graceful part of a stop.
+    abort: CancellationToken,
     stopped: CancellationToken,
 }
 
@@ -34,11 +36,17 @@ impl Jobs {
             herder.spawn(async move {
                 let _stopped = runner.stopped.drop_guard();
                 match job.task {
-                    Some(number) => task::run(&shared, &job, number, &runner.stop).await,
+                    Some(number) => task::run(&shared, &job, number, &runner.stop, &runner.abort).await,
                     None => connector::run(&shared, &job, &runner.stop).await,
                 }
             });
         }
+    }
+
+    /// Stops all jobs at once, without a commit.
+    pub(crate) async fn abort_all(&self) {
+        self.0.lock().values().for_each(|runner| runner.abort.cancel());
+        self.stop(&self.owned()).await;
     }
 
     /// Stops jobs in parallel, and waits until they have committed their offsets. It is safe to cancel and repeat.

@@ -24,8 +24,14 @@ fn version(state: &ConfigState, job: &Job) -> Option<i64> {
     state.connectors.get(&job.connector).filter(|_| is_wanted).map(|connector| connector.tasks_version)
 }
 
-/// Runs the task until `stop`.
-pub(super) async fn run(herder: &Arc<Herder>, job: &Job, number: u32, stop: &CancellationToken) {
+/// Runs the task until `stop`. After `abort`, it does not wait for the task to commit.
+pub(super) async fn run(
+    herder: &Arc<Herder>,
+    job: &Job,
+    number: u32,
+    stop: &CancellationToken,
+    abort: &CancellationToken,
+) {
     let name = job.connector.as_str();
     let is_paused = |state: &ConfigState| state.target(name) == TargetState::Paused;
     let mut configs = herder.configs.subscribe();
@@ -61,7 +67,12 @@ pub(super) async fn run(herder: &Arc<Herder>, job: &Job, number: u32, stop: &Can
             if !stop.is_cancelled() && herder.configs.read(|state| version(state, job).is_some()) {
                 herder.report(job, state::RESTARTING, &TaskStatus::default());
             }
-            handle.stop().await;
+            // Dropping the handle aborts the task.
+            tokio::select! {
+                biased;
+                () = handle.stop() => {}
+                () = abort.cancelled() => {}
+            }
             tracing::info!(connector = name, task = number, "stopped a task");
             herder.release(job);
         }

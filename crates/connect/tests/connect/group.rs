@@ -85,7 +85,12 @@ async fn fewer_tasks_start_only_after_the_previous_ones_are_fenced() {
 #[tokio::test(flavor = "multi_thread")]
 async fn worker_waits_for_its_cluster_and_stops_its_tasks_without_it() {
     let proxy = Proxy::start().await;
-    let set = [("session.timeout.ms", "1000"), ("task.shutdown.graceful.timeout.ms", "100")];
+    // A graceful stop would wait for the cluster, to store the task's offsets.
+    let set = [
+        ("session.timeout.ms", "1000"),
+        ("task.shutdown.graceful.timeout.ms", "600000"),
+        ("offset.flush.interval.ms", "600000"),
+    ];
     let api = Api::start(config(Mode::Distributed, proxy.address(), &set)).await;
     let names_the_key = |health: &Value| health["message"].as_str().unwrap().contains("bootstrap.servers");
     assert_eq!(api.until("/health", names_the_key).await["status"], "starting");
@@ -97,6 +102,9 @@ async fn worker_waits_for_its_cluster_and_stops_its_tasks_without_it() {
     proxy.pass_to(broker.address());
     api.worker.create_connector(counter(json!({"name": "c"}))).await.unwrap();
     api.until_tasks(1, "RUNNING").await;
+    let has_sent =
+        |metrics: &Value| metrics.as_str().unwrap().contains(r#"record_write_total{connector="c",task="0"} 3"#);
+    api.until("/metrics", has_sent).await;
     proxy.pause();
     api.until_tasks(1, "UNASSIGNED").await;
     assert_eq!(api.send(500, "GET /health").await["status"], "unhealthy");
