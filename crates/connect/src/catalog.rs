@@ -1,6 +1,6 @@
 //! The worker's plug-ins, and what it takes to use a connector's configuration with them. None of it needs the cluster.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use connect_api::{
@@ -26,19 +26,17 @@ pub(crate) struct Catalog {
 
 impl Catalog {
     pub(crate) async fn new(config: &WorkerConfig, mut plugins: Plugins) -> Result<Catalog, WorkerError> {
-        let (properties, mut denied) = (config.values.properties(), config.denied_paths.clone());
+        let properties = config.values.properties();
         if let Some(directory) = config.values.get(MANIFESTS_KEY).map(str::trim) {
             plugins.add_subprocess_connectors(Path::new(directory)).await.map_err(WorkerError::config)?;
-            // A connector that could write a manifest could run any command.
-            denied.push(PathBuf::from(directory));
         }
+        let files = AllowedFiles::new(properties, config.properties_file.as_deref(), &config.denied_paths)
+            .with_key_files(&config.connector_key_files)
+            .with_code(&plugins.code_paths)
+            .with_standard_streams(config.allows_standard_streams);
         Ok(Catalog {
             plugins: Arc::new(plugins),
-            files: Arc::new(
-                AllowedFiles::new(properties, config.properties_file.as_deref(), &denied)
-                    .with_key_files(&config.connector_key_files)
-                    .with_standard_streams(config.allows_standard_streams),
-            ),
+            files: Arc::new(files),
             settings: config.tasks.clone(),
             providers: Providers::new(properties, &config.private_files()),
         })

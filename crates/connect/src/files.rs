@@ -6,6 +6,7 @@ use std::io::ErrorKind;
 use std::path::{Component, Path, PathBuf};
 
 use connect_api::{ConfigError, FileAccess, Properties};
+use security::jaas::LoginModule;
 
 /// The worker's key that lists the allowed directories.
 pub(crate) const ALLOWED_KEY: &str = "vltava.allowed.directories";
@@ -20,6 +21,8 @@ pub(crate) struct AllowedFiles {
     allowed: Vec<PathBuf>,
     denied: Vec<PathBuf>,
     key_files: Vec<PathBuf>,
+    /// The files and directories with the code of subprocess connectors.
+    code: Vec<PathBuf>,
     /// The operator has listed the directories. A default one is often a home, with `.ssh` and `.bashrc`.
     allows_hidden: bool,
     allows_standard_streams: bool,
@@ -35,18 +38,30 @@ impl AllowedFiles {
         };
         let mut denied: Vec<PathBuf> =
             denied.iter().map(PathBuf::as_path).chain(properties_file).map(Into::into).collect();
-        denied.extend(properties.iter().filter_map(|(key, value)| named_file(key, value)).map(PathBuf::from));
+        denied.extend(properties.iter().flat_map(|(key, value)| named_files(key, value)).map(PathBuf::from));
         if let Some(offsets) = properties.get("offset.storage.file.filename") {
             denied.extend(["", ".tmp"].map(|suffix| PathBuf::from(format!("{}{suffix}", offsets.trim()))));
         }
         denied.extend(std::env::current_exe());
         let allows_hidden = properties.contains_key(ALLOWED_KEY);
-        AllowedFiles { allowed, denied, key_files: Vec::new(), allows_hidden, allows_standard_streams: true }
+        AllowedFiles {
+            allowed,
+            denied,
+            key_files: Vec::new(),
+            code: Vec::new(),
+            allows_hidden,
+            allows_standard_streams: true,
+        }
     }
 
     /// Also lets TLS and SASL keys name these files, whatever the other rules say.
     pub fn with_key_files(self, files: &[PathBuf]) -> AllowedFiles {
         AllowedFiles { key_files: files.to_vec(), ..self }
+    }
+
+    /// Also denies these files and directories, because a connector that could write to them could run any command.
+    pub fn with_code(self, code: &[PathBuf]) -> AllowedFiles {
+        AllowedFiles { code: code.to_vec(), ..self }
     }
 
     /// Sets whether connectors may use the standard input and output of the process.
@@ -64,8 +79,18 @@ fn default_directories(properties_file: Option<&Path>) -> Vec<PathBuf> {
     directories
 }
 
-/// The file that a client's or a listener's key names, such as a key store or a token file.
-pub(crate) fn named_file<'a>(key: &str, value: &'a str) -> Option<&'a str> {
+/// The files that a client's or a listener's key names, such as a key store or a token file. The options of a login
+/// module can name the stores for an identity provider.
+pub(crate) fn named_files(key: &str, value: &str) -> Vec<String> {
+    if !key.ends_with("sasl.jaas.config") {
+        return Vec::from_iter(named_file(key, value).map(str::to_owned));
+    }
+    // The client rejects a text that does not parse.
+    let options = LoginModule::parse(value).into_iter().flatten().flat_map(|module| module.options);
+    options.filter(|(name, file)| named_file(name, file).is_some()).map(|(_, file)| file).collect()
+}
+
+fn named_file<'a>(key: &str, value: &'a str) -> Option<&'a str> {
     let value = value.trim();
     let file = if key.ends_with(".location") || key.ends_with(".file") {
         value
@@ -113,6 +138,13 @@ impl FileAccess for AllowedFiles {
             return Err(error(
                 "connectors may not use a worker's or a broker's configuration, keys or data".to_owned(),
             ));
+        }
+        if let Some(code) = self.code.iter().find(|code| is_within(code) || is_same_file(code, &real)) {
+            return Err(error(format!(
+                "{} has the code of a subprocess connector; keep that code and the connectors' data in separate \
+                 directories",
+                code.display()
+            )));
         }
         let is_log_directory = |directory: &Path| directory.join("meta.properties").exists();
         if real.ancestors().any(is_log_directory) {

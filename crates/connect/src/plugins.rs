@@ -1,6 +1,6 @@
 //! The plug-ins of a worker: connectors, converters, transforms and predicates, and their lookup by name.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use connect_api::{
@@ -89,12 +89,14 @@ pub struct Plugins {
     plugins: Vec<Plugin>,
     /// The names of connectors that this build lacks, each with its Cargo feature.
     left_out: Vec<(String, String)>,
+    /// The manifests, programs and scripts of subprocess connectors.
+    pub(crate) code_paths: Vec<PathBuf>,
 }
 
 impl Plugins {
     /// These connectors, and all built-in converters, transforms and predicates.
     pub fn new(connectors: Vec<Arc<dyn Connector>>) -> Plugins {
-        let mut plugins = Plugins { plugins: Vec::new(), left_out: Vec::new() };
+        let mut plugins = Plugins { plugins: Vec::new(), left_out: Vec::new(), code_paths: Vec::new() };
         connectors.into_iter().for_each(|connector| plugins.add_connector(connector));
         converters::register(&mut plugins);
         transforms::register(&mut plugins);
@@ -151,7 +153,11 @@ impl Plugins {
     /// Adds a subprocess connector for each `*.json` manifest in `directory`, which is the value of the worker's key
     /// `vltava.connector.manifests`. The directory must never come from a request: manifests name commands.
     pub async fn add_subprocess_connectors(&mut self, directory: &Path) -> Result<(), ConfigError> {
-        subprocess::load(directory).await?.into_iter().for_each(|connector| self.add_connector(connector));
+        self.code_paths.push(directory.to_owned());
+        for connector in subprocess::load(directory).await? {
+            self.code_paths.extend(connector.code_paths().await);
+            self.add_connector(Arc::new(connector));
+        }
         Ok(())
     }
 

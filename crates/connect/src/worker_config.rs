@@ -209,7 +209,7 @@ impl WorkerConfig {
 
     /// The files that config providers must not read for a connector.
     pub(crate) fn private_files(&self) -> Vec<PathBuf> {
-        let named = self.values.properties().iter().filter_map(|(key, value)| crate::files::named_file(key, value));
+        let named = self.values.properties().iter().flat_map(|(key, value)| crate::files::named_files(key, value));
         named.map(PathBuf::from).chain(self.properties_file.clone()).chain(self.denied_paths.clone()).collect()
     }
 

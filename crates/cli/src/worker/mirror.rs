@@ -1,6 +1,6 @@
 //! Runs a dedicated MirrorMaker process: one worker for each flow of an `mm2.properties`.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -37,8 +37,7 @@ fn configure(file: &Path, flow: &MirrorWorker, loggers: &Loggers) -> Result<Work
     let mut config = parse(Mode::Distributed, pairs).map_err(|failure| failure.about(&flow.name))?;
     config.properties_file = Some(file.to_owned());
     config.loggers = loggers.clone();
-    let named = flow.connectors.iter().flatten().filter(|(key, _)| key.ends_with(".location"));
-    config.connector_key_files = named.map(|(_, path)| PathBuf::from(path.trim())).collect();
+    config.connector_key_files = flow.key_files();
     Ok(config)
 }
 

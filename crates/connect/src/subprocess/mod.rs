@@ -11,8 +11,7 @@ mod source;
 #[cfg(test)]
 mod tests;
 
-use std::path::Path;
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
 
 use connect_api::{
     Config, ConfigError, Connector, ConnectorContext, ConnectorType, Description, Error, Properties, Result, Task,
@@ -30,12 +29,43 @@ const PROTOCOL: u64 = 1;
 const TASK_COUNT: &str = "vltava.task.count";
 
 /// A connector for each `*.json` file in `directory`.
-pub(crate) async fn load(directory: &Path) -> Result<Vec<Arc<dyn Connector>>, ConfigError> {
+pub(crate) async fn load(directory: &Path) -> Result<Vec<Subprocess>, ConfigError> {
     let manifests = manifest::read_all(directory).await.map_err(|why| ConfigError::new(MANIFESTS_KEY, why))?;
-    Ok(manifests.into_iter().map(|manifest| Arc::new(Subprocess(manifest)) as _).collect())
+    Ok(manifests.into_iter().map(Subprocess).collect())
 }
 
-struct Subprocess(Manifest);
+pub(crate) struct Subprocess(Manifest);
+
+impl Subprocess {
+    /// The files that the command names, and the directory of its script, where an interpreter looks for modules.
+    pub(crate) async fn code_paths(&self) -> Vec<PathBuf> {
+        let Manifest { program, arguments, directory, .. } = &self.0;
+        let mut paths: Vec<PathBuf> = match program.is_absolute() {
+            true => vec![program.clone()],
+            false => std::env::var_os("PATH")
+                .iter()
+                .flat_map(std::env::split_paths)
+                .map(|it| directory.join(it).join(program))
+                .collect(),
+        };
+        let mut files = Vec::new();
+        for argument in arguments {
+            let value = argument.strip_prefix('-').and_then(|option| option.split_once('=')).map(|(_, value)| value);
+            files.extend(existing_file(&directory.join(value.unwrap_or(argument))).await);
+        }
+        // The script is the first file among the arguments, or the program itself.
+        let program = if program.is_absolute() { existing_file(program).await } else { None };
+        let beside = files.first().into_iter().chain(&program).filter_map(|script| script.parent());
+        paths.extend(beside.filter(|directory| directory.parent().is_some()).map(Path::to_owned));
+        [paths, files].concat()
+    }
+}
+
+/// The path without symbolic links, if it is that of a regular file.
+async fn existing_file(path: &Path) -> Option<PathBuf> {
+    let real = tokio::fs::canonicalize(path).await.ok()?;
+    tokio::fs::metadata(&real).await.ok()?.is_file().then_some(real)
+}
 
 #[async_trait]
 impl Connector for Subprocess {

@@ -132,3 +132,24 @@ async fn invalid_manifest_is_reported_with_its_path() {
     let error = Plugins::new(Vec::new()).add_subprocess_connectors(directory.path()).await.unwrap_err();
     assert!(error.message.ends_with("a.json is invalid: `command` is empty"), "{error}");
 }
+
+#[tokio::test]
+async fn connectors_cannot_use_a_script_or_its_modules_in_an_allowed_directory() {
+    let root = tempfile::tempdir().unwrap();
+    let at = |path: &str| root.path().join(path).display().to_string();
+    let manifest =
+        json!({"class": "a", "type": "source", "command": ["python3", "../code/a.py", "--rules=../data/rules"]});
+    for (file, text) in
+        [("manifests/a.json", manifest.to_string()), ("code/a.py", "".into()), ("data/rules", "".into())]
+    {
+        tokio::fs::create_dir_all(Path::new(&at(file)).parent().unwrap()).await.unwrap();
+        tokio::fs::write(at(file), text).await.unwrap();
+    }
+    let set = [("vltava.connector.manifests", &*at("manifests")), ("vltava.allowed.directories", &*at(""))];
+    let config = crate::WorkerConfig::from_properties(crate::Mode::Standalone, set).unwrap().0;
+    let files = crate::catalog::Catalog::new(&config, Plugins::new(Vec::new())).await.unwrap().files;
+    for file in ["manifests/b.json", "code/a.py", "code/json.py", "data/rules"] {
+        assert!(files.resolve("file", &at(file)).unwrap_err().message.contains("subprocess connector"), "{file}");
+    }
+    assert!(files.resolve("file", &at("data/out")).is_ok());
+}

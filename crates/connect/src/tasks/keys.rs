@@ -10,7 +10,7 @@ use super::pipeline::Pipeline;
 use super::settings::with_prefix;
 use super::topics::Group;
 use super::{Client, TaskSettings};
-use crate::files::named_file;
+use crate::files::named_files;
 use crate::plugins::Plugins;
 
 const QUEUE_KEY: &str = "errors.deadletterqueue.topic.name";
@@ -141,7 +141,11 @@ fn check_converter_files(files: &dyn FileAccess, properties: &Properties) -> Vec
             .any(|role| key.strip_prefix(role).is_some_and(|rest| rest.starts_with("converter.")))
     };
     let own = properties.iter().filter(|(key, _)| is_of_converter(key));
-    own.filter_map(|(key, value)| files.resolve(key, named_file(key, value)?).err()).collect()
+    own.flat_map(|(key, value)| check_files(files, key, value)).collect()
+}
+
+fn check_files(files: &dyn FileAccess, key: &str, value: &str) -> Vec<ConfigError> {
+    named_files(key, value).iter().filter_map(|file| files.resolve(key, file).err()).collect()
 }
 
 pub(super) fn check_topic(key: &str, topic: &str) -> Option<ConfigError> {
@@ -203,8 +207,8 @@ pub(super) fn check_overrides(
             let key = format!("{prefix}{name}");
             if let Err(message) = settings.check_override(name) {
                 errors.push(ConfigError::new(key, message));
-            } else if let Some(file) = named_file(name, value) {
-                errors.extend(files.resolve(&key, file).err());
+            } else {
+                errors.extend(check_files(files, &key, value));
             }
         }
         // The check of a client may read its files.

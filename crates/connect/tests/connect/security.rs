@@ -128,3 +128,16 @@ async fn providers_read_only_allowed_files_and_never_show_their_values() {
     api.until_offsets(1, 2).await;
     assert_eq!(api.send(200, "GET /connectors/c/tasks").await[0]["config"]["count"], count);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stores_in_a_login_module_follow_the_rules_for_files() {
+    let (broker, directory) = (broker().await, tempfile::tempdir().unwrap());
+    let api = Api::joined(broker.address(), &[]).await;
+    let login = format!(r#"Module required ssl.truststore.location="{}/ca.pem";"#, directory.path().display());
+    let config = counter(json!({"producer.override.sasl.jaas.config": login}));
+    let error = api.expect(400, "PUT /connectors/c/config", config).await.to_string();
+    assert!(
+        error.contains("producer.override.sasl.jaas.config") && error.contains("outside the directories"),
+        "{error}"
+    );
+}

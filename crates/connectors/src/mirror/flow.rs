@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use connect_api::{Config, ConfigError, ConnectorContext, Key, KeyType, Pattern, Properties, Result};
+use security::jaas::LoginModule;
 use vltava_client::{Admin, AdminConfig, Consumer, ConsumerConfig, Producer, ProducerConfig};
 
 pub(super) const HEARTBEATS: &str = "heartbeats";
@@ -227,12 +228,23 @@ impl Flow {
             let name = format!("{side}.cluster.{key}");
             if key.ends_with(".location") || key.ends_with(".file") {
                 *value = self.context.files.resolve(&name, value)?.display().to_string();
+            } else if key == "sasl.jaas.config" {
+                for file in login_files(value) {
+                    self.context.files.resolve(&name, &file)?;
+                }
             } else if key.ends_with(".url") && !value.trim().starts_with("http") {
                 return Err(ConfigError::new(name, "a connector can use only an http or https URL"));
             }
         }
         Ok(properties)
     }
+}
+
+/// The trust and key stores that a login module's options name for an identity provider.
+pub(super) fn login_files(text: &str) -> impl Iterator<Item = String> {
+    // The client rejects a text that does not parse.
+    let options = LoginModule::parse(text).into_iter().flatten().flat_map(|module| module.options);
+    options.filter(|(name, file)| name.ends_with(".location") && !file.is_empty()).map(|(_, file)| file)
 }
 
 fn invalid(side: &str, error: vltava_client::ConfigError) -> ConfigError {
@@ -263,6 +275,23 @@ mod tests {
         let config = Config::parse(&keys([]), &properties).unwrap();
         let errors = Flow::validate(&ConnectorContext::new("m", config, Arc::new(TestHost::default())));
         assert_eq!(errors[0].key, "topic.filter.class");
+    }
+
+    #[test]
+    fn trust_store_in_a_login_module_follows_the_rules_for_files() {
+        struct NoFiles;
+        impl connect_api::FileAccess for NoFiles {
+            fn resolve(&self, key: &str, path: &str) -> Result<std::path::PathBuf, ConfigError> {
+                Err(ConfigError::new(key, path))
+            }
+        }
+        let pairs = [
+            ("source.cluster.bootstrap.servers", "127.0.0.1:1"),
+            ("source.cluster.sasl.jaas.config", r#"Module required ssl.truststore.location="ca.pem";"#),
+        ];
+        let config = Config::parse(&keys([]), &pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).into());
+        let flow = Flow::new(&ConnectorContext::new("m", config.unwrap(), Arc::new(NoFiles))).unwrap();
+        assert_eq!(flow.client("source", "admin", &[]), Err(ConfigError::new(pairs[1].0, "ca.pem")));
     }
 
     #[test]

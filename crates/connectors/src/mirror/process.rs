@@ -1,6 +1,10 @@
 //! Turns the `mm2.properties` of a dedicated MirrorMaker process into workers and connectors.
 
+use std::path::PathBuf;
+
 use connect_api::{ConfigError, Properties};
+
+use super::flow::login_files;
 
 const CONNECTORS: [&str; 3] = ["MirrorSourceConnector", "MirrorCheckpointConnector", "MirrorHeartbeatConnector"];
 const BYTES: &str = "org.apache.kafka.connect.converters.ByteArrayConverter";
@@ -32,6 +36,21 @@ pub struct MirrorWorker {
     pub worker: Properties,
     /// The properties of its connectors.
     pub connectors: Vec<Properties>,
+}
+
+impl MirrorWorker {
+    /// The trust and key stores that its connectors name.
+    pub fn key_files(&self) -> Vec<PathBuf> {
+        let mut files = Vec::new();
+        for (key, value) in self.connectors.iter().flatten() {
+            if key.ends_with(".location") {
+                files.push(value.trim().into());
+            } else if key.ends_with("sasl.jaas.config") {
+                files.extend(login_files(value).map(PathBuf::from));
+            }
+        }
+        files
+    }
 }
 
 /// The workers for a file. With `targets`, only those that write to these clusters.
@@ -153,6 +172,7 @@ mod tests {
             ("B.bootstrap.servers", "b:9092"),
             ("B.security.protocol", "SSL"),
             ("listeners", "http://mirror-1:8083"),
+            ("A.sasl.jaas.config", r#"Module required ssl.truststore.location="/keys/ca.pem";"#),
             ("topics", "all"),
             ("A->B.topics", "orders"),
             ("A->B.enabled", "true"),
@@ -167,6 +187,7 @@ mod tests {
             [forth, back].map(|flow| &flow.worker["listeners"]),
             ["http://mirror-1:8083", "http://mirror-1:8084"]
         );
+        assert!(forth.key_files().contains(&"/keys/ca.pem".into()));
         let keys = ["enabled", "topics", "source.cluster.bootstrap.servers"];
         assert_eq!(keys.map(|key| &forth.connectors[0][key]), ["true", "orders", "a:9092"]);
         assert_eq!(keys.map(|key| &back.connectors[0][key]), ["false", "all", "b:9092"]);
