@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use connect_api::{ConnectorType, Properties};
 use serde_json::Value;
-use tokio::sync::SemaphorePermit;
+use tokio::sync::{OwnedMutexGuard, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout};
 use vltava_client::{Admin, AdminConfig};
 
@@ -76,6 +76,13 @@ impl Herder {
         Ok(permit)
     }
 
+    /// Locks a connector, and waits for the writes in progress. Those of other connectors can continue afterwards.
+    async fn reserve(&self, name: &str) -> ApiResult<OwnedMutexGuard<()>> {
+        let lock = self.locks.lock(name).await;
+        drop(self.lead().await?);
+        Ok(lock)
+    }
+
     async fn write(&self, records: Vec<ConfigRecord>) -> ApiResult<()> {
         self.configs.write(records).await.map_err(|error| {
             // Another leader may have fenced this one. A rebalance settles that, and reads what was written.
@@ -116,6 +123,7 @@ impl Herder {
     }
 
     pub(crate) async fn delete_connector(&self, name: &str) -> ApiResult<()> {
+        let _lock = self.locks.lock(name).await;
         let _permit = self.lead().await?;
         let config = self.connector(name)?.config;
         self.write(vec![ConfigRecord::Connector(name.into(), None), ConfigRecord::Target(name.into(), None)]).await?;
@@ -131,6 +139,7 @@ impl Herder {
     }
 
     pub(crate) async fn set_target(&self, name: &str, target: TargetState) -> ApiResult<()> {
+        let _lock = self.locks.lock(name).await;
         let _permit = self.lead().await?;
         let has_tasks = !self.connector(name)?.tasks.is_empty();
         let mut records = vec![ConfigRecord::Target(name.into(), Some(target))];
@@ -155,6 +164,7 @@ impl Herder {
     }
 
     pub(super) async fn put_tasks(&self, name: &str, tasks: Vec<Properties>) -> ApiResult<()> {
+        let _lock = self.locks.lock(name).await;
         let _permit = self.lead().await?;
         if self.connector(name)?.has_stored(&tasks) {
             return Ok(());
@@ -176,19 +186,24 @@ impl Herder {
         if !is_needed {
             return Ok(());
         }
-        // The permit is held meanwhile. A second request could otherwise fence a task that the first has let start.
-        let _permit = self.lead().await?;
+        // Without the lock, a second request could fence a task that the first has let start.
+        let _lock = self.reserve(name).await?;
         if !self.configs.read(|state| state.needs_fencing(name)) {
             return Ok(());
         }
-        if self.connector(name)?.tasks_version != stored.tasks_version {
-            return Err(ApiError::conflict(format!("the tasks of {name} have been reconfigured")));
-        }
+        let check_version = || match self.connector(name)?.tasks_version == stored.tasks_version {
+            true => Ok(()),
+            false => Err(ApiError::conflict(format!("the tasks of {name} have been reconfigured"))),
+        };
+        check_version()?;
         let count = stored.tasks.len() as u32;
         // A single task fences its single predecessor with its own InitProducerId.
         if previous > 0 && (previous, count) != (1, 1) {
             self.fence_producers(name, &stored.config, previous).await?;
         }
+        let _permit = self.lead().await?;
+        // Another leader may have stored new tasks meanwhile.
+        check_version()?;
         self.write(vec![ConfigRecord::TaskCount(name.into(), count)]).await
     }
 
@@ -227,7 +242,7 @@ impl Herder {
         {
             self.fence_zombies(name).await?;
         }
-        let _permit = self.lead().await?;
+        let _lock = self.reserve(name).await?;
         self.check_is_stopped(name)?;
         let outcome = match request {
             Some(request) => offsets::alter(&self.environment, name, &config, request).await,

@@ -146,6 +146,7 @@ async fn open(setup: &Setup, admin: &Admin) -> Result<Herder> {
         rejoin: Notify::new(),
         generation: 0.into(),
         writes: Semaphore::new(1),
+        locks: super::locks::ConnectorLocks::default(),
         killed: setup.killed.clone(),
     })
 }

@@ -153,3 +153,21 @@ async fn other_workers_see_a_failure_whose_message_exceeds_a_record() {
         eventually("the worker shows the failure", is_failed).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn offset_change_that_waits_for_another_cluster_blocks_no_other_connector() {
+    let (broker, silent) = (broker().await, tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let api = Api::joined(broker.address(), &[]).await;
+    let address = silent.local_addr().unwrap().to_string();
+    let config = counter(json!({"offsets.storage.topic": "own", "producer.override.bootstrap.servers": address}));
+    api.expect(201, "POST /connectors", json!({"name": "c", "config": config, "initial_state": "STOPPED"})).await;
+    let other_write = async {
+        let _connection = silent.accept().await.unwrap();
+        api.expect(201, "PUT /connectors/other/config", counter(json!({"count": 0}))).await;
+    };
+    tokio::select! {
+        biased;
+        response = api.call("DELETE /connectors/c/offsets", Value::Null) => panic!("the reset ended first: {response:?}"),
+        () = other_write => {}
+    }
+}
