@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use connect_api::{Config, ConfigError, Connector, ConnectorContext, Error, Key, KeyType, Properties};
+use connect_api::{Config, ConfigError, Connector, ConnectorContext, ConnectorType, Error, Key, KeyType, Properties};
 use serde_json::{Value, json};
 
 use crate::catalog::{CLASS_KEY, Catalog, stages};
@@ -15,8 +15,25 @@ use crate::tasks::{catch_panic, check_pipeline, common_keys};
 const MAX_NAME_BYTES: usize = 512;
 /// A configuration must fit into one record of the config topic, with a task's keys.
 const MAX_CONFIG_BYTES: usize = 512 << 10;
+/// Each task has a copy of the configuration. All copies must fit into one request to the leader.
+const MAX_TASK_CONFIGS_BYTES: usize = 8 << 20;
 /// How long a connector may take to check its configuration with the other system.
 const CONNECTOR_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The bytes of a configuration as an item of a JSON list.
+pub(crate) fn json_bytes(config: &Properties) -> usize {
+    json!(config).to_string().len() + 1
+}
+
+/// Checks the total of [`json_bytes`] over a connector's tasks.
+pub(crate) fn check_task_bytes(bytes: usize) -> Result<(), ConfigError> {
+    if bytes < MAX_TASK_CONFIGS_BYTES {
+        return Ok(());
+    }
+    let problem =
+        format!("the tasks' configurations have {bytes} bytes together, and the limit is {MAX_TASK_CONFIGS_BYTES}");
+    Err(ConfigError::new("tasks.max", format!("{problem}; use fewer tasks or a shorter configuration")))
+}
 
 /// The outcome of a validation. It contains no secret.
 pub(crate) struct Report {
@@ -42,6 +59,11 @@ impl Catalog {
             Ok(resolved) if errors.is_empty() => errors = self.check(&*connector, &resolved).await,
             Ok(_) => {}
             Err(unresolved) => errors.extend(unresolved),
+        }
+        // A source may run fewer tasks than `tasks.max`, so it is checked when it has generated them.
+        if errors.is_empty() && connector.connector_type() == ConnectorType::Sink {
+            let tasks = config.get("tasks.max").and_then(|count| count.trim().parse().ok()).unwrap_or(1);
+            errors.extend(check_task_bytes(json_bytes(config).saturating_mul(tasks)).err());
         }
         let mut unique: Vec<ConfigError> = Vec::new();
         for error in errors.into_iter().map(|error| ConfigError::new(error.key, secrets.scrub(&error.message))) {

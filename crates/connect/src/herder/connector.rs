@@ -15,6 +15,7 @@ use crate::secrets::Secrets;
 use crate::stores::config_state::{ConfigState, StoredConnector, TargetState};
 use crate::stores::status::state;
 use crate::tasks::{TaskStatus, catch_panic};
+use crate::validate::{check_task_bytes, json_bytes};
 
 const MIN_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
@@ -111,6 +112,7 @@ async fn generate(
         let count = tasks.len();
         return Err(Error::fatal(format!("the connector has generated {count} tasks; raise `tasks.max` to {count}")));
     }
+    check_task_bytes(tasks.len() * json_bytes(config) + tasks.iter().map(json_bytes).sum::<usize>())?;
     let complete =
         |own: Properties| config.clone().into_iter().chain(own).filter(|(key, _)| key != JAVA_TASK_KEY).collect();
     Ok((tasks.into_iter().map(complete).collect(), connector.refresh_interval(&context.config)))

@@ -140,3 +140,12 @@ async fn worker_lists_the_connectors_of_its_manifests() {
         Api::start(config(Mode::Distributed, broker.address(), &[("vltava.connector.manifests", manifests)])).await;
     assert_eq!(api.send(200, "GET /connector-plugins/sum/config").await[0]["name"], "field");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn connector_whose_task_configurations_exceed_the_limit_fails() {
+    let broker = broker().await;
+    let api = Api::joined(broker.address(), &[]).await;
+    api.expect(201, "PUT /connectors/c/config", counter(json!({"tasks.max": 100, "note": "x".repeat(100_000)}))).await;
+    let status = api.until("/connectors/c/status", |status| status["connector"]["state"] == "FAILED").await;
+    assert!(status["connector"]["trace"].as_str().unwrap().contains("`tasks.max`"), "{status}");
+}
