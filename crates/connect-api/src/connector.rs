@@ -165,6 +165,12 @@ pub trait Connector: Send + Sync {
         Ok(())
     }
 
+    /// Something in the other system that only one connector may use, such as a replication slot: the key that names it,
+    /// and a description that identifies it. The worker rejects a second connector with the same description.
+    fn exclusive_resource(&self, _config: &Config) -> Option<(&'static str, String)> {
+        None
+    }
+
     /// What stays behind in the other system when the connector is deleted, and how to remove it.
     fn leaves_behind(&self, _config: &Config) -> Option<String> {
         None

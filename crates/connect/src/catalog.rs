@@ -103,6 +103,12 @@ impl Catalog {
         let config = Config::parse(&keys, &resolved).map_err(joined)?;
         Ok((connector, ConnectorContext::new(name, config, self.files.clone())))
     }
+
+    /// See [`Connector::exclusive_resource`]. A configuration that is invalid has none.
+    pub(crate) async fn exclusive_resource(&self, name: &str, config: &Properties) -> Option<(&'static str, String)> {
+        let (connector, context) = self.prepare(name, config, &mut self.masker(config).secrets(config)).await.ok()?;
+        connector.exclusive_resource(&context.config)
+    }
 }
 
 /// The transforms and predicates that `config` lists, each with its group of keys, its type and its keys' prefix.

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use connect_api::{ConnectorType, Properties};
+use connect_api::{ConfigError, ConnectorType, Properties};
 use serde_json::Value;
 use tokio::sync::{OwnedMutexGuard, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout};
@@ -113,6 +113,7 @@ impl Herder {
         if stored.as_deref() == Some(&config) && !self.has_failed(&Job::connector(&name)) {
             return Ok(false);
         }
+        self.check_resource_is_free(&name, &config, stored.as_deref()).await?;
         let is_left_over = self.configs.read(|state| state.target(&name)) != TargetState::Started;
         let target = initial_state.or(is_left_over.then_some(TargetState::Started)).filter(|_| stored.is_none());
         let mut records = Vec::from_iter(target.map(|target| ConfigRecord::Target(name.clone(), Some(target))));
@@ -120,6 +121,32 @@ impl Herder {
         self.write(records).await?;
         tracing::info!(connector = name, is_new = stored.is_none(), "stored a connector's configuration");
         Ok(stored.is_none())
+    }
+
+    /// Rejects a configuration that takes the exclusive resource of another connector, whatever that one's state is.
+    async fn check_resource_is_free(
+        &self,
+        name: &str,
+        config: &Properties,
+        stored: Option<&Properties>,
+    ) -> ApiResult<()> {
+        let Some(wanted) = self.catalog.exclusive_resource(name, config).await else { return Ok(()) };
+        if let Some(stored) = stored
+            && self.catalog.exclusive_resource(name, stored).await.as_ref() == Some(&wanted)
+        {
+            return Ok(());
+        }
+        let all = self
+            .configs
+            .read(|state| Vec::from_iter(state.connectors.iter().map(|(name, it)| (name.clone(), it.config.clone()))));
+        for (other, config) in all {
+            if self.catalog.exclusive_resource(&other, &config).await.as_ref() == Some(&wanted) {
+                let problem =
+                    format!("the connector {other} uses the same one; choose another, or delete that connector");
+                return Err(ApiError::invalid(ConfigError::new(wanted.0, problem)));
+            }
+        }
+        Ok(())
     }
 
     pub(crate) async fn delete_connector(&self, name: &str) -> ApiResult<()> {

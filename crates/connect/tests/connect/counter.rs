@@ -35,6 +35,10 @@ impl Connector for Counter {
         true
     }
 
+    fn exclusive_resource(&self, config: &Config) -> Option<(&'static str, String)> {
+        Some(("lease", config.get("lease")?.to_owned()))
+    }
+
     async fn start(&self, context: TaskContext) -> Result<Task> {
         match context.connector.config.text("pin") {
             "fatal-pin" => return Err(Error::fatal("fatal-pin is fatal")),

@@ -149,3 +149,17 @@ async fn connector_whose_task_configurations_exceed_the_limit_fails() {
     let status = api.until("/connectors/c/status", |status| status["connector"]["state"] == "FAILED").await;
     assert!(status["connector"]["trace"].as_str().unwrap().contains("`tasks.max`"), "{status}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stopped_connector_keeps_its_exclusive_resource_until_it_is_deleted() {
+    let broker = broker().await;
+    let api = Api::joined(broker.address(), &[]).await;
+    let config = counter(json!({"lease": "one"}));
+    api.expect(201, "POST /connectors", json!({"name": "c", "config": config, "initial_state": "STOPPED"})).await;
+    api.expect(200, "PATCH /connectors/c/config", json!({"count": 1})).await;
+    let error = api.expect(400, "PUT /connectors/d/config", config.clone()).await.to_string();
+    assert!(error.contains("`lease`: the connector c "), "{error}");
+    api.expect(201, "PUT /connectors/d/config", counter(json!({"lease": "two"}))).await;
+    api.send(204, "DELETE /connectors/c").await;
+    api.expect(200, "PUT /connectors/d/config", config).await;
+}

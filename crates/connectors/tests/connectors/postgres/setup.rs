@@ -131,3 +131,19 @@ async fn slot_of_another_connector_is_rejected_and_an_empty_selection_is_reporte
     testkit::eventually("the slot is in use", is_taken).await;
     assert_eq!(connector.validate(&context("test")).await, []);
 }
+
+#[test]
+fn slot_is_exclusive_within_a_server() {
+    let resource = |key: &str, value: &str| {
+        let keys = ["database.hostname", "database.user", "database.dbname", "topic.prefix"];
+        let pairs = keys.map(|key| (key, "a")).into_iter().chain([(key, value)]);
+        let properties = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        let config = connect_api::Config::parse(&super::connector().description().keys, &properties).unwrap();
+        super::connector().exclusive_resource(&config)
+    };
+    let usual = resource("slot.name", "debezium");
+    assert_eq!(resource("database.dbname", "b"), usual);
+    assert_ne!(resource("slot.name", "b"), usual);
+    assert_ne!(resource("database.port", "5433"), usual);
+    assert_eq!(resource("snapshot.mode", "initial_only"), None);
+}
