@@ -194,13 +194,14 @@ impl Catalog {
         self.query(UNIQUE_KEYS, &[&table]).await?.iter().map(key).collect()
     }
 
-    /// The current definition of a table.
-    pub(super) async fn current(&mut self, table: &Listed) -> Result<Definition> {
+    /// The current definition of a table. With `only`, it has no other columns.
+    pub(super) async fn current(&mut self, table: &Listed, only: Option<&[String]>) -> Result<Definition> {
         let rows = self.query(COLUMNS, &[&table.oid]).await?;
         let column = |row: &Row| {
             Ok(RelationColumn { name: get(row, 0)?, type_oid: get(row, 1)?, modifier: get(row, 2)?, is_identity: true })
         };
-        let columns = rows.iter().map(column).collect::<Result<_>>()?;
+        let mut columns: Vec<RelationColumn> = rows.iter().map(column).collect::<Result<_>>()?;
+        columns.retain(|column| only.is_none_or(|names| names.contains(&column.name)));
         let (schema, name) = (table.schema.clone(), table.name.clone());
         self.complete(&Relation { oid: table.oid, schema, name, identity: b'f', columns }, &rows).await
     }

@@ -1,6 +1,6 @@
 //! Creates the publication, unless that would make PostgreSQL reject the application's updates and deletes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use connect_api::{ConfigError, Result};
 
@@ -15,6 +15,29 @@ const MAX_NAMED_TABLES: usize = 20;
 const PUBLICATION: &str = "
     SELECT puballtables, pubviaroot, ARRAY(SELECT prrelid FROM pg_publication_rel WHERE prpubid = p.oid)
     FROM pg_publication p WHERE pubname = $1";
+
+/// Row filters and column lists exist since PostgreSQL 15. `to_jsonb` lets older servers run this query too.
+const SUBSETS: &str = "
+    SELECT r.prrelid, to_jsonb(t) ->> 'rowfilter', CASE WHEN to_jsonb(r) ->> 'prattrs' IS NOT NULL
+        THEN ARRAY(SELECT jsonb_array_elements_text(to_jsonb(t) -> 'attnames')) END
+    FROM pg_publication p JOIN pg_publication_rel r ON r.prpubid = p.oid
+    JOIN pg_class c ON c.oid = r.prrelid JOIN pg_namespace n ON n.oid = c.relnamespace
+    JOIN pg_publication_tables t ON (t.pubname, t.schemaname, t.tablename) = (p.pubname, n.nspname, c.relname)
+    WHERE p.pubname = $1";
+
+/// The part of a table that the publication reports.
+#[derive(Default)]
+pub(super) struct Subset {
+    /// A condition in SQL.
+    pub row_filter: Option<String>,
+    pub columns: Option<Vec<String>>,
+}
+
+/// The subsets of the tables that the publication lists, by their OIDs.
+pub(super) async fn subsets(catalog: &Catalog, settings: &Settings) -> Result<BTreeMap<u32, Subset>> {
+    let rows = catalog.query(SUBSETS, &[&settings.publication()]).await?;
+    rows.iter().map(|row| Ok((get(row, 0)?, Subset { row_filter: get(row, 1)?, columns: get(row, 2)? }))).collect()
+}
 
 /// The publication as it exists.
 pub(super) struct Publication {

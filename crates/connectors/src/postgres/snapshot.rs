@@ -1,6 +1,6 @@
 //! Reads the existing rows with COPY, in key order, so that a restart can continue after the last stored key.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use connect_api::{Error, Result};
 use serde_json::json;
@@ -12,6 +12,7 @@ use super::connection::identifier;
 use super::events::{Source, now_us, set_marker};
 use super::offset::{Cursor, Lsn, Offset, Progress};
 use super::pgoutput::{Cell, copy_row};
+use super::publication::{self, Subset};
 use super::slot::{self, Exported};
 use super::table::Table;
 use super::wire::{Purpose, Wire, literal};
@@ -22,6 +23,7 @@ pub(super) struct Snapshot {
     pub lsn: Lsn,
     pub progress: Progress,
     pending: Vec<Listed>,
+    subsets: BTreeMap<u32, Subset>,
     source: Source,
     /// The rows that this run has read.
     rows: u64,
@@ -58,7 +60,12 @@ impl Snapshot {
                 pending.push(table);
             }
         }
-        let mut snapshot = Snapshot { wire, lsn, progress, pending, source, rows: 0 };
+        // The stream would never update or delete what the publication leaves out.
+        let subsets = match capture.settings.streams() {
+            true => publication::subsets(&capture.catalog, &capture.settings).await?,
+            false => BTreeMap::new(),
+        };
+        let mut snapshot = Snapshot { wire, lsn, progress, pending, subsets, source, rows: 0 };
         snapshot.check_cursor(capture).await?;
         Ok(snapshot)
     }
@@ -110,7 +117,8 @@ impl Snapshot {
 
     async fn read(&mut self, capture: &mut Capture, listed: &Listed, total: usize) -> Result<()> {
         self.lock(listed).await?;
-        let scan = Scan::new(capture, listed, self.progress.cursor.as_ref()).await?;
+        let subset = self.subsets.remove(&listed.oid).unwrap_or_default();
+        let scan = Scan::new(capture, listed, subset, self.progress.cursor.as_ref()).await?;
         self.wire.start_copy(&format!("COPY ({}) TO STDOUT", scan.sql), b'H').await?;
         let first_marker = match &self.progress {
             Progress { cursor: Some(_), .. } => "true",
@@ -180,8 +188,8 @@ async fn order(capture: &Capture, table: &Listed) -> Result<Option<UniqueKey>> {
 }
 
 impl Scan {
-    async fn new(capture: &mut Capture, listed: &Listed, cursor: Option<&Cursor>) -> Result<Scan> {
-        let definition = capture.catalog.current(listed).await?;
+    async fn new(capture: &mut Capture, listed: &Listed, subset: Subset, cursor: Option<&Cursor>) -> Result<Scan> {
+        let definition = capture.catalog.current(listed, subset.columns.as_deref()).await?;
         let table = capture.table(definition)?;
         let columns = &table.definition.columns;
         let position = |name: &String| columns.iter().position(|column| column.name == *name);
@@ -193,17 +201,19 @@ impl Scan {
             Some(query) => (format!("({query}\n)"), Some(capture.catalog.result_columns(query).await?)),
             None => (listed.sql(), None),
         };
+        // A user's query decides on its rows, and may lack the filter's columns.
+        let row_filter = subset.row_filter.filter(|_| available.is_none()).unwrap_or_else(|| "true".to_owned());
         let select = |(index, name): (usize, &String)| {
             let is_needed = table.uses(index) || order.as_ref().is_some_and(|(_, key)| key.contains(&index));
             let is_available = available.as_ref().is_none_or(|names| names.contains(name));
             if is_needed && is_available { format!("t.{}", identifier(name)) } else { "NULL".to_owned() }
         };
         let list: Vec<String> = columns.iter().map(|column| &column.name).enumerate().map(select).collect();
-        let mut sql = format!("SELECT {} FROM {from} t", list.join(", "));
+        let mut sql = format!("SELECT {} FROM {from} t WHERE ({row_filter})", list.join(", "));
         if let Some((key, positions)) = &order {
             let names = positions.iter().map(|index| list[*index].as_str()).collect::<Vec<_>>().join(", ");
             if let Some(cursor) = cursor.filter(|cursor| cursor.columns == key.columns) {
-                sql += &format!(" WHERE ({names}) > {}", row_literal(key, &cursor.values));
+                sql += &format!(" AND ({names}) > {}", row_literal(key, &cursor.values));
             }
             sql += &format!(" ORDER BY {names}");
         }

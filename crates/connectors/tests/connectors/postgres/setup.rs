@@ -147,3 +147,15 @@ fn slot_is_exclusive_within_a_server() {
     assert_ne!(resource("database.port", "5433"), usual);
     assert_eq!(resource("snapshot.mode", "initial_only"), None);
 }
+
+#[tokio::test]
+async fn snapshot_has_only_the_rows_and_columns_that_the_publication_reports() {
+    let sql = "CREATE TABLE t (id int PRIMARY KEY, secret text, n int); CREATE TABLE u (id int PRIMARY KEY, n int);
+        INSERT INTO t VALUES (1, 'a', 1), (2, 'b', 2); INSERT INTO u VALUES (1, 1);
+        CREATE PUBLICATION dbz_publication FOR TABLE t (id, n) WHERE (id > 1 OR id < 0), u";
+    let Some(mut fixture) = Fixture::new(sql, &[]).await else { return };
+    fixture.start().await.unwrap();
+    assert_eq!(lines(&fixture.take(2).await), ["r {id=2} null {id=2,n=2}", "r {id=1} null {id=1,n=1}"]);
+    fixture.db.execute("UPDATE t SET n = 3").await;
+    assert_eq!(lines(&fixture.drain().await), ["u {id=2} null {id=2,n=3}"]);
+}
