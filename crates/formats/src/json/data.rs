@@ -67,6 +67,10 @@ impl JsonSchema {
             Draft::Of2020 => jsonschema::Draft::Draft202012,
         };
         let schema = serde_json::from_str(&self.print(false)).map_err(|error| SchemaError::new(error.to_string()))?;
+        let mut references = self.references.iter().filter_map(|reference| serde_json::from_str(&reference.text).ok());
+        if has_zero_divisor(&schema) || references.any(|reference| has_zero_divisor(&reference)) {
+            return Err(SchemaError::new("cannot validate with this schema: multipleOf must be greater than 0"));
+        }
         let options =
             jsonschema::options_for().with_draft(draft).with_base_uri(DEFAULT_BASE).should_validate_formats(false);
         let built = options.with_retriever(References(self.references.clone())).build(&schema);
@@ -91,6 +95,15 @@ impl Retrieve for References {
         }
         let mut documents = self.0.iter().filter_map(|reference| serde_json::from_str::<Value>(&reference.text).ok());
         documents.find(|document| document["$id"] == uri).ok_or_else(|| "it is not among the references".into())
+    }
+}
+
+/// The validator panics on `"multipleOf": 0` where its draft's meta-schema does not look, as in `$defs` in draft 7.
+fn has_zero_divisor(schema: &Value) -> bool {
+    match schema {
+        Value::Array(items) => items.iter().any(has_zero_divisor),
+        Value::Object(members) => schema["multipleOf"].as_f64() == Some(0.0) || members.values().any(has_zero_divisor),
+        _ => false,
     }
 }
 

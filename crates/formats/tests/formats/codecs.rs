@@ -172,7 +172,7 @@ fn corrupt_avro_is_rejected_within_the_limits() {
     assert_fails(decode(&avro("\"int\""), &[0, 0]), "1 bytes are left");
     let mut huge = Vec::new();
     write_long(&mut huge, i64::MAX);
-    assert_fails(decode(&avro("\"bytes\""), &huge), "only 0 are left");
+    assert_fails(decode(&avro("\"string\""), &huge), "only 0 are left");
     assert_fails(decode(&avro(r#"{"type":"array","items":"null"}"#), &huge), "more values than its size allows");
     assert_eq!(decode(&avro(r#"{"type":"array","items":"int"}"#), &[3, 4, 2, 4, 2, 6, 0]).unwrap(), "[1,2,3]");
 
@@ -265,14 +265,21 @@ fn json_validation_stops_at_its_step_limit() {
     );
     assert_fails(encode(&doubling, "[[1]]"), "anyOf");
 
-    // Each item is compared with thousands of constants.
-    let constants: Vec<_> = (0..4000).map(|n| format!(r#"{{"not":{{"maximum":-{n}.5}}}}"#)).collect();
-    let wide = codec(Json, &format!(r#"{{"items":{{"allOf":[{}]}}}}"#, constants.join(",")));
-    assert!(encode(&wide, "[1,2]").is_ok());
+    // Each branch takes a step for each item.
+    let branches: Vec<_> =
+        (0..4000).map(|n| format!(r#"{{"not":{{"uniqueItems":true,"maxItems":1{n:04}}}}}"#)).collect();
+    let wide = codec(Json, &format!(r#"{{"allOf":[{}]}}"#, branches.join(",")));
+    assert!(encode(&wide, "[1,1]").is_ok());
     assert_fails(
         encode(&wide, &format!("{:?}", [1; 4000])),
         "validating the value exceeds the limit of 11200000 steps",
     );
+}
+
+#[test]
+fn a_multiple_of_zero_is_an_error() {
+    let codec = codec(Json, r##"{"$ref":"#/$defs/a","$defs":{"a":{"not":{"multipleOf":0}}}}"##);
+    assert_fails(encode(&codec, "1500"), "multipleOf must be greater than 0");
 }
 
 #[test]
