@@ -146,7 +146,11 @@ const FIRST_USER_OID: u32 = 16_384;
 
 impl Catalog {
     pub(super) async fn connect(endpoint: &Endpoint) -> Result<Catalog> {
-        let catalog = Catalog { client: Arc::new(endpoint.connect().await?), builtin: HashMap::new() };
+        Catalog::new(endpoint.connect().await?).await
+    }
+
+    pub(super) async fn new(client: Client) -> Result<Catalog> {
+        let catalog = Catalog { client: Arc::new(client), builtin: HashMap::new() };
         catalog.execute(SESSION).await?;
         Ok(catalog)
     }

@@ -11,6 +11,7 @@ use rustls::pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, NoTls};
 use tokio_rustls::TlsConnector;
 
@@ -79,33 +80,59 @@ pub(crate) struct Endpoint {
     pub tls: Tls,
 }
 
+/// Why a connection could not be opened.
+#[derive(Debug, PartialEq)]
+pub(super) struct ConnectError {
+    pub message: String,
+    /// The server's error code, if it has rejected the connection.
+    pub code: Option<SqlState>,
+}
+
+impl ConnectError {
+    pub(super) fn new(message: impl ToString) -> ConnectError {
+        ConnectError { message: message.to_string(), code: None }
+    }
+}
+
+impl From<ConnectError> for Error {
+    fn from(error: ConnectError) -> Error {
+        Error::failed(error.message)
+    }
+}
+
 impl Endpoint {
     /// Opens a connection for SQL. It closes when the client is dropped. Errors are of the kind `Failed`.
     pub(crate) async fn connect(&self) -> Result<Client> {
+        Ok(self.try_connect().await?)
+    }
+
+    /// Like [`Endpoint::connect`], with the server's error code.
+    pub(super) async fn try_connect(&self) -> Result<Client, ConnectError> {
         let mut config = tokio_postgres::Config::new();
         config.user(&self.user).dbname(&self.database).application_name("Vltava");
         config.ssl_mode(tokio_postgres::config::SslMode::Disable);
         if let Some(password) = &self.password {
             config.password(password);
         }
-        let start = |socket| async { config.connect_raw(socket, NoTls).await.map_err(|error| describe(&error)) };
+        let rejected = |error| ConnectError { message: describe(&error), code: error.code().cloned() };
+        let start = |socket| async { config.connect_raw(socket, NoTls).await.map_err(rejected) };
         let (client, connection) = self.open(start).await?;
         tokio::spawn(connection);
         Ok(client)
     }
 
     /// Opens a socket and runs the protocol's start-up on it, with and without TLS as the mode says.
-    pub(super) async fn open<T, F>(&self, start: impl Fn(Box<dyn Socket>) -> F) -> Result<T>
+    pub(super) async fn open<T, F>(&self, start: impl Fn(Box<dyn Socket>) -> F) -> Result<T, ConnectError>
     where
-        F: Future<Output = Result<T, String>>,
+        F: Future<Output = Result<T, ConnectError>>,
     {
         let attempts = async {
             let mut reasons = Vec::new();
             for tls in &self.tls.attempts {
-                let tcp = self.tcp().await.map_err(|error| error.to_string())?;
+                let tcp = self.tcp().await.map_err(ConnectError::new)?;
                 let started = match self.secure(tcp, tls.clone()).await {
                     Ok(socket) => start(socket).await,
-                    Err(error) => Err(error.to_string()),
+                    Err(error) => Err(ConnectError::new(error)),
                 };
                 match started {
                     Ok(connection) => return Ok(connection),
@@ -115,13 +142,16 @@ impl Endpoint {
             reasons.dedup();
             if reasons.len() > 1 {
                 // The mode allows a connection without TLS, so the other attempt has the cause.
-                reasons.retain(|reason| reason != NO_TLS);
+                reasons.retain(|reason| reason.message != NO_TLS);
             }
-            Err(reasons.join("; "))
+            let message = reasons.iter().map(|reason| reason.message.as_str()).collect::<Vec<_>>().join("; ");
+            Err(ConnectError { message, code: reasons.into_iter().find_map(|reason| reason.code) })
         };
         let outcome = tokio::time::timeout(CONNECT_TIMEOUT, attempts).await;
-        outcome.unwrap_or_else(|_| Err(format!("no response within {CONNECT_TIMEOUT:?}"))).map_err(|reason| {
-            Error::failed(format!("cannot connect to PostgreSQL at {}:{}: {reason}", self.host, self.port))
+        let timed_out = |_| Err(ConnectError::new(format!("no response within {CONNECT_TIMEOUT:?}")));
+        outcome.unwrap_or_else(timed_out).map_err(|ConnectError { message, code }| ConnectError {
+            message: format!("cannot connect to PostgreSQL at {}:{}: {message}", self.host, self.port),
+            code,
         })
     }
 
@@ -183,7 +213,8 @@ mod tests {
         for (attempts, reason) in [(vec![tls.clone(), None], "wrong password"), (vec![tls], NO_TLS)] {
             let (host, user, database) = ("127.0.0.1".to_owned(), String::new(), String::new());
             let endpoint = Endpoint { host, port, user, password: None, database, tls: Tls { attempts } };
-            let error = endpoint.open(|_| async { Err::<(), _>("wrong password".to_owned()) }).await.unwrap_err();
+            let error =
+                endpoint.open(|_| async { Err::<(), _>(ConnectError::new("wrong password")) }).await.unwrap_err();
             assert_eq!(error.message, format!("cannot connect to PostgreSQL at 127.0.0.1:{port}: {reason}"));
         }
     }

@@ -31,10 +31,11 @@ use connect_api::{
     Config, ConfigError, Connector, ConnectorContext, ConnectorType, Description, Error, Result, SourceOffset,
     SourcePartition, Task, TaskContext, async_trait,
 };
+use tokio_postgres::error::SqlState;
 
 use catalog::Catalog;
 use config::Settings;
-use connection::identifier;
+use connection::{ConnectError, identifier};
 use wire::{Purpose, Wire};
 
 /// The oldest supported `server_version_num`.
@@ -57,7 +58,7 @@ impl Connector for PostgresConnector {
             Ok(settings) => check_server(&settings).await,
             Err(error) => return vec![error],
         };
-        checked.unwrap_or_else(|error| vec![ConfigError::new(key_of(&error), error)])
+        checked.unwrap_or_else(|error| vec![ConfigError::new("database.hostname", error)])
     }
 
     fn supports_exactly_once(&self, _config: &Config) -> bool {
@@ -97,14 +98,21 @@ impl Connector for PostgresConnector {
 }
 
 /// The key that a failed connection is most likely about.
-fn key_of(error: &Error) -> &'static str {
-    let causes = [("password authentication", "database.password"), ("3D000", "database.dbname")];
-    causes.iter().find(|(text, _)| error.message.contains(text)).map_or("database.hostname", |(_, key)| key)
+fn key_of(error: &ConnectError) -> &'static str {
+    match error.code {
+        Some(SqlState::INVALID_PASSWORD) => "database.password",
+        Some(SqlState::INVALID_AUTHORIZATION_SPECIFICATION | SqlState::INSUFFICIENT_PRIVILEGE) => "database.user",
+        Some(SqlState::INVALID_CATALOG_NAME) => "database.dbname",
+        _ => "database.hostname",
+    }
 }
 
 /// Finds what would make the task fail at its start. It changes nothing.
 async fn check_server(settings: &Settings) -> Result<Vec<ConfigError>> {
-    let catalog = Catalog::connect(&settings.endpoint).await?;
+    let catalog = match settings.endpoint.try_connect().await {
+        Ok(client) => Catalog::new(client).await?,
+        Err(error) => return Ok(vec![ConfigError::new(key_of(&error), error.message)]),
+    };
     if catalog.value::<i32>("SELECT current_setting('server_version_num')::int").await? < MIN_SERVER_VERSION {
         return Err(Error::fatal("change capture needs PostgreSQL 13 or later"));
     }

@@ -13,7 +13,7 @@ use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, Scr
 use postgres_protocol::message::frontend;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 
-use super::connection::{Endpoint, Socket};
+use super::connection::{ConnectError, Endpoint, Socket};
 
 /// Session settings that fix the text of values, and lift the timeouts that would end a long snapshot.
 pub(super) const SESSION: &str = "SET DateStyle = ISO; SET IntervalStyle = iso_8601; SET TimeZone = 'UTC'; \
@@ -44,7 +44,7 @@ pub(super) struct Wire {
 
 impl Wire {
     pub(super) async fn connect(endpoint: &Endpoint, purpose: Purpose) -> Result<Wire> {
-        let start = |socket| async move { Wire::start(socket, endpoint, purpose).await.map_err(|error| error.message) };
+        let start = |socket| async move { Wire::start(socket, endpoint, purpose).await.map_err(ConnectError::new) };
         let mut wire = endpoint.open(start).await?;
         wire.query(SESSION).await?;
         Ok(wire)

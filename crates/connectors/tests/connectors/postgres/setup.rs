@@ -38,6 +38,7 @@ async fn invalid_settings_name_their_key() {
         ("column.mask.with.x.chars", "a", "`column.mask.with.x.chars`"),
         ("database.password", "wrong", "password authentication failed"),
         ("database.password", "wrong", "`database.password`"),
+        ("database.dbname", "password authentication", "`database.dbname`"),
         ("publication.autocreate.mode", "disabled", "does not exist"),
     ];
     for (key, value, expected) in cases {
