@@ -21,8 +21,6 @@ const UNSUPPORTED: &[(&str, &[&str])] = &[
     ("lsn.flush.mode", &["connector", "connector_and_driver"]),
     ("notification.enabled.channels", &["log", "jmx"]),
     ("post.processors", &[]),
-    ("signal.data.collection", &[]),
-    ("signal.enabled.channels", &["source"]),
     ("slot.stream.params", &[]),
     ("snapshot.query.mode", &["select_all"]),
     ("sourceinfo.struct.maker", &["io.debezium.connector.postgresql.PostgresSourceInfoStructMaker"]),
@@ -205,6 +203,12 @@ impl Settings {
 
     pub(super) fn streams(&self) -> bool {
         self.snapshot_mode() != "initial_only"
+    }
+
+    /// Whether a channel for Debezium's signals is set up. It changes no record until a signal is sent, so it is accepted.
+    pub(super) fn expects_signals(&self) -> bool {
+        self.config.get("signal.data.collection").is_some()
+            || self.config.list("signal.enabled.channels").iter().any(|channel| !channel.eq_ignore_ascii_case("source"))
     }
 
     pub(super) fn heartbeat_interval(&self) -> Option<Duration> {

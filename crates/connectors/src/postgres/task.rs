@@ -17,6 +17,9 @@ use super::slot;
 /// The time between updates of the slot's details in the task's status.
 const MONITOR_INTERVAL: Duration = Duration::from_secs(2);
 
+const NO_SIGNALS: &str = "signals are ignored, so they start no incremental snapshot; to read a table again, run a second \
+    connector with the same `topic.prefix` and `snapshot.mode=initial_only`";
+
 pub(super) struct PostgresTask {
     settings: Arc<Settings>,
     catalog: Catalog,
@@ -34,6 +37,10 @@ impl PostgresTask {
         let catalog = Catalog::connect(&settings.endpoint).await?;
         settings.modes.server_money_digits = catalog.value("SELECT scale(1::money::numeric)").await?;
         let (settings, host) = (Arc::new(settings), context.host);
+        if settings.expects_signals() {
+            tracing::warn!(connector = context.connector.name, "{NO_SIGNALS}");
+            host.set_detail("signals", NO_SIGNALS.into());
+        }
         let start = if context.is_trial {
             Start::SnapshotOnly(Progress::default())
         } else {

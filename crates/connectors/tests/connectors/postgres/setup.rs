@@ -31,7 +31,7 @@ async fn publication_that_would_break_updates_is_not_created() {
 async fn invalid_settings_name_their_key() {
     let Some(mut fixture) = Fixture::new("", &[]).await else { return };
     let cases = [
-        ("signal.data.collection", "public.signals", "`signal.data.collection`: this setting"),
+        ("post.processors", "reselect", "`post.processors`: this setting"),
         ("plugin.name", "decoderbufs", "`plugin.name`"),
         ("slot.name", "a'b", "`slot.name`"),
         ("table.include.list", "(", "`table.include.list`"),
@@ -159,4 +159,14 @@ async fn snapshot_has_only_the_rows_and_columns_that_the_publication_reports() {
     assert_eq!(lines(&fixture.take(2).await), ["r {id=2} null {id=2,n=2}", "r {id=1} null {id=1,n=1}"]);
     fixture.db.execute("UPDATE t SET n = 3").await;
     assert_eq!(lines(&fixture.drain().await), ["u {id=2} null {id=2,n=3}"]);
+}
+
+#[tokio::test]
+async fn connector_with_a_signal_table_runs_and_reports_that_signals_are_ignored() {
+    let Some(mut fixture) = Fixture::new(ONE_ROW, &[("signal.data.collection", "public.signals")]).await else {
+        return;
+    };
+    fixture.start().await.unwrap();
+    assert_eq!(lines(&fixture.take(1).await), ["r {id=1} null {id=1}"]);
+    assert!(fixture.host.stored().details["signals"].to_string().contains("ignored"));
 }
