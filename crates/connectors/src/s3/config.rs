@@ -17,7 +17,6 @@ const MAX_BUDGET_BYTES: i64 = 4 << 30;
 const UNSUPPORTED: &[(&str, &[&str])] = &[
     (ENHANCED_AVRO, &["false"]),
     ("hive.integration", &["false"]),
-    ("s3.acl.canned", &["private"]),
     ("s3.object.tagging.key.value.pairs", &[]),
     ("s3.schema.partition.affix.type", &["NONE"]),
     ("s3.proxy.user", &[]),
@@ -52,6 +51,16 @@ fn store_keys() -> Vec<Key> {
         Key::new("s3.ssea.name", Text, "The algorithm of server-side encryption.").one_of(&["", "AES256", "aws:kms"]),
         Key::new("s3.sse.kms.key.id", Text, "The KMS key for `aws:kms`."),
         Key::new("s3.sse.customer.key", Password, "The customer's key for `AES256` (SSE-C), in base64."),
+        Key::new("s3.acl.canned", Text, "The canned ACL of new objects.").one_of(&[
+            "private",
+            "public-read",
+            "public-read-write",
+            "authenticated-read",
+            "aws-exec-read",
+            "bucket-owner-read",
+            "bucket-owner-full-control",
+            "log-delivery-write",
+        ]),
         Key::new("s3.object.tagging", Boolean, "Whether to tag objects with their offsets and record count.")
             .default("false"),
         Key::new("s3.part.retries", Int, "Retries of a request before the task backs off.")

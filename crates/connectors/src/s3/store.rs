@@ -6,8 +6,9 @@ use std::time::Duration;
 use connect_api::{Config, ConfigError, Error, Result};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::path::Path;
-use object_store::{ClientConfigKey, ObjectStore, PutOptions, PutPayload, RetryConfig, TagSet};
+use object_store::{ClientConfigKey, ClientOptions, ObjectStore, PutOptions, PutPayload, RetryConfig, TagSet};
 use reqwest::Url;
+use reqwest::header::{HeaderMap, HeaderName};
 
 /// The limit on one upload.
 const UPLOAD_TIMEOUT: &str = "15 min";
@@ -92,7 +93,7 @@ fn describe(error: &object_store::Error) -> String {
 fn client(config: &Config, max_retries: usize) -> Result<AmazonS3, ConfigError> {
     let bucket = host_part(config, "s3.bucket.name")?;
     let is_virtual = !config.flag("s3.path.style.access.enabled");
-    let mut builder = with_encryption(with_credentials(config)?, config)?
+    let mut builder = with_encryption(with_acl(with_credentials(config)?, config)?, config)?
         .with_bucket_name(bucket)
         .with_region(host_part(config, "s3.region")?)
         .with_virtual_hosted_style_request(is_virtual)
@@ -137,6 +138,23 @@ fn with_credentials(config: &Config) -> Result<AmazonS3Builder, ConfigError> {
         )),
         (None, None) => Ok(AmazonS3Builder::from_env()),
     }
+}
+
+/// The library has no option for ACLs, but it signs and sends default headers. `private` is S3's default.
+fn with_acl(builder: AmazonS3Builder, config: &Config) -> Result<AmazonS3Builder, ConfigError> {
+    let Some(acl) = config.get("s3.acl.canned").filter(|acl| *acl != "private") else { return Ok(builder) };
+    let acl = acl.parse().map_err(|error| ConfigError::new("s3.acl.canned", error))?;
+    let headers = HeaderMap::from_iter([(HeaderName::from_static("x-amz-acl"), acl)]);
+    let mut options = ClientOptions::new().with_default_headers(headers);
+    // These options replace the builder's, so they need those that it has read from variables such as AWS_PROXY_URL.
+    for name in std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
+        if let Ok(key @ AmazonS3ConfigKey::Client(option)) = name.to_ascii_lowercase().parse()
+            && let Some(value) = builder.get_config_value(&key)
+        {
+            options = options.with_config(option, value);
+        }
+    }
+    Ok(builder.with_client_options(options))
 }
 
 fn with_encryption(builder: AmazonS3Builder, config: &Config) -> Result<AmazonS3Builder, ConfigError> {

@@ -299,7 +299,7 @@ async fn validation_names_the_wrong_key() {
         ("timezone", "Nowhere"),
         ("format.class", "com.example.Csv"),
         ("partitioner.class", "com.example.Own"),
-        ("s3.acl.canned", "public-read"),
+        ("s3.acl.canned", "everyone"),
     ];
     for case in cases {
         let error = sinks::start(&Arc::default(), "s3-sink", &config(&bucket, &[case])).await.err().unwrap();
@@ -330,4 +330,34 @@ async fn separator_keeps_its_blanks_and_harmless_keys_are_accepted() {
     assert_eq!(texts(&bucket).await, ["topics/t/partition=0/t+0+0000000000.bin: a\r\n"]);
     let avro = config(&bucket, &[own[3], ("format.class", "avro")]);
     assert!(sinks::start(&Arc::default(), "s3-sink", &avro).await.is_err());
+}
+
+#[tokio::test]
+async fn canned_acl_is_a_signed_header_of_the_upload() {
+    use axum::http::{HeaderMap, Method, StatusCode};
+
+    let (uploads, mut received) = tokio::sync::mpsc::unbounded_channel();
+    let respond = async move |method: Method, headers: HeaderMap, _body: bytes::Bytes| {
+        if method != Method::PUT {
+            return (StatusCode::FORBIDDEN, [("etag", "")], "AccessDenied");
+        }
+        uploads.send(headers).unwrap();
+        (StatusCode::OK, [("etag", "1")], "")
+    };
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, axum::Router::new().fallback(respond)).into_future());
+    let config = [
+        ("store.url", &*url),
+        ("s3.bucket.name", "lake"),
+        ("aws.access.key.id", ACCESS_KEY),
+        ("aws.secret.access.key", SECRET_KEY),
+        ("format.class", "json"),
+        ("flush.size", "1"),
+        ("s3.acl.canned", "bucket-owner-full-control"),
+    ];
+    sinks::sink(sinks::start(&Arc::default(), "s3-sink", &config).await.unwrap()).put(&numbers(1)).await.unwrap();
+    let headers = received.try_recv().unwrap();
+    assert_eq!(headers["x-amz-acl"], "bucket-owner-full-control");
+    assert!(headers["authorization"].to_str().unwrap().contains(";x-amz-acl;"));
 }
