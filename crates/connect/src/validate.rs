@@ -202,9 +202,10 @@ impl Report {
         let lines: Vec<String> = self.errors.iter().map(ToString::to_string).collect();
         Err(ApiError::invalid(format!(
             "Connector configuration is invalid and contains the following {} error(s):\n{}\nYou can also find the \
-             above list of errors at the endpoint `/connector-plugins/{{connectorType}}/config/validate`",
+             above list of errors at the endpoint `/connector-plugins/{}/config/validate`",
             lines.len(),
-            lines.join("\n")
+            lines.join("\n"),
+            self.class
         )))
     }
 

@@ -119,6 +119,27 @@ fn text(file: &Path) -> Result<String, Failure> {
     Ok(config::text::decode(&bytes).map_err(|error| Failure::new(error).about(file.display()))?.to_string())
 }
 
+/// Replaces the REST routes in a worker's message by subcommands. `path` is that of the rejected request.
+fn with_subcommands(path: &[&str], message: &str) -> String {
+    match path {
+        ["connectors"] if message.starts_with("Connector ") && message.ends_with(" already exists") => {
+            format!("{message}; use --replace to replace its configuration")
+        }
+        ["connectors", name, "offsets"] if message.starts_with("Connectors must be in the STOPPED state") => {
+            format!("only the offsets of a STOPPED connector can change; run `vltava connect stop {name}` first")
+        }
+        ["connector-plugins", name, "config"] if message.starts_with("Unknown plugin") => {
+            format!("unknown plug-in {name}; `vltava connect plugins` lists the plug-ins")
+        }
+        _ => without_validation_route(message).to_owned(),
+    }
+}
+
+/// The message about an invalid configuration lists all errors, and then names a REST route that has them too.
+pub(super) fn without_validation_route(message: &str) -> &str {
+    message.rsplit_once("\nYou can also find the above list of errors").map_or(message, |(errors, _)| errors)
+}
+
 pub(super) struct Rest {
     http: reqwest::Client,
     base: Url,
@@ -156,7 +177,7 @@ impl Rest {
             if status.is_success() {
                 return Ok(response);
             } else if !is_transient || Instant::now() + 2 * RETRY_DELAY >= deadline {
-                return Err(self.rejection(status, message));
+                return Err(self.rejection(status, &with_subcommands(path, message)));
             } else if !std::mem::replace(&mut is_waiting, true) {
                 terminal::note(&format!("waiting for the worker: {}", terminal::visible(message)));
             }

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use vltava_connect::{Mode, Worker, WorkerConfig};
 
 use super::connector_file;
+use super::rest::without_validation_route;
 use crate::config_file;
 use crate::connect::{default, properties, set};
 use crate::exit::Failure;
@@ -123,7 +124,7 @@ fn announce(worker: &Worker, standalone: bool, as_json: bool) {
 async fn create_and_watch(worker: &Worker, connectors: Vec<(&Path, Value)>) -> Failure {
     for (file, connector) in connectors {
         if let Err(error) = worker.create_connector(connector).await {
-            return Failure::new(error).about(file.display());
+            return Failure::new(without_validation_route(&error.to_string())).about(file.display());
         }
     }
     worker.failed().await.into()

@@ -85,8 +85,9 @@ async fn the_subcommands_manage_a_distributed_worker() {
     let run = |line: &str| user.run_bare(&format!("connect {line} --url {}", worker.url));
     let json = |line: &str| serde_json::from_str::<Value>(&run(&format!("{line} --json")).succeeded().out).unwrap();
     assert_eq!(run("create source.json").succeeded().out, "Created connector lines.\n");
-    run("create source.json").failed_with("already exists");
-    run("create sink.properties --set topics=").failed_with("`topics`");
+    run("create source.json").failed_with("already exists; use --replace");
+    assert!(!run("create sink.properties --set topics=").failed_with("`topics`").err.contains("/connector-plugins"));
+    run("plugins Nothing").failed_with("`vltava connect plugins`");
     run("create sink.properties --replace").succeeded();
     assert_eq!(run("create sink.properties --replace").succeeded().out, "Updated connector copy.\n");
     copied(&user, &["a", "b"]).await;
@@ -97,7 +98,7 @@ async fn the_subcommands_manage_a_distributed_worker() {
     eventually("the task pauses", async || json("status lines")["tasks"][0]["state"] == "PAUSED").await;
     let mut offsets = json("offsets lines");
     assert_eq!(offsets["offsets"][0]["offset"]["position"], 4);
-    run("offsets lines --reset").failed_with("STOPPED");
+    run("offsets lines --reset").failed_with("`vltava connect stop lines`");
     run("stop lines").succeeded();
     offsets["offsets"][0]["offset"]["position"] = 2.into();
     user.write("offsets.json", offsets.to_string());
