@@ -2,6 +2,7 @@
 
 mod features;
 mod file;
+mod hex;
 mod http;
 mod mirror;
 mod mqtt;

@@ -3,7 +3,7 @@
 use aws_lc_rs::digest;
 use connect_api::{Config, ConfigError, Pattern, Result, Schema, Type, Value};
 
-use super::types::hex;
+use crate::hex::hex;
 
 const MAX_MASK_CHARS: usize = 1 << 20;
 

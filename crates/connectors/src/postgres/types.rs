@@ -16,6 +16,8 @@ use geometry::Shape;
 use numeric::Numeric;
 use temporal::Temporal;
 
+use crate::hex::{hex, unhex};
+
 /// A column's type, with domains resolved to their base type.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum SqlType {
@@ -244,18 +246,4 @@ pub(super) fn uuid(mut bytes: [u8; 16], version: u8) -> String {
     bytes[6] = bytes[6] & 0x0f | version << 4;
     bytes[8] = bytes[8] & 0x3f | 0x80;
     [0..4, 4..6, 6..8, 8..10, 10..16].map(|part| hex(&bytes[part])).join("-")
-}
-
-pub(super) fn hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits.map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])).collect()
-}
-
-fn unhex(digits: &str) -> Option<Vec<u8>> {
-    let digit = |byte: u8| char::from(byte).to_digit(16);
-    let mut bytes = Vec::with_capacity(digits.len() / 2);
-    for pair in digits.as_bytes().chunks(2) {
-        bytes.push((digit(pair[0])? << 4 | digit(*pair.get(1)?)?) as u8);
-    }
-    Some(bytes)
 }

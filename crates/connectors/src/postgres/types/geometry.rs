@@ -3,7 +3,8 @@
 use bytes::BufMut;
 use connect_api::{Field, Schema, Struct, Type, Value};
 
-use super::{Codec, semantic, unhex};
+use super::{Codec, semantic};
+use crate::hex::unhex;
 
 const WKB_POINT: u32 = 1;
 const WKB_LINE_STRING: u32 = 2;

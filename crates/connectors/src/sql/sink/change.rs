@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use connect_api::{Error, Result, Schema, SinkRecord, Value};
+use connect_api::{Error, Record, Result, Schema, SinkRecord, Value};
 use md5::{Digest, Md5};
 
 use super::config::{Action, Deletes, KeyMode, Naming, Settings};
@@ -56,6 +56,9 @@ impl<'a> Change<'a> {
         }
         let is_event = operation.is_some();
         let mut fields = if action == Action::Truncate { Vec::new() } else { key_fields(record, row, settings)? };
+        if operation == Some("d") && settings.key_mode == KeyMode::RecordValue && !row.is_null() {
+            check_old_key(&record.record, &fields)?;
+        }
         let key_count = fields.len();
         if !matches!(action, Action::Delete | Action::Truncate) {
             let is_complete = add_values(&mut fields, row, &record.record.topic, is_event, settings)?;
@@ -129,6 +132,48 @@ fn key_fields<'a>(record: &'a SinkRecord, row: &'a Value, settings: &'a Settings
     }
 }
 
+/// Rejects a delete whose key may be invented, because it would delete another row. In PostgreSQL's events, the required
+/// columns outside the replica identity hold their default or zero. Only the record's key shows which columns are inside.
+fn check_old_key(record: &Record, fields: &[Field<'_>]) -> Result<()> {
+    let connector = record.value.value.get("source").and_then(|source| source.get("connector")?.as_str());
+    let key = &record.key.value;
+    let is_doubtful = |field: &Field<'_>| {
+        let default = field.schema.and_then(|schema| schema.default.as_ref());
+        key.get(field.name).unwrap_or(key) != &*field.value && (is_zero(&field.value) || default == Some(&field.value))
+    };
+    // A table without a key has a full replica identity. Its rows may well have a zero in some of the fields.
+    let is_full_row = key.is_null() && !fields.iter().all(is_doubtful);
+    match fields.iter().find(|field| is_doubtful(field)) {
+        Some(field) if !is_full_row && connector.is_none_or(|name| name == "postgresql") => Err(Error::data(format!(
+            "the field `{}` of the delete is zero or its default, which may stand for a column outside the replica \
+             identity; use pk.mode=record_key, and make the field a part of the source's replica identity and message key",
+            field.name
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// Whether a value is the zero of its type, also in the forms that JSON without a schema gives to decimals and times.
+fn is_zero(value: &Value) -> bool {
+    match value {
+        Value::String(text) => {
+            text.bytes().all(|byte| b"0.-:Z".contains(&byte))
+                || ["AA==", "1970-01-01Z", "P0Y0M0DT0H0M0S"].contains(&&**text)
+                || text.starts_with("1970-01-01T00:00:00")
+        }
+        Value::Bytes(bytes) => bytes.iter().all(|byte| *byte == 0),
+        Value::Boolean(flag) => !flag,
+        Value::Float32(number) => *number == 0.0,
+        Value::Float64(number) => *number == 0.0,
+        Value::Decimal(number) => number.to_f64() == 0.0,
+        Value::Date(0) | Value::Time(0) | Value::Timestamp(0) => true,
+        Value::Array(items) => items.is_empty(),
+        // Debezium's `VariableScaleDecimal`.
+        Value::Struct(_) | Value::Map(_) => value.get("value").is_some_and(is_zero),
+        _ => value.as_i64() == Some(0),
+    }
+}
+
 /// Appends the row's selected fields after the keys. Returns false if it left out a TOAST placeholder.
 fn add_values<'a>(
     fields: &mut Vec<Field<'a>>,
@@ -173,8 +218,8 @@ fn for_topic<'a>(entries: &'a [String], topic: &'a str) -> impl Iterator<Item = 
 /// Recognizes the placeholder of a TOAST value that an update did not change.
 pub(super) struct Unavailable {
     text: String,
-    /// Its other forms as a string: base64, the JSON of an hstore, and the name-based UUID in an array of UUIDs.
-    variants: [String; 3],
+    /// Its other forms as a string: base64, hex, the JSON of an hstore, and the name-based UUID in an array of UUIDs.
+    variants: [String; 4],
 }
 
 impl Unavailable {
@@ -184,7 +229,10 @@ impl Unavailable {
         let hex = format!("{:032x}", u128::from_be_bytes(hash));
         let uuid = [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &hex[part]).join("-");
         let hstore = serde_json::json!({text: text}).to_string();
-        Unavailable { text: text.to_owned(), variants: [BASE64_STANDARD.encode(text), hstore, uuid] }
+        Unavailable {
+            text: text.to_owned(),
+            variants: [BASE64_STANDARD.encode(text), crate::hex::hex(text.as_bytes()), hstore, uuid],
+        }
     }
 
     fn matches(&self, value: &Value) -> bool {

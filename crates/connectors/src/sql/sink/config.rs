@@ -57,6 +57,8 @@ pub(super) fn keys() -> Vec<Key> {
                 .one_of(&["seconds", "milliseconds", "microseconds", "nanoseconds", "guess"]),
             Key::new("string.decimal.format", Text, "What strings without a schema contain in numeric columns.")
                 .one_of(&["number", "base64"]),
+            Key::new("string.binary.format", Text, "The encoding of strings that are written to binary columns.")
+                .one_of(&["base64", "base64-url-safe", "hex"]),
             Key::new("batch.size", Int, "The most rows in one statement.").within(0..=i32::MAX.into()).default("3000"),
         ];
     [crate::sql::connection_keys(), own].concat()
@@ -109,7 +111,17 @@ pub(super) enum DecimalFormat {
     Base64,
 }
 
+/// The encoding of a string that is written to a binary column.
+#[derive(Clone, Copy)]
+pub(super) enum BinaryFormat {
+    Unknown,
+    Base64,
+    Base64Url,
+    Hex,
+}
+
 pub(super) struct Settings {
+    pub binary_format: BinaryFormat,
     pub time_unit: TimeUnit,
     pub decimal_format: DecimalFormat,
     pub dialect: Dialect,
@@ -157,6 +169,12 @@ impl Settings {
                 "number" => DecimalFormat::Number,
                 "base64" => DecimalFormat::Base64,
                 _ => DecimalFormat::Unknown,
+            },
+            binary_format: match config.text("string.binary.format") {
+                "base64" => BinaryFormat::Base64,
+                "base64-url-safe" => BinaryFormat::Base64Url,
+                "hex" => BinaryFormat::Hex,
+                _ => BinaryFormat::Unknown,
             },
             dialect,
             zone: crate::sql::time_zone(config, dialect)?,

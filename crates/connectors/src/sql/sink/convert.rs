@@ -1,12 +1,15 @@
 //! Chooses the type of a new column, and converts values to the type of their column.
 
-use base64::prelude::{BASE64_STANDARD, Engine};
-use connect_api::{Bytes, Decimal, Error, Logical, Result, Schema, Type, Value, json};
+use std::ops::RangeInclusive;
+
+use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE, Engine};
+use connect_api::{Bytes, Decimal, Error, Logical, Result, Schema, Text, Type, Value, json};
 use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 
-use super::config::{DecimalFormat, Settings, TimeUnit};
+use super::config::{BinaryFormat, DecimalFormat, Settings, TimeUnit};
+use crate::hex::{hex, unhex};
 use crate::sql::database::Kind;
 use crate::sql::dialect::Dialect;
 
@@ -122,10 +125,7 @@ impl Converter<'_> {
             (Kind::Json, Value::String(text)) if json::parse(&text.clone().into_bytes()).is_ok() => value.clone(),
             (Kind::Json, _) => to_json(schema, value)?,
             (Kind::Array(item), Value::Array(items)) => self.array(schema, items, item)?.into(),
-            (Kind::Bytes, Value::String(text)) if schema.is_none() => {
-                Value::Bytes(base64(text).ok_or_else(|| Error::data("the text for a binary column is not base64"))?)
-            }
-            (Kind::Bytes, Value::String(text)) => Value::Bytes(text.clone().into_bytes()),
+            (Kind::Bytes, Value::String(text)) => Value::Bytes(self.binary(schema, text)?),
             (Kind::Decimal(_) | Kind::Integer(_) | Kind::Float | Kind::Double, Value::String(text))
                 if schema.is_none() =>
             {
@@ -164,6 +164,33 @@ impl Converter<'_> {
             (_, Value::Array(_) | Value::Map(_) | Value::Struct(_)) => to_json(schema, value)?,
             _ => value.as_i64().map_or_else(|| value.clone(), Value::Int64),
         })
+    }
+
+    /// The bytes of a string for a binary column. JSON without a schema has bytes as base64.
+    fn binary(&self, schema: Option<&Schema>, text: &Text) -> Result<Bytes> {
+        let (bytes, name) = match self.settings.binary_format {
+            BinaryFormat::Unknown if schema.is_some() => return Ok(text.clone().into_bytes()),
+            BinaryFormat::Unknown if self.may_be_hex(text) => {
+                return Err(Error::data(
+                    "the text for a binary column may be hex or base64; set string.binary.format to `hex` or `base64`",
+                ));
+            }
+            BinaryFormat::Unknown | BinaryFormat::Base64 => (base64(text), "base64"),
+            BinaryFormat::Base64Url => {
+                (BASE64_URL_SAFE.decode(text.as_bytes()).ok().map(Into::into), "URL-safe base64")
+            }
+            BinaryFormat::Hex => (unhex(text).map(Into::into), "hex"),
+        };
+        bytes.ok_or_else(|| {
+            Error::data(format!("the text for a binary column is not {name}; check string.binary.format"))
+        })
+    }
+
+    /// Hex has its letters in one case. Debezium's is lower case.
+    fn may_be_hex(&self, text: &str) -> bool {
+        let has_only =
+            |letters: RangeInclusive<u8>| text.bytes().all(|it| it.is_ascii_digit() || letters.contains(&it));
+        !text.is_empty() && (has_only(b'a'..=b'f') || !self.is_event && has_only(b'A'..=b'F'))
     }
 
     /// A decimal that JSON without a schema has as base64, or `None` for other text. The JSON has lost its scale.
@@ -304,7 +331,7 @@ impl Converter<'_> {
             Ok(match self.parameter(schema, item, kind)? {
                 Value::Null => "NULL".to_owned(),
                 Value::Bytes(bytes) => {
-                    format!(r#""\\x{}""#, bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>())
+                    format!(r#""\\x{}""#, hex(&bytes))
                 }
                 other => quoted(&other),
             })

@@ -252,3 +252,35 @@ async fn integer_time_is_rejected_unless_its_unit_is_configured() {
         assert_eq!(has_remedy, unit.is_empty());
     }
 }
+
+#[tokio::test]
+async fn text_that_may_be_hex_is_rejected_unless_its_format_is_configured() {
+    let cases: [(&str, &[i64], &[&str]); 3] =
+        [("", &[0], &["6869"]), ("hex", &[1], &["CAFE"]), ("base64", &[], &["71A7DE", "6869"])];
+    for (format, invalid, rows) in cases {
+        let mut database = Database::sqlite();
+        database.execute("CREATE TABLE t (b BLOB)").await;
+        let own = [("string.binary.format", format)];
+        let (host, mut task) = start(&database, if format.is_empty() { &[] } else { &own }).await;
+        let values = [r#"{"b":"cafe"}"#, r#"{"b":"aGk="}"#].map(|row| plain(&event("c", row)));
+        task.put(&records("t", values)).await.unwrap();
+        assert_eq!(rejected(&host), invalid);
+        assert_eq!(database.rows("SELECT hex(b) FROM t").await, rows);
+    }
+}
+
+#[tokio::test]
+async fn delete_by_a_value_outside_the_replica_identity_is_rejected() {
+    let mut database = Database::sqlite();
+    database.execute("CREATE TABLE t (code INT PRIMARY KEY); INSERT INTO t VALUES (0), (5), (6)").await;
+    let own = [("pk.mode", "record_value"), ("pk.fields", "code"), ("delete.enabled", "true")];
+    let (host, mut task) = start(&database, &own).await;
+    let delete =
+        |code| format!(r#"{{"before":{{"id":1,"code":{code}}},"source":{{"connector":"postgresql"}},"op":"d"}}"#);
+    task.put(&keyed(&[(r#"{"id":1}"#, &delete(0)), ("null", &delete(0)), (r#"{"id":1}"#, &delete(5))])).await.unwrap();
+    assert_eq!(rejected(&host), [0, 1]);
+    assert_eq!(database.rows("SELECT * FROM t").await, ["0", "6"]);
+    // The message key shows that this zero is real.
+    task.put(&keyed(&[(r#"{"code":0}"#, &delete(0))])).await.unwrap();
+    assert_eq!(database.rows("SELECT * FROM t").await, ["6"]);
+}
