@@ -39,12 +39,13 @@ TRANSFORMS = "org.apache.kafka.connect.transforms"
 class Benchmark(NamedTuple):
     title: str
     is_more_better: bool
-    target: int
-    stretch: int
+    target: int | None = None
+    stretch: int | None = None
 
 
 START = Benchmark("Worker start, ms", False, 50, 200)
 IDLE = Benchmark("Memory, idle, MB", False, 10, 30)
+IDLE_HEAP = Benchmark("Memory, idle, without mapped files, MB", False)
 LOADED = Benchmark("Memory, peak under load, MB", False, 10, 30)
 FILE_SOURCE = Benchmark("File source, records per CPU second", True, 4, 10)
 FILE_SINK = Benchmark("File sink, records per CPU second", True, 4, 10)
@@ -197,6 +198,7 @@ class Bench:
                 results[START] = start_milliseconds(worker)
                 time.sleep(2)
                 results[IDLE] = megabytes(worker, "VmRSS")
+                results[IDLE_HEAP] = megabytes(worker, "RssAnon")
             if "file" in CHOSEN:
                 self.copy_file(worker, LINES // 2)
                 results |= self.copy_file(worker, LINES)
@@ -219,7 +221,8 @@ def print_comparison(bench: Bench) -> None:
     print("| Benchmark | Apache Connect 4.3.1 | Vltava | Ratio | Target | Stretch |\n|---|--:|--:|--:|--:|--:|")
     for it in ours:
         ratio = ours[it] / theirs[it] if it.is_more_better else theirs[it] / ours[it]
-        print(f"| {it.title} | {theirs[it]:,.0f} | {ours[it]:,.0f} | {ratio:.1f}x | {it.target}x | {it.stretch}x |")
+        goals = " | ".join(f"{goal}x" if goal else "none" for goal in (it.target, it.stretch))
+        print(f"| {it.title} | {theirs[it]:,.0f} | {ours[it]:,.0f} | {ratio:.1f}x | {goals} |")
     print(f"\nFiles have {LINES:,} lines, and tables {ROWS:,} rows.\n", flush=True)
 
 

@@ -80,6 +80,8 @@ pub struct TaskContext {
     pub task: u32,
     /// The task only shows sample records. It must change nothing in the other system.
     pub is_trial: bool,
+    /// The worker writes this source's records in transactions, by default one for each batch.
+    pub is_transactional: bool,
     /// The worker.
     pub host: Arc<dyn TaskHost>,
 }
@@ -87,7 +89,7 @@ pub struct TaskContext {
 impl TaskContext {
     /// The context of a task that is no trial.
     pub fn new(connector: ConnectorContext, task: u32, host: Arc<dyn TaskHost>) -> TaskContext {
-        TaskContext { connector, task, is_trial: false, host }
+        TaskContext { connector, task, is_trial: false, is_transactional: false, host }
     }
 }
 

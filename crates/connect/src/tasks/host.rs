@@ -36,8 +36,11 @@ impl Start {
 
     /// Starts the plug-in's task.
     pub async fn task(&self, services: Services) -> Result<Task> {
+        let is_source = matches!(services, Services::Source { .. });
         let host = Arc::new(Host { control: self.control.clone(), services });
-        self.connector.start(TaskContext::new(self.context.clone(), self.spec.task, host)).await
+        let mut context = TaskContext::new(self.context.clone(), self.spec.task, host);
+        context.is_transactional = is_source && self.environment.settings.exactly_once;
+        self.connector.start(context).await
     }
 }
 

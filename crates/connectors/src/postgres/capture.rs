@@ -23,7 +23,10 @@ const NO_TABLES: &str =
 /// A batch ends after this much input.
 const MAX_BATCH_BYTES: usize = 1 << 20;
 /// A record takes about 2 KB of memory besides its text, so this limit applies also if `max.batch.size` is larger.
-const MAX_BATCH_RECORDS: usize = 1024;
+/// Three batches exist at once, and over time the allocator keeps that much for each thread that has run the task.
+const MAX_BATCH_RECORDS: usize = 256;
+/// The limit where each batch costs a transaction.
+const MAX_TRANSACTIONAL_BATCH_RECORDS: usize = 1024;
 
 /// How a task starts.
 pub(super) enum Start {
@@ -58,13 +61,15 @@ impl Capture {
         host: Arc<dyn TaskHost>,
         stored: watch::Receiver<Lsn>,
         batches: mpsc::Sender<Result<SourceBatch>>,
+        is_transactional: bool,
     ) -> Result<Capture> {
         let mut random = [0; 16];
         aws_lc_rs::rand::fill(&mut random).map_err(|_| Error::failed("the system has no random numbers"))?;
         let run_id = types::uuid(random, 4);
+        let max_records = if is_transactional { MAX_TRANSACTIONAL_BATCH_RECORDS } else { MAX_BATCH_RECORDS };
         Ok(Capture {
             events: Events::new(&settings, &run_id),
-            max_records: settings.config.count("max.batch.size").min(MAX_BATCH_RECORDS),
+            max_records: settings.config.count("max.batch.size").min(max_records),
             batch_bytes: 0,
             last_flush: Instant::now(),
             last_offset: None,

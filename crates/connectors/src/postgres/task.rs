@@ -50,7 +50,9 @@ impl PostgresTask {
         let (stored, confirmed) = watch::channel(Lsn::default());
         let (sender, batches) = mpsc::channel(1);
         let mut background = JoinSet::new();
-        background.spawn(Capture::new(settings.clone(), catalog.clone(), host.clone(), confirmed, sender)?.run(start));
+        let capture =
+            Capture::new(settings.clone(), catalog.clone(), host.clone(), confirmed, sender, context.is_transactional)?;
+        background.spawn(capture.run(start));
         if has_slot {
             background.spawn(monitor(settings.clone(), catalog.clone(), host.clone()));
         }

@@ -61,11 +61,11 @@ impl Fixture {
         Ok(())
     }
 
-    async fn start_trial(&mut self) {
+    async fn start_with(&mut self, change: impl FnOnce(&mut TaskContext)) {
         let config = Config::parse(&connector().description().keys, &self.config.iter().cloned().collect()).unwrap();
         let mut context =
             TaskContext::new(ConnectorContext::new("trial", config, self.host.clone()), 0, self.host.clone());
-        context.is_trial = true;
+        change(&mut context);
         self.adopt(connector().start(context).await.unwrap());
     }
 

@@ -52,7 +52,7 @@ async fn invalid_settings_name_their_key() {
 #[tokio::test]
 async fn trial_and_initial_only_create_no_slot_or_publication() {
     let Some(mut fixture) = Fixture::new(ONE_ROW, &[]).await else { return };
-    fixture.start_trial().await;
+    fixture.start_with(|context| context.is_trial = true).await;
     assert_eq!(lines(&fixture.poll().await.unwrap().records), ["r {id=1} null {id=1}"]);
     fixture.set(&[("snapshot.mode", "initial_only")]);
     fixture.start().await.unwrap();
@@ -169,4 +169,14 @@ async fn connector_with_a_signal_table_runs_and_reports_that_signals_are_ignored
     fixture.start().await.unwrap();
     assert_eq!(lines(&fixture.take(1).await), ["r {id=1} null {id=1}"]);
     assert!(fixture.host.stored().details["signals"].to_string().contains("ignored"));
+}
+
+#[tokio::test]
+async fn batches_are_larger_where_each_costs_a_transaction() {
+    let sql = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 2000)";
+    let Some(mut fixture) = Fixture::new(sql, &[("snapshot.mode", "initial_only")]).await else { return };
+    for (is_transactional, count) in [(false, 256), (true, 1024)] {
+        fixture.start_with(|context| context.is_transactional = is_transactional).await;
+        assert_eq!(fixture.poll().await.unwrap().records.len(), count);
+    }
 }
