@@ -167,8 +167,8 @@ pub trait Connector: Send + Sync {
         Ok(())
     }
 
-    /// Something in the other system that only one connector may use, such as a replication slot: the key that names it,
-    /// and a description that identifies it. The worker rejects a second connector with the same description.
+    /// Something in the other system that only one connector may use, such as a replication slot: the key that names
+    /// it, and a description that identifies it. The worker rejects a second connector with the same description.
     fn exclusive_resource(&self, _config: &Config) -> Option<(&'static str, String)> {
         None
     }

@@ -1,4 +1,4 @@
-//! A lock for each connector. The leader holds it while it waits for that connector's cluster, which may be unavailable.
+//! A lock for each connector. The leader holds it while it waits for that connector's cluster.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

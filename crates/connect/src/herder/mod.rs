@@ -89,7 +89,7 @@ pub(crate) struct Herder {
     generation: AtomicI32,
     /// Has one permit, so that the leader checks and writes for one request at a time.
     writes: Semaphore,
-    /// Keep a connector from being started, deleted or given new tasks while its offsets change or its tasks are fenced.
+    /// Delay a connector's start, deletion and new tasks while its offsets change or its tasks are fenced.
     locks: locks::ConnectorLocks,
     /// Aborts all that the herder has spawned.
     killed: CancellationToken,

@@ -167,7 +167,7 @@ async fn offset_change_that_waits_for_another_cluster_blocks_no_other_connector(
     };
     tokio::select! {
         biased;
-        response = api.call("DELETE /connectors/c/offsets", Value::Null) => panic!("the reset ended first: {response:?}"),
+        response = api.call("DELETE /connectors/c/offsets", Value::Null) => panic!("ended first: {response:?}"),
         () = other_write => {}
     }
 }

@@ -205,7 +205,7 @@ impl Settings {
         self.snapshot_mode() != "initial_only"
     }
 
-    /// Whether a channel for Debezium's signals is set up. It changes no record until a signal is sent, so it is accepted.
+    /// Whether a channel for Debezium's signals is set up. It changes no record until a signal is sent.
     pub(super) fn expects_signals(&self) -> bool {
         self.config.get("signal.data.collection").is_some()
             || self.config.list("signal.enabled.channels").iter().any(|channel| !channel.eq_ignore_ascii_case("source"))

@@ -17,8 +17,8 @@ use super::slot;
 /// The time between updates of the slot's details in the task's status.
 const MONITOR_INTERVAL: Duration = Duration::from_secs(2);
 
-const NO_SIGNALS: &str = "signals are ignored, so they start no incremental snapshot; to read a table again, run a second \
-    connector with the same `topic.prefix` and `snapshot.mode=initial_only`";
+const NO_SIGNALS: &str = "signals are ignored, so they start no incremental snapshot; to read a table again, run a \
+    second connector with the same `topic.prefix` and `snapshot.mode=initial_only`";
 
 pub(super) struct PostgresTask {
     settings: Arc<Settings>,

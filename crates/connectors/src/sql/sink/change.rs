@@ -132,8 +132,9 @@ fn key_fields<'a>(record: &'a SinkRecord, row: &'a Value, settings: &'a Settings
     }
 }
 
-/// Rejects a delete whose key may be invented, because it would delete another row. In PostgreSQL's events, the required
-/// columns outside the replica identity hold their default or zero. Only the record's key shows which columns are inside.
+/// Rejects a delete whose key may be invented, because it would delete another row. In PostgreSQL's events, the
+/// required columns outside the replica identity hold their default or zero. Only the record's key shows which columns
+/// are inside.
 fn check_old_key(record: &Record, fields: &[Field<'_>]) -> Result<()> {
     let connector = record.value.value.get("source").and_then(|source| source.get("connector")?.as_str());
     let key = &record.key.value;
@@ -146,7 +147,7 @@ fn check_old_key(record: &Record, fields: &[Field<'_>]) -> Result<()> {
     match fields.iter().find(|field| is_doubtful(field)) {
         Some(field) if !is_full_row && connector.is_none_or(|name| name == "postgresql") => Err(Error::data(format!(
             "the field `{}` of the delete is zero or its default, which may stand for a column outside the replica \
-             identity; use pk.mode=record_key, and make the field a part of the source's replica identity and message key",
+             identity; use pk.mode=record_key, and make the field a part of the source's replica identity and key",
             field.name
         ))),
         _ => Ok(()),
