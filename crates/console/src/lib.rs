@@ -31,8 +31,6 @@
 //! | How is a page or an error rendered? | `layout.rs`, `error.rs` |
 //! | Forms, lists, links, numbers and graphs | `form.rs`, `listing.rs`, `url.rs`, `fmt.rs`, `chart.rs` |
 
-#![allow(dead_code, unused_imports, reason = "the pages that use the frame are being written")]
-
 mod frame;
 mod sections;
 
