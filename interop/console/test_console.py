@@ -180,11 +180,11 @@ class ConsoleTest(unittest.TestCase):
         (self.cluster.folder / "lines.txt").write_text("a line\n")
         self.fill({"name": "lines", "config.file": "lines.txt", "config.topic": "payments"})
         self.press("Create the connector")
-        self.see("RUNNING")
+        self.see("lines running")
         self.press("Pause")
-        self.see("PAUSED")
+        self.see("lines paused")
         self.press("Resume")
-        self.see("RUNNING")
+        self.see("lines running")
 
     def test_7_security(self) -> None:
         self.open("security/create-user")
@@ -193,7 +193,7 @@ class ConsoleTest(unittest.TestCase):
         self.see("alice")
         self.open("security/create-acl")
         self.fill({"principal": "User:alice", "resource": MARKUP})
-        self.page.get_by_label("Read", exact=True).check()
+        self.page.get_by_label("READ", exact=True).check()
         self.press("Add the ACLs")
         self.see(MARKUP)
         self.open("security/create-quota")
@@ -223,10 +223,12 @@ class ConsoleTest(unittest.TestCase):
         victim, its_page = self.cluster.members[2], self.new_page()
         self.open("topics", 3, its_page)
         self.open("")
-        expect(self.page.locator(".hero.ok")).to_be_visible()
+        # The first sentence depends on the machine's free disk space, so the test reads the count of brokers.
+        expect(self.page.locator(".stats")).to_contain_text("3 of 3")
         victim.kill()
         expect(its_page.locator("#offline")).to_contain_text("does not respond")
-        expect(self.page.locator(".hero:not(.ok)")).to_contain_text(re.compile(r"(node|broker) 3", re.I))
+        expect(self.page.locator(".stats")).to_contain_text("2 of 3")
+        expect(self.page.get_by_label("Problems")).to_contain_text(re.compile(r"(node|broker) 3 (is|does)(?! nearly| full)", re.I))
         self.save("node-down")
         for path in ("operations", "topics/orders", "records/orders", "groups"):
             self.open(path)

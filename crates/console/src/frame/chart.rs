@@ -141,9 +141,9 @@ mod tests {
 
     #[test]
     fn a_chart_has_a_round_axis_gaps_and_escaped_names() {
-        let chart = Chart::new("In", 0, 60_000, fmt::bytes).series("<b>", vec![Some(0.0), None, Some(3500.0)]);
+        let chart = Chart::new("In", 0, 60_000, fmt::bytes).series("<img>", vec![Some(0.0), None, Some(3500.0)]);
         assert_eq!(chart.value_labels(), ["4 KiB", "2 KiB", "0 B"]);
         assert_eq!(chart.shape(&chart.series[0]).line.matches('M').count(), 2);
-        assert!(!chart.to_string().contains("<b>"));
+        assert!(chart.to_string().contains("&#60;img&#62;") && !chart.to_string().contains("<img>"));
     }
 }

@@ -21,7 +21,7 @@ async fn create(admin: &Admin, name: &str, replicas: &[i32], min_isr: &str) {
     created[name].as_ref().expect("the topic is created");
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_killed_node_is_named_as_the_cause_on_every_page() {
     let mut cluster = TestCluster::combined(3).start().await;
     let admin = Admin::new(AdminConfig::new(cluster.bootstrap_servers())).expect("valid settings");
@@ -49,7 +49,7 @@ async fn a_killed_node_is_named_as_the_cause_on_every_page() {
     assert!(health.contains("is not healthy") && health.contains("<code>vltava cluster drain 3</code>"), "{health}");
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_throttled_reassignment_shows_what_is_left_to_copy() {
     let cluster = TestCluster::separate(1, 2).start().await;
     let admin = Admin::new(AdminConfig::new(cluster.bootstrap_servers())).expect("valid settings");

@@ -36,8 +36,8 @@ const FIELDS: &[(&str, &str)] = &[
     ("producer_byte_rate", "1000"),
     ("principal", "User:bob"),
     ("permission", "Allow"),
-    ("operation", "Read"),
-    ("Read", "true"),
+    ("operation", "READ"),
+    ("READ", "true"),
     ("resource_type", "Topic"),
     ("pattern", "Literal"),
     ("resource", TARGET),
@@ -62,7 +62,7 @@ fn requests(browser: &Browser) -> Vec<(RouteKind, String, RequestBuilder)> {
     console::routes().into_iter().map(request).collect()
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn every_route_needs_a_login() {
     let broker = TestBroker::secured_with(&[]).await;
     let browser = secured(&broker, &[]).await;
@@ -74,7 +74,7 @@ async fn every_route_needs_a_login() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn read_only_mode_rejects_every_change_of_a_super_user() {
     let broker = TestBroker::secured_with(&[]).await;
     let admin = secured(&broker, &[("read.only", "true")]).await.login("admin").await;
@@ -84,7 +84,7 @@ async fn read_only_mode_rejects_every_change_of_a_super_user() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn every_route_rejects_other_sites() {
     let (_broker, browser) = open().await;
     for (name, value) in [

@@ -8,12 +8,14 @@ use serde_json::{Value, json};
 use testkit::{TestBroker, eventually};
 use vltava_client::{Admin, AdminConfig, Producer, ProducerConfig, ProducerRecord, TopicPartition};
 
-use crate::support::{Browser, MARKUP, admin, client_of, create_topic, open, secured};
+use crate::support::{Browser, MARKUP, admin, client_of, create_topic, secured, start};
 
 const LIST: &str = "/records/orders";
 
 async fn with_topic(partitions: i32) -> (TestBroker, Browser, Producer) {
-    let (broker, browser) = open().await;
+    // The records have timestamps of 1970, which retention would delete.
+    let broker = TestBroker::in_memory_with(&[("log.retention.ms", "-1")]).await;
+    let browser = start(&broker.address().to_string(), &[]).await;
     create_topic(&admin(&broker), "orders", partitions).await;
     let producer = Producer::new(ProducerConfig::new(broker.address().to_string())).expect("valid settings");
     (broker, browser, producer)
@@ -103,7 +105,8 @@ async fn pages_merge_partitions_by_time_in_both_directions() {
 
     // A link outlives the records that it points at.
     admin(&broker).delete_records((0..3).map(|partition| (TopicPartition::new("orders", partition), 9))).await;
-    assert_eq!(numbers(&browser.json(&format!("/{}", pages[1]["older"].as_str().unwrap())).await), [29, 28, 27]);
+    let page = browser.json(&format!("/{}", pages[1]["older"].as_str().unwrap())).await;
+    assert_eq!(numbers(&page), [29, 28, 27], "{page}");
     assert!(browser.get(&format!("{LIST}/0/3")).await.text.contains("its log starts at offset 9"));
 }
 

@@ -7,7 +7,7 @@ use vltava_client::{Admin, AdminConfig, ScramChange, ScramMechanism};
 
 use crate::support::{client_of, create_topic, secured, start};
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn each_session_has_the_permissions_of_its_user() {
     let broker = TestBroker::secured_with(&[]).await;
     let console = secured(&broker, &[]).await;
@@ -25,7 +25,7 @@ async fn each_session_has_the_permissions_of_its_user() {
     assert_eq!(admin.send(with_old_cookie).await.status, 401);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_login_sets_a_strict_cookie_and_returns_to_a_page_of_the_console() {
     let broker = TestBroker::secured_with(&[]).await;
     let browser = secured(&broker, &[]).await;
@@ -37,7 +37,7 @@ async fn a_login_sets_a_strict_cookie_and_returns_to_a_page_of_the_console() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn failed_logins_are_limited_and_never_show_the_password() {
     let broker = TestBroker::secured_with(&[("connection.failed.authentication.delay.ms", "0")]).await;
     let browser = secured(&broker, &[]).await;
@@ -48,7 +48,7 @@ async fn failed_logins_are_limited_and_never_show_the_password() {
     browser.login("bob").await;
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn refreshes_do_not_keep_an_idle_session_alive() {
     let broker = TestBroker::secured_with(&[]).await;
     let alice = secured(&broker, &[("session.idle.timeout.ms", "200")]).await.login("alice").await;
@@ -58,7 +58,7 @@ async fn refreshes_do_not_keep_an_idle_session_alive() {
     .await;
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn the_mechanism_of_a_password_is_found() {
     let broker = TestBroker::secured_with(&[("connection.failed.authentication.delay.ms", "0")]).await;
     let admin = Admin::new(AdminConfig::new(client_of(&broker, "admin"))).expect("valid settings");
@@ -72,7 +72,7 @@ async fn the_mechanism_of_a_password_is_found() {
     assert!(console.login("carol").await.html("/topics").await.contains("carol"));
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_bearer_token_logs_in() {
     let provider = IdentityProvider::start().await;
     let broker = provider.broker(&[]).await;
@@ -84,7 +84,7 @@ async fn a_bearer_token_logs_in() {
     assert!(page.contains("carol") && !page.contains(&token));
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_that_needs_certificates_gets_an_explanation_and_no_page() {
     let broker = TestBroker::in_memory().await;
     let browser = start(&broker.address().to_string(), &[("http.authentication", "required")]).await;
@@ -92,7 +92,7 @@ async fn a_cluster_that_needs_certificates_gets_an_explanation_and_no_page() {
     assert!(browser.post("/login", &[("user", "a"), ("password", "b")]).await.text.contains("Login is not possible"));
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn pages_assets_and_redirects_stay_under_the_path_prefix() {
     let broker = TestBroker::in_memory().await;
     let browser = start(&broker.address().to_string(), &[("path.prefix", "kafka/")]).await;

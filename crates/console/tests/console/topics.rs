@@ -18,7 +18,7 @@ async fn produce(servers: String, topic: &str, count: usize) {
     producer.close().await;
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_topic_is_created_configured_grown_emptied_and_deleted() {
     let (broker, browser) = open().await;
     assert!(browser.html("/topics").await.contains("No topics yet"));
@@ -52,7 +52,7 @@ async fn a_topic_is_created_configured_grown_emptied_and_deleted() {
     assert_eq!(browser.get("/topics/orders").await.status, 404);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_rejected_form_keeps_its_values_and_marks_the_field() {
     let (broker, browser) = open().await;
     create_topic(&admin(&broker), "taken", 1).await;
@@ -77,7 +77,7 @@ async fn a_rejected_form_keeps_its_values_and_marks_the_field() {
     assert!(page.status == 422 && page.text.contains(r#"value="soon""#), "{page:?}");
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn the_list_is_searched_sorted_and_paged() {
     let (broker, browser) = open().await;
     let topics = (0..60).map(|number| vltava_client::NewTopic::new(format!("topic-{number:02}"), 1, 1));
