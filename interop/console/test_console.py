@@ -13,8 +13,9 @@ import unittest
 from pathlib import Path
 from urllib.parse import parse_qsl, urlsplit
 
-from nodes import MARKUP, ORDERS, TOPICS, Cluster, cluster
 from playwright.sync_api import Browser, Locator, Page, expect, sync_playwright
+
+from nodes import MARKUP, ORDERS, TOPICS, Cluster, cluster
 
 TIMEOUT_MS = 40_000
 WIDE, NARROW = 1360, 400
@@ -42,7 +43,8 @@ class ConsoleTest(unittest.TestCase):
     def setUpClass(cls) -> None:
         cls.cluster = cls.enterClassContext(cluster())
         chromium = cls.enterClassContext(sync_playwright()).chromium
-        cls.browser = cls.enterClassContext(contextlib.closing(chromium.launch(executable_path=shutil.which("chromium"))))
+        browser = chromium.launch(executable_path=shutil.which("chromium"))
+        cls.browser = cls.enterClassContext(contextlib.closing(browser))
         expect.set_options(timeout=TIMEOUT_MS)
 
     def setUp(self) -> None:
@@ -228,7 +230,7 @@ class ConsoleTest(unittest.TestCase):
         victim.kill()
         expect(its_page.locator("#offline")).to_contain_text("does not respond")
         expect(self.page.locator(".stats")).to_contain_text("2 of 3")
-        expect(self.page.get_by_label("Problems")).to_contain_text(re.compile(r"(node|broker) 3 (is|does)(?! nearly| full)", re.I))
+        expect(self.page.get_by_label("Problems")).to_contain_text("Broker 3 is down")
         self.save("node-down")
         for path in ("operations", "topics/orders", "records/orders", "groups"):
             self.open(path)
