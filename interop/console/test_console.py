@@ -15,7 +15,7 @@ from urllib.parse import parse_qsl, urlsplit
 
 from playwright.sync_api import Browser, Locator, Page, expect, sync_playwright
 
-from nodes import MARKUP, ORDERS, TOPICS, Cluster, cluster
+from nodes import MARKUP, ORDERS, Cluster, cluster
 
 TIMEOUT_MS = 40_000
 WIDE, NARROW = 1360, 400
@@ -29,8 +29,7 @@ def shape(url: str) -> str:
     """What the links to one kind of page have in common."""
     parts = urlsplit(url)
     path = re.sub(r"\d+", "N", parts.path).strip("/")
-    for name in [*TOPICS, "billing"]:
-        path = re.sub(f"(?<=/){name}(?=/|$)", "NAME", path)
+    path = re.sub(r"^(topics|records|groups)/[^/]+", r"\1/NAME", path)
     keys = {key for key, _ in parse_qsl(parts.query)} & {"edit", "class"}
     return "/".join([path or "overview", *keys])
 
