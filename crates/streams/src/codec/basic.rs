@@ -19,6 +19,7 @@ impl Codec<String> for Str {
         str::from_utf8(bytes).map(str::to_owned).map_err(CodecError::invalid)
     }
 
+    #[inline]
     fn decode_into(&self, _: &Field, bytes: &[u8], target: &mut String) -> Result<(), CodecError> {
         str::from_utf8(bytes).map_err(CodecError::invalid)?.clone_into(target);
         Ok(())

@@ -62,6 +62,7 @@ pub(crate) struct Serde<T> {
 
 impl<T: 'static> Serde<T> {
     /// Replaces the content of `buffer` with the bytes of `value`, and returns them. Returns `None` for null.
+    #[inline]
     pub fn encode<'a>(&self, value: &T, buffer: &'a mut Vec<u8>) -> Result<Option<&'a [u8]>, CodecError> {
         buffer.clear();
         if self.codec.is_null(value) {
@@ -104,6 +105,7 @@ impl<T: 'static> Serde<T> {
     }
 
     /// Decodes into `target`, and reuses the memory of the value that is there.
+    #[inline]
     pub fn decode_into(&self, bytes: Option<&[u8]>, target: &mut Option<T>) -> Result<(), CodecError> {
         match (bytes, target) {
             (Some(bytes), Some(previous)) => self.codec.decode_into(&self.field, bytes, previous),

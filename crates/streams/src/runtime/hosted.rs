@@ -167,7 +167,7 @@ pub(super) fn by_partition(records: &ConsumerRecords) -> impl Iterator<Item = (&
     records.iter().as_slice().chunk_by(is_same).map(|run| (&run[0].partition, run))
 }
 
-#[inline]
+#[inline(always)]
 fn borrow<'a>(record: &'a ConsumerRecord, headers: &'a mut Vec<u8>) -> RecordRef<'a> {
     headers.clear();
     for header in &record.headers {

@@ -48,6 +48,10 @@ pub(crate) struct ByteStore {
     time: i64,
     /// The time index has no entries before this time.
     expired_before: i64,
+    /// The backend has no entries after this time.
+    committed_time: i64,
+    /// The retention limit at the last call of [`ByteStore::discard_expired`].
+    discarded_before: i64,
     /// The value that was last read from the backend.
     value: Vec<u8>,
 }
@@ -57,8 +61,17 @@ impl ByteStore {
         let mut value = Vec::new();
         let has_time = info.layout.is_timed() && backend.get(STORE_TIME_KEY, &mut value)?;
         let time = if has_time { Reader(&value).i64().ok_or_else(|| info.corrupt())? } else { -1 };
-        let uncommitted = WriteBatch::new();
-        Ok(ByteStore { info, backend, uncommitted, uncommitted_bytes: 0, time, expired_before: 0, value })
+        Ok(ByteStore {
+            info,
+            backend,
+            uncommitted: WriteBatch::new(),
+            uncommitted_bytes: 0,
+            time,
+            expired_before: 0,
+            committed_time: time,
+            discarded_before: 0,
+            value,
+        })
     }
 
     pub fn backend(&self) -> &Arc<dyn Backend> {
@@ -83,14 +96,24 @@ impl ByteStore {
         self.time - self.info.retention + 1
     }
 
+    /// The earliest time that the store keeps.
+    fn first_kept(&self) -> i64 {
+        // Retention hides a session or a sliding window up to 2 ms before it closes. It must stay until it is emitted.
+        self.first_visible() - 2
+    }
+
     /// Applies a changelog record. Processing and restoring both write through this function.
     pub fn put(&mut self, key: &[u8], value: Option<&[u8]>, timestamp: i64) -> Result<(), StoreError> {
-        let mut stored = value.map(|value| [&timestamp.to_be_bytes(), value].concat());
+        let stored = || value.map(|value| [&timestamp.to_be_bytes(), value].concat());
         if !self.info.layout.is_timed() {
-            self.put_local(plain_key(key), stored);
+            self.put_local(plain_key(key), stored());
             return Ok(());
         }
         let key = self.info.layout.split(key, timestamp).ok_or_else(|| self.info.corrupt())?;
+        if self.committed_time < key.time && key.time < self.discarded_before {
+            return Ok(());
+        }
+        let mut stored = stored();
         if self.info.layout == Layout::Versioned {
             stored.get_or_insert_default();
         }
@@ -109,13 +132,39 @@ impl ByteStore {
         }
     }
 
+    /// Drops the writes that have expired before their commit. While a task works off a backlog, most windows then
+    /// reach only the changelog. Call it between records, when the windows that have closed are emitted.
+    pub fn discard_expired(&mut self) {
+        let expires = self.info.layout.is_timed() && self.info.layout != Layout::Versioned;
+        if !expires || self.first_kept() <= self.discarded_before {
+            return;
+        }
+        self.discarded_before = self.first_kept();
+        // A write at an earlier time may replace or delete an entry of the backend.
+        let Cursor { from, to } = ByteStore::times(self.committed_time + 1, self.discarded_before - 1);
+        if from >= to {
+            return;
+        }
+        let index: Vec<_> = self.uncommitted.extract_if(from..to, |_, _| true).collect();
+        for (local, _) in index {
+            let entry =
+                TimedKey::from_index_key(&local).and_then(|key| self.uncommitted.remove_entry(&key.entry_key()));
+            let entry_bytes = entry.map_or(0, |(key, value)| key.len() + value.map_or(0, |value| value.len()));
+            self.uncommitted_bytes -= local.len() + entry_bytes + 2 * WRITE_OVERHEAD;
+        }
+    }
+
     /// Returns the timestamp and the value under a changelog key. For a versioned store, this is the latest version.
     pub fn get(&mut self, key: &[u8]) -> Result<Option<(i64, &[u8])>, StoreError> {
         match self.info.layout {
             Layout::Versioned => self.get_as_of(key, i64::MAX),
             layout if layout.is_timed() => {
                 let key = layout.split(key, 0).ok_or_else(|| self.info.corrupt())?;
-                self.get_local(&key.entry_key())
+                let local = key.entry_key();
+                if key.time > self.committed_time && !self.uncommitted.contains_key(&local) {
+                    return Ok(None);
+                }
+                self.get_local(&local)
             }
             _ => self.get_local(&plain_key(key)),
         }
@@ -249,6 +298,8 @@ impl ByteStore {
         }
         let is_timed = self.info.layout.is_timed();
         if is_timed {
+            self.discard_expired();
+            self.committed_time = self.time;
             self.put_local(STORE_TIME_KEY.to_vec(), Some(self.time.to_be_bytes().to_vec()));
         }
         self.uncommitted_bytes = 0;
@@ -257,8 +308,7 @@ impl ByteStore {
     }
 
     fn delete_expired(&mut self) -> Result<(), StoreError> {
-        // Retention hides a session or a sliding window up to 2 ms before it closes. It must stay until it is emitted.
-        let limit = self.first_visible() - 2;
+        let limit = self.first_kept();
         let mut cursor = ByteStore::times(self.expired_before, limit - 1);
         loop {
             let mut batch = WriteBatch::new();

@@ -1,5 +1,8 @@
 //! The decoded rows of one store in one task. An update of a cached aggregate is a hash look-up and a function call.
 
+use std::borrow::Borrow;
+use std::hash::{Hash, Hasher};
+use std::ops::Deref;
 use std::sync::Arc;
 
 use crate::task::RecordContext;
@@ -7,8 +10,52 @@ use crate::task::RecordContext;
 /// The estimated memory of an entry in the map and in the allocator.
 const ENTRY_OVERHEAD: usize = 80;
 
+/// The longest key that fits into a [`CacheKey`] of 24 bytes.
+const INLINE_KEY_BYTES: usize = 22;
+
+/// A short key is inside the map, which saves an allocation, and a miss of the CPU's cache in each look-up.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) enum CacheKey {
+    Inline(u8, [u8; INLINE_KEY_BYTES]),
+    Shared(Arc<[u8]>),
+}
+
+impl CacheKey {
+    fn new(key: &[u8]) -> CacheKey {
+        let mut bytes = [0; INLINE_KEY_BYTES];
+        let Some(start) = bytes.get_mut(..key.len()) else { return CacheKey::Shared(key.into()) };
+        start.copy_from_slice(key);
+        CacheKey::Inline(key.len() as u8, bytes)
+    }
+}
+
+impl Deref for CacheKey {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        match self {
+            CacheKey::Inline(length, bytes) => &bytes[..usize::from(*length)],
+            CacheKey::Shared(bytes) => bytes,
+        }
+    }
+}
+
+impl Borrow<[u8]> for CacheKey {
+    #[inline]
+    fn borrow(&self) -> &[u8] {
+        self
+    }
+}
+
+impl Hash for CacheKey {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self[..].hash(state);
+    }
+}
+
 pub(super) struct Cache<V> {
-    positions: foldhash::HashMap<Arc<[u8]>, usize>,
+    positions: foldhash::HashMap<CacheKey, usize>,
     pub entries: Vec<CacheEntry<V>>,
     /// The positions of the entries that the store has not received.
     pub dirty: Vec<usize>,
@@ -18,7 +65,7 @@ pub(super) struct Cache<V> {
 
 pub(super) struct CacheEntry<V> {
     /// The changelog key.
-    pub key: Arc<[u8]>,
+    pub key: CacheKey,
     /// `None` caches the absence of a row.
     pub value: Option<Arc<V>>,
     /// The value that downstream operators last saw, if they need it and the entry is dirty.
@@ -40,13 +87,14 @@ impl<V> Default for Cache<V> {
 }
 
 impl<V> Cache<V> {
+    #[inline]
     pub fn find(&self, key: &[u8]) -> Option<usize> {
         self.positions.get(key).copied()
     }
 
     /// Adds an entry without a value. Returns its position and its estimated memory.
     pub fn insert(&mut self, key: &[u8]) -> (usize, usize) {
-        let (key, position) = (Arc::<[u8]>::from(key), self.entries.len());
+        let (key, position) = (CacheKey::new(key), self.entries.len());
         let bytes = key.len() + size_of::<CacheEntry<V>>() + size_of::<V>() + ENTRY_OVERHEAD;
         self.positions.insert(key.clone(), position);
         let record = RecordContext::default();
@@ -66,7 +114,7 @@ impl<V> Cache<V> {
     /// order: they must see a window's last update before any update that closes the window.
     pub fn take_dirty(&mut self) -> Vec<usize> {
         let mut dirty = std::mem::take(&mut self.dirty);
-        dirty.sort_unstable_by_key(|position| self.entries[*position].sequence);
+        dirty.sort_by_cached_key(|position| self.entries[*position].sequence);
         dirty
     }
 }

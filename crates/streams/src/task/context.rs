@@ -64,7 +64,16 @@ impl RecordContext {
     #[inline]
     pub fn copy_from(&mut self, other: &RecordContext, timestamp: i64) {
         (self.topic, self.offset, self.timestamp) = (other.topic, other.offset, timestamp);
-        self.headers.clone_from(&other.headers);
+        self.set_headers(&other.headers);
+    }
+
+    #[inline]
+    pub fn set_headers(&mut self, encoded: &[u8]) {
+        self.headers.clear();
+        // Most records have none, and an empty copy still costs a call.
+        if !encoded.is_empty() {
+            self.headers.extend_from_slice(encoded);
+        }
     }
 }
 
@@ -245,6 +254,7 @@ impl Context {
     }
 
     /// Appends an output record with the current timestamp and headers.
+    #[inline]
     pub fn send(&mut self, topic: TopicId, route: Route, key: Option<&[u8]>, value: Option<&[u8]>) {
         self.needs_commit = true;
         let record = RecordRef { key, value, timestamp: self.record.timestamp, headers: Headers(&self.record.headers) };

@@ -45,10 +45,11 @@ impl Input {
 
     fn enter(&self, cx: &mut Context, offset: i64, record: &RecordRef<'_>, timestamp: i64) {
         (cx.record.topic, cx.record.offset, cx.record.timestamp) = (Some(self.topic), offset, timestamp);
-        record.headers.0.clone_into(&mut cx.record.headers);
+        cx.record.set_headers(record.headers.0);
     }
 
     /// Decodes the first record. Records that fail go to the error handler.
+    #[inline]
     fn decode_head(&mut self, cx: &mut Context) -> Flow<Option<Pause>> {
         while self.head_time.is_none()
             && let Some((offset, record)) = self.queue.front()
@@ -77,6 +78,7 @@ impl Input {
     }
 
     /// Passes the first record, which is decoded, through the operators.
+    #[inline]
     pub fn process_head(&mut self, cx: &mut Context) -> Flow {
         let (Some(timestamp), Some((offset, record))) = (self.head_time.take(), self.queue.front()) else {
             return Ok(());
@@ -103,6 +105,7 @@ impl Input {
 }
 
 /// Returns the input whose first record has the smallest timestamp, or the reason why the task must wait.
+#[inline]
 pub(super) fn choose(inputs: &mut [Input], cx: &mut Context) -> Flow<Result<usize, Pause>> {
     let (mut earliest, mut must_wait) = (None::<(i64, usize)>, false);
     for (index, input) in inputs.iter_mut().enumerate() {

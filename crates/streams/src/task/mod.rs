@@ -176,6 +176,7 @@ impl Task {
     }
 
     /// Copies a fetched record into an input's buffer. Encode its headers with [`Headers::append`].
+    #[inline]
     pub fn add_record(&mut self, input: usize, offset: i64, record: RecordRef<'_>) {
         let input = &mut self.inputs[input];
         input.queue.push(offset, record);
@@ -206,6 +207,7 @@ impl Task {
             task.run(Hook::WallClock)?;
             task.poll_calls()?;
             task.limit_caches()?;
+            task.cx.stores.iter_mut().flatten().for_each(ByteStore::discard_expired);
             Ok(if matches!(pause, Pause::Calls) && task.cx.saturated_operators == 0 { Pause::Limit } else { pause })
         })
     }

@@ -18,6 +18,7 @@ impl Headers<'_> {
 impl<'a> Iterator for Headers<'a> {
     type Item = (&'a [u8], Option<&'a [u8]>);
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         let mut reader = Reader(self.0);
         let header = (reader.sized()??, reader.sized()?);
@@ -47,6 +48,7 @@ pub(crate) enum Route {
 
 impl Route {
     /// The route that Kafka's default partitioner gives a key.
+    #[inline]
     pub fn of_key(key: Option<&[u8]>) -> Route {
         key.map_or(Route::Any, |key| Route::Hash(vltava_client::murmur2(key) & 0x7fff_ffff))
     }
@@ -93,6 +95,7 @@ impl<T> Default for RecordQueue<T> {
 }
 
 impl<T: Copy> RecordQueue<T> {
+    #[inline]
     pub fn push(&mut self, tag: T, record: RecordRef<'_>) {
         if self.head > 0 && self.head >= self.len() {
             self.compact();
@@ -110,10 +113,13 @@ impl<T: Copy> RecordQueue<T> {
         });
         self.bytes.extend_from_slice(key.unwrap_or_default());
         self.bytes.extend_from_slice(value.unwrap_or_default());
-        self.bytes.extend_from_slice(headers);
+        if !headers.is_empty() {
+            self.bytes.extend_from_slice(headers);
+        }
     }
 
     /// Moves the remaining records to the front.
+    #[cold]
     fn compact(&mut self) {
         let popped_bytes = self.popped_bytes();
         self.bytes.drain(..popped_bytes);
@@ -126,6 +132,7 @@ impl<T: Copy> RecordQueue<T> {
         self.entries.get(self.head).map_or(self.bytes.len(), |entry| entry.start)
     }
 
+    #[inline]
     pub fn front(&self) -> Option<(T, RecordRef<'_>)> {
         self.entries.get(self.head).map(|entry| self.read(entry))
     }
@@ -138,6 +145,7 @@ impl<T: Copy> RecordQueue<T> {
         self.entries[self.head..].iter().map(|entry| self.read(entry))
     }
 
+    #[inline(always)]
     fn read(&self, entry: &Entry<T>) -> (T, RecordRef<'_>) {
         let mut end = entry.start;
         let mut take = |length: u32| {

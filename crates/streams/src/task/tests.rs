@@ -159,6 +159,23 @@ fn commits_delete_expired_windows_and_versions() {
 }
 
 #[test]
+fn windows_that_expire_before_their_commit_reach_only_the_changelog() {
+    let (topology, backend) = (Topology::new("app"), Arc::default());
+    let windows = Windows::tumbling(Duration::from_millis(10));
+    topology.stream("in", Str, Str).group_by_key(Str, Str).windowed_by(windows).count("store");
+    for (round, config) in [(0, TaskConfig::default()), (1, cached())] {
+        let mut task = start_on(&topology, config, &backend);
+        (round * 1000..(round + 1) * 1000).for_each(|offset| add(&mut task, 0, offset, "x", offset * 10));
+        task.process(0, usize::MAX).unwrap();
+        task.prepare_commit(0).unwrap();
+        assert_eq!(task.output().count(), 1000);
+        assert!(task.uncommitted_bytes() < 1000, "{} bytes", task.uncommitted_bytes());
+        task.committed(&|_| None).unwrap();
+        assert_eq!(entries(&backend), 2);
+    }
+}
+
+#[test]
 fn panic_names_the_record_and_prevents_commits() {
     let topology = Topology::new("app");
     topology.stream("in", Str, Str).for_each(|_, value| assert!(value != "bad", "bad value"));
