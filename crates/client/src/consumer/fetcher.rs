@@ -183,6 +183,11 @@ impl Fetcher {
             Ok(version) => version,
             Err(error) => return self.fail(error),
         };
+        // The broker omits an unchanged partition of the session. One that was assigned again would never learn its end.
+        let lacks_end = |partition| readings.get(partition).is_some_and(|reading| reading.high_watermark.is_none());
+        if wanted.keys().any(|partition| lacks_end(partition) && broker.session.asked(partition).is_some()) {
+            broker.session.renew();
+        }
         let serials = wanted.keys().filter_map(|it| Some((it.clone(), readings.get(it)?.serial))).collect();
         let request = request(&self.config, broker.session.request(wanted), version);
         let tag = self.next_tag;

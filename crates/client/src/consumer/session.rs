@@ -64,6 +64,11 @@ impl Session {
         request
     }
 
+    /// Makes the next request replace the session, so that its response covers every partition.
+    pub(super) fn renew(&mut self) {
+        self.epoch = FIRST_EPOCH;
+    }
+
     /// The answer to the last request, with the session that the broker gave.
     pub(super) fn answered(&mut self, code: ErrorCode, id: i32) {
         match code {

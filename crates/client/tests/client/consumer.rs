@@ -82,6 +82,23 @@ async fn everything_is_read_once_and_in_the_order_of_its_partition() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_idle_partition_that_is_assigned_again_has_a_lag() {
+    let subject = Subject::start().await;
+    let partition = TopicPartition::new(subject.topic(1).await.as_str(), 0);
+    let mut consumer = consumer(config(&subject));
+    for _ in 0..2 {
+        consumer.assign([]).expect("no group");
+        consumer.assign([partition.clone()]).expect("no group");
+        let has_lag = async {
+            while consumer.current_lag(&partition) != Some(0) {
+                consumer.poll(Duration::from_millis(20)).await.expect("polled");
+            }
+        };
+        tokio::time::timeout(PATIENCE, has_lag).await.expect("the lag is known");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_are_whole_with_every_codec() {
     let subject = Subject::start().await;
     let topic = subject.topic(1).await;
