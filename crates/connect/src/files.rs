@@ -47,7 +47,7 @@ impl AllowedFiles {
         AllowedFiles {
             allowed,
             denied,
-            key_files: Vec::new(),
+            key_files: properties.iter().flat_map(|(key, value)| login_trust_stores(key, value)).collect(),
             code: Vec::new(),
             allows_hidden,
             allows_standard_streams: true,
@@ -56,7 +56,7 @@ impl AllowedFiles {
 
     /// Also lets TLS and SASL keys name these files, whatever the other rules say.
     pub fn with_key_files(self, files: &[PathBuf]) -> AllowedFiles {
-        AllowedFiles { key_files: files.to_vec(), ..self }
+        AllowedFiles { key_files: [&self.key_files, files].concat(), ..self }
     }
 
     /// Also denies these files and directories, because a connector that could write to them could run any command.
@@ -88,6 +88,13 @@ pub(crate) fn named_files(key: &str, value: &str) -> Vec<String> {
     // The client rejects a text that does not parse.
     let options = LoginModule::parse(value).into_iter().flatten().flat_map(|module| module.options);
     options.filter(|(name, file)| named_file(name, file).is_some()).map(|(_, file)| file).collect()
+}
+
+/// A connector with a login of its own must repeat the trust store of the worker's identity provider.
+fn login_trust_stores(key: &str, value: &str) -> Vec<PathBuf> {
+    let modules = key.ends_with("sasl.jaas.config").then(|| LoginModule::parse(value).ok()).flatten();
+    let options = modules.into_iter().flatten().flat_map(|module| module.options);
+    options.filter(|(name, _)| name == "ssl.truststore.location").map(|(_, file)| file.into()).collect()
 }
 
 fn named_file<'a>(key: &str, value: &'a str) -> Option<&'a str> {
@@ -219,6 +226,16 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     use super::*;
+
+    #[test]
+    fn connectors_share_only_the_trust_store_of_the_workers_login() {
+        let login = r#"M required ssl.truststore.location="/keys/ca.pem" ssl.keystore.location="/keys/b.p12";"#;
+        let properties = [("sasl.jaas.config".to_owned(), login.to_owned())].into();
+        let files = AllowedFiles::new(&properties, None, &[]).with_key_files(&[]);
+        assert!(files.resolve("producer.override.sasl.jaas.config", "/keys/ca.pem").is_ok());
+        assert!(files.resolve("producer.override.sasl.jaas.config", "/keys/b.p12").is_err());
+        assert!(files.resolve("file", "/keys/ca.pem").is_err());
+    }
 
     #[test]
     fn a_shared_key_file_resolves_only_for_a_security_key() {

@@ -117,10 +117,12 @@ impl Worker {
         if herder.config.mode == Mode::Standalone {
             return herder.put_connector(new, Existing::Reject).await.map(drop).map_err(rejected);
         }
+        // The leader may also die or be fenced during the request. Repeating the declaration changes nothing.
+        let may_pass = |status: StatusCode| status == StatusCode::CONFLICT || status.is_server_error();
         let mut attempts = 1;
         loop {
             match herder.on_leader(&new.name, Internal::Declare(body.clone())).await {
-                Err(error) if error.status == StatusCode::CONFLICT && attempts < MAX_CREATE_ATTEMPTS => attempts += 1,
+                Err(error) if may_pass(error.status) && attempts < MAX_CREATE_ATTEMPTS => attempts += 1,
                 outcome => return outcome.map_err(rejected),
             }
             tokio::time::sleep(CREATE_RETRY_DELAY).await;

@@ -86,7 +86,7 @@ struct Acknowledger {
 impl Acknowledger {
     async fn run(mut self, mut jobs: mpsc::UnboundedReceiver<Job>) {
         loop {
-            let (outcome, _flushed) = tokio::select! {
+            let (outcome, flushed) = tokio::select! {
                 biased;
                 () = until(self.due) => (self.store().await, None),
                 job = jobs.recv() => match job {
@@ -99,6 +99,7 @@ impl Acknowledger {
                 // The batches before the failed one are delivered. The first error is the one to report.
                 let _ = self.store().await;
                 self.shared.notify(Notice::Failed(error));
+                drop(flushed);
                 return self.watch_later_batches(jobs).await;
             }
         }

@@ -207,7 +207,13 @@ impl Catalog {
         let mut columns: Vec<RelationColumn> = rows.iter().map(column).collect::<Result<_>>()?;
         columns.retain(|column| only.is_none_or(|names| names.contains(&column.name)));
         let (schema, name) = (table.schema.clone(), table.name.clone());
-        self.complete(&Relation { oid: table.oid, schema, name, identity: b'f', columns }, &rows).await
+        let relation = Relation { oid: table.oid, schema, name, identity: b'f', columns };
+        let mut definition = self.complete(&relation, &rows).await?;
+        // A column list may omit the primary key. The stream then has the replica identity as its key.
+        if only.is_some() && definition.key.is_empty() {
+            definition.key = key_of(&relation, self.unique_keys(table.oid).await?.get(1));
+        }
+        Ok(definition)
     }
 
     /// The definition for a Relation message. Nullability and defaults come from the catalog, which may be newer.

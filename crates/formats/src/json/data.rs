@@ -66,7 +66,12 @@ impl JsonSchema {
             Draft::Of2019 => jsonschema::Draft::Draft201909,
             Draft::Of2020 => jsonschema::Draft::Draft202012,
         };
-        let schema = serde_json::from_str(&self.print(false)).map_err(|error| SchemaError::new(error.to_string()))?;
+        let text = self.print(false);
+        if self.model.has_dynamic_references {
+            // A cycle that reads no value spends no step. Registration accepts it, so that stored schemas load.
+            super::model(&text, &crate::tree::parse(&text)?, &Vec::from_iter(&self.references), true)?;
+        }
+        let schema = serde_json::from_str(&text).map_err(|error| SchemaError::new(error.to_string()))?;
         let mut references = self.references.iter().filter_map(|reference| serde_json::from_str(&reference.text).ok());
         if has_zero_divisor(&schema) || references.any(|reference| has_zero_divisor(&reference)) {
             return Err(SchemaError::new("cannot validate with this schema: multipleOf must be greater than 0"));

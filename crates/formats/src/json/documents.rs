@@ -71,6 +71,8 @@ pub(super) struct Documents<'a> {
     named: HashMap<String, Location<'a>>,
     /// The base URI of each object that has a `$ref`.
     bases: HashMap<(usize, usize), Rc<Url>>,
+    /// The subschemas with each `$dynamicAnchor`. Those with `$recursiveAnchor` have the empty name.
+    dynamic: HashMap<&'a str, Vec<Location<'a>>>,
 }
 
 impl<'a> Documents<'a> {
@@ -88,7 +90,7 @@ impl<'a> Documents<'a> {
             root,
             draft: Draft::of(root).unwrap_or(draft),
         }));
-        let mut this = Self { documents, named: HashMap::new(), bases: HashMap::new() };
+        let mut this = Self { documents, named: HashMap::new(), bases: HashMap::new(), dynamic: HashMap::new() };
         let default = Url::parse(DEFAULT_BASE).map_err(|error| SchemaError::new(error.to_string()))?;
         let root_base = this.id(this.root(0)).and_then(|id| join(&default, id)).unwrap_or_else(|| default.clone());
         for document in 0..this.documents.len() {
@@ -140,13 +142,31 @@ impl<'a> Documents<'a> {
                 for anchor in ["$anchor", "$dynamicAnchor"].iter().filter_map(|key| at.tree.get(key)?.as_str()) {
                     self.named.entry(format!("{}#{anchor}", without_fragment(base))).or_insert(at);
                 }
-                if members.contains_key("$ref") {
+                let recursive = at.tree.get("$recursiveAnchor").map(|_| "");
+                for anchor in at.tree.get("$dynamicAnchor").and_then(Tree::as_str).into_iter().chain(recursive) {
+                    self.dynamic.entry(anchor).or_default().push(at);
+                }
+                if ["$ref", "$dynamicRef", "$recursiveRef"].iter().any(|key| members.contains_key(*key)) {
                     self.bases.insert(at.key(), Rc::clone(base));
                 }
                 members.values().for_each(|member| self.walk(at.with(member), base));
             }
             _ => {}
         }
+    }
+
+    /// Every subschema that the `$dynamicRef` or the `$recursiveRef` of the object `from` can lead to.
+    pub fn dynamic_targets(&self, from: Location<'a>) -> Vec<Location<'a>> {
+        let mut targets = Vec::new();
+        for keyword in ["$dynamicRef", "$recursiveRef"] {
+            let Some(reference) = from.tree.get(keyword).and_then(Tree::as_str) else { continue };
+            let anchor = reference.split_once('#').map_or("", |(_, fragment)| fragment);
+            targets.extend(self.resolve(from, reference));
+            targets.extend(self.dynamic.get(anchor).into_iter().flatten());
+        }
+        targets.sort_by_key(|target| target.key());
+        targets.dedup_by_key(|target| target.key());
+        targets
     }
 
     /// The subschema that the `$ref` of the object `from` names.

@@ -26,11 +26,7 @@ pub struct JsonSchema {
 impl JsonSchema {
     pub(crate) fn parse(text: &str, references: &[&ResolvedReference]) -> Result<Self, SchemaError> {
         let tree = crate::tree::parse(text)?;
-        let parse = |reference: &&ResolvedReference| {
-            crate::tree::parse(&reference.text).map_err(|error| error.in_reference(&reference.name))
-        };
-        let trees = references.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
-        let model = Model::build(&Documents::index(text, &tree, references, &trees)?)?;
+        let model = model(text, &tree, references, false)?;
         Ok(Self { tree, model, references: references.iter().copied().cloned().collect(), validator: OnceLock::new() })
     }
 
@@ -43,4 +39,17 @@ impl JsonSchema {
     pub(crate) fn title(&self) -> Option<&str> {
         self.tree.get("title")?.as_str()
     }
+}
+
+fn model(
+    text: &str,
+    tree: &Tree,
+    references: &[&ResolvedReference],
+    follows_dynamic: bool,
+) -> Result<Model, SchemaError> {
+    let parse = |reference: &&ResolvedReference| {
+        crate::tree::parse(&reference.text).map_err(|error| error.in_reference(&reference.name))
+    };
+    let trees = references.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
+    Model::build(&Documents::index(text, tree, references, &trees)?, follows_dynamic)
 }

@@ -277,6 +277,17 @@ fn json_validation_stops_at_its_step_limit() {
 }
 
 #[test]
+fn a_cycle_of_dynamic_references_is_rejected() {
+    let with =
+        |body: &str| codec(Json, &format!(r#"{{"$schema":"https://json-schema.org/draft/2020-12/schema",{body}}}"#));
+    let cycle = with(r##""$ref":"#/$defs/a","$defs":{"a":{"allOf":[{"$dynamicRef":"#/$defs/a"}]}}"##);
+    assert_fails(encode(&cycle, "1"), "cycle");
+    let tree = with(r##""$dynamicAnchor":"node","type":"array","items":{"$dynamicRef":"#node"}"##);
+    assert!(encode(&tree, "[[],[[]]]").is_ok());
+    assert!(encode(&tree, "[[1]]").is_err());
+}
+
+#[test]
 fn a_multiple_of_zero_is_an_error() {
     let codec = codec(Json, r##"{"$ref":"#/$defs/a","$defs":{"a":{"not":{"multipleOf":0}}}}"##);
     assert_fails(encode(&codec, "1500"), "multipleOf must be greater than 0");

@@ -27,7 +27,7 @@ pub(super) struct Writer<'a> {
 
 impl Writer<'_> {
     pub fn write_payload(&self, schema: &Schema, value: &Value, out: &mut Vec<u8>) -> Result<()> {
-        if !omits_length(self.avro) {
+        if !omits_length(self.avro, self.options) {
             return self.write(self.avro.root(), schema, value, out);
         }
         let mut datum = Vec::new();
@@ -149,8 +149,8 @@ impl Writer<'_> {
 }
 
 /// Confluent's serializers omit the length if the whole schema is `bytes`.
-fn omits_length(avro: &AvroSchema) -> bool {
-    matches!(avro.node(avro.root()).kind, Kind::Bytes)
+fn omits_length(avro: &AvroSchema, options: Options) -> bool {
+    !options.prefixes_bytes && matches!(avro.node(avro.root()).kind, Kind::Bytes)
 }
 
 fn entry_types(avro: &AvroSchema, entry: NodeId) -> Option<(NodeId, NodeId)> {
@@ -187,8 +187,8 @@ fn write_decimal(node: &avro::Node, schema: &Schema, decimal: &Decimal, out: &mu
 }
 
 /// Reads a payload. `schema` must be the result of [`from_avro::schema`].
-pub(super) fn read(avro: &AvroSchema, schema: &Schema, payload: &Bytes) -> Result<Value> {
-    if omits_length(avro) {
+pub(super) fn read(avro: &AvroSchema, schema: &Schema, payload: &Bytes, options: Options) -> Result<Value> {
+    if omits_length(avro, options) {
         return binary(payload.clone(), schema).map_err(|error| Error::data(formats::Error::CorruptPayload(error)));
     }
     Input::new(payload).whole(|input| input.value(avro, avro.root(), schema))

@@ -37,6 +37,7 @@ pub(super) fn keys(format: SchemaType) -> Vec<Key> {
             scrub,
             flag("connect.meta.data", "true", "Whether Connect's names, versions and parameters are in the schema."),
             flag("enhanced.avro.schema.support", "false", "Whether a string that was an enum is written as one."),
+            flag("avro.bytes.length.prefix", "false", "Whether a payload whose whole schema is `bytes` has a length."),
         ],
         SchemaType::Protobuf => vec![
             scrub,
@@ -60,6 +61,7 @@ pub(super) struct Options {
     pub scrubs_names: bool,
     pub has_metadata: bool,
     pub is_enhanced: bool,
+    pub prefixes_bytes: bool,
     pub uses_optional: bool,
     pub uses_wrappers: bool,
     pub numeric_decimals: bool,
@@ -74,6 +76,7 @@ impl Options {
             scrubs_names: config.flag("scrub.invalid.names"),
             has_metadata: config.flag("connect.meta.data"),
             is_enhanced: config.flag("enhanced.avro.schema.support") || config.flag("enhanced.protobuf.schema.support"),
+            prefixes_bytes: config.flag("avro.bytes.length.prefix"),
             uses_optional: config.flag("optional.for.nullables"),
             uses_wrappers: config.flag("wrapper.for.nullables"),
             numeric_decimals: config.text("decimal.format") == "NUMERIC",

@@ -217,7 +217,7 @@ impl RegistryConverter {
         }
         let schema = self.connect_schema(payload);
         let value = match (&registered, &schema, payload.codec.message()) {
-            (Registered::Avro(avro), Some(schema), _) => avro_data::read(avro, schema, bytes)?,
+            (Registered::Avro(avro), Some(schema), _) => avro_data::read(avro, schema, bytes, self.options)?,
             (Registered::Avro(avro), None, _) if avro.node(avro.root()).label() == avro_schema::ANYTHING => {
                 avro_data::read_anything(bytes)?
             }

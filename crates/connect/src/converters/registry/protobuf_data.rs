@@ -36,7 +36,8 @@ fn to_message(kind: &MessageDescriptor, schema: &Schema, value: &Value, options:
     // The values of the fields 1, 2, and so on.
     let values: Vec<Proto> = match (kind.full_name(), value) {
         ("confluent.type.Decimal", Value::Decimal(it)) => {
-            vec![Proto::Bytes(it.unscaled().clone()), Proto::U32(precision(it)?), Proto::I32(it.scale())]
+            // The precision 0 means any. Another value would change the bytes, and so the partition, of existing keys.
+            vec![Proto::Bytes(it.unscaled().clone()), Proto::U32(0), Proto::I32(it.scale())]
         }
         ("google.type.Date", Value::Date(days)) => {
             let time = jiff::Timestamp::from_second(i64::from(*days) * DAY_SECONDS).map_err(Error::data)?;
@@ -55,11 +56,6 @@ fn to_message(kind: &MessageDescriptor, schema: &Schema, value: &Value, options:
         message.try_set_field_by_number(number, value).map_err(Error::data)?;
     }
     Ok(message)
-}
-
-/// The number of digits of the unscaled value.
-fn precision(decimal: &Decimal) -> Result<u32> {
-    Ok(Decimal::from_bytes(decimal.unscaled().clone(), 0)?.to_string().trim_start_matches('-').len() as u32)
 }
 
 /// Skips the fields that the message lacks. Only a schema from the registry can lack some.

@@ -147,8 +147,7 @@ impl Mapper {
         }
         let mut name = self.full_name(schema).rsplit('.').next().unwrap_or_default().to_owned();
         if let Type::Map(..) = schema.kind {
-            // Confluent changes the case only of a name with several words.
-            name = if name.contains('_') { name.split('_').map(capitalized).collect() } else { name } + "Entry";
+            name = name.split('_').map(capitalized).chain(["Entry".to_owned()]).collect();
         }
         while name == field || nested.iter().any(|(taken, ..)| *taken == name) {
             name += "Message";
@@ -184,5 +183,5 @@ impl Mapper {
 }
 
 fn capitalized(word: &str) -> String {
-    word.chars().take(1).flat_map(char::to_uppercase).chain(word.chars().skip(1).flat_map(char::to_lowercase)).collect()
+    word.chars().take(1).flat_map(char::to_uppercase).chain(word.chars().skip(1)).collect()
 }

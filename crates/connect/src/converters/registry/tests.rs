@@ -238,7 +238,7 @@ async fn schemas_are_mapped_by_confluents_rules() {
     let names: Vec<_> =
         data.schema.as_ref().unwrap().fields().iter().map(|it| it.schema.name.as_deref().unwrap()).collect();
     assert_eq!(names, ["io.confluent.connect.protobuf.Union.p.M.o", "p.M.unit_prices", "p.M.labels", "p.E"]);
-    assert_contains(&stored, &["repeated UnitPricesEntry unit_prices = 2;", "repeated labelsEntry labels = 1;"]);
+    assert_contains(&stored, &["repeated UnitPricesEntry unit_prices = 2;", "repeated LabelsEntry labels = 1;"]);
 
     let json = r#"{"properties":{"state":{"type":"string","enum":["new","paid"]}},"required":["state"]}"#;
     let (data, stored) = stage.copy("json-schema", &[], json, r#"{"state":"new"}"#).await;
@@ -247,16 +247,18 @@ async fn schemas_are_mapped_by_confluents_rules() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn payloads_have_confluents_bytes() {
+async fn payloads_keep_their_bytes() {
     let stage = Stage::start().await;
     let raw = Data::new(Schema::of(Type::Bytes), Bytes::from_static(b"abc"));
     let price =
         row("Key", vec![("n", Schema::of_logical(Logical::Decimal(2)), "-1.25".parse::<Decimal>().unwrap().into())]);
-    // Avro's bytes have no length. Protobuf's decimal has the value -125, the precision 3 and the scale 2.
-    for (class, data, payload) in
-        [("avro", raw, &b"abc"[..]), ("protobuf", price, b"\0\x0a\x07\x0a\x01\x83\x10\x03\x18\x02")]
-    {
-        let mut converter = stage.converter(class, &[]);
+    // Protobuf's decimal has the value -125 and the scale 2.
+    for (class, keys, data, payload) in [
+        ("avro", &[][..], raw.clone(), &b"abc"[..]),
+        ("avro", &[("avro.bytes.length.prefix", "true")], raw, b"\x06abc"),
+        ("protobuf", &[], price, b"\0\x0a\x05\x0a\x01\x83\x18\x02"),
+    ] {
+        let mut converter = stage.converter(class, keys);
         let bytes = converter.encode(class, &data).await.unwrap();
         assert_eq!(&bytes[5..], payload, "{class}");
         assert_eq!(converter.decode(&bytes).await.unwrap().value.to_string(), data.value.to_string());

@@ -67,6 +67,18 @@ async fn offsets_are_not_stored_before_the_records_are_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_source_fails_if_its_offsets_cannot_be_stored_at_a_pause() {
+    let rig = Rig::new(&[("offset.flush.interval.ms", "600000")]).await;
+    let own = NewTopic::new("own", 1, 1).config("cleanup.policy", "compact").config("max.message.bytes", "1");
+    rig.admin().create_topics([own], Execution::Apply).await;
+    rig.world.append(&["a"]);
+    let task = rig.spawn(0, &source(&[("offsets.storage.topic", "own")]));
+    eventually("the record is delivered", async || !rig.world.delivered.lock().is_empty()).await;
+    task.pause();
+    rig.world.status(TaskState::Failed).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_source_survives_a_restart_of_the_broker() {
     let mut rig = Rig::new(&[]).await;
     rig.world.append(&["a"]);

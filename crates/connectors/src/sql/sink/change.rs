@@ -56,7 +56,11 @@ impl<'a> Change<'a> {
         }
         let is_event = operation.is_some();
         let mut fields = if action == Action::Truncate { Vec::new() } else { key_fields(record, row, settings)? };
-        if operation == Some("d") && settings.key_mode == KeyMode::RecordValue && !row.is_null() {
+        if operation == Some("d")
+            && settings.key_mode == KeyMode::RecordValue
+            && !row.is_null()
+            && !settings.has_full_rows
+        {
             check_old_key(&record.record, &fields)?;
         }
         let key_count = fields.len();
@@ -147,7 +151,7 @@ fn check_old_key(record: &Record, fields: &[Field<'_>]) -> Result<()> {
     match fields.iter().find(|field| is_doubtful(field)) {
         Some(field) if !is_full_row && connector.is_none_or(|name| name == "postgresql") => Err(Error::data(format!(
             "the field `{}` of the delete is zero or its default, which may stand for a column outside the replica \
-             identity; use pk.mode=record_key, and make the field a part of the source's replica identity and key",
+             identity; use pk.mode=record_key, or set delete.full.row=true if the table has REPLICA IDENTITY FULL",
             field.name
         ))),
         _ => Ok(()),

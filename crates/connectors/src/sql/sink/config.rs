@@ -22,45 +22,50 @@ const UNSUPPORTED: &[(&str, &[&str])] = &[
 ];
 
 pub(super) fn keys() -> Vec<Key> {
-    let own =
-        vec![
-            Key::new("insert.mode", Text, "The statement for a record. `multi` is the same as `insert`.")
-                .one_of(&["insert", "upsert", "update", "multi"])
-                .default("insert"),
-            Key::new("pk.mode", Text, "Where the primary key comes from.")
-                .one_of(&["none", "kafka", "record_key", "record_value"])
-                .alias("primary.key.mode")
-                .default("none"),
-            Key::new("pk.fields", List, "The fields of the primary key.").alias("primary.key.fields"),
-            Key::new("delete.enabled", Boolean, "Whether tombstones and delete events delete rows or are skipped."),
-            Key::new("truncate.enabled", Boolean, "Whether truncate events delete all rows.").default("false"),
-            Key::new("auto.create", Boolean, "Whether to create missing tables.").default("false"),
-            Key::new("auto.evolve", Boolean, "Whether to add missing columns.").default("false"),
-            Key::new("schema.evolution", Text, "`basic` sets auto.create and auto.evolve.").one_of(&["none", "basic"]),
-            Key::new("table.name.format", Text, "The table, as `NAME` or `SCHEMA.NAME`, with placeholders.")
-                .alias("collection.name.format")
-                .default("${topic}"),
-            Key::new("table.name.normalize", Boolean, "Whether `_` replaces all but letters and digits in the topic."),
-            Key::new("topics.to.tables.mapping", List, "Pairs `TOPIC:NAME`. The name replaces the topic."),
-            Key::new("fields.whitelist", List, "The value's fields to write, as `FIELD` or `TOPIC:FIELD`.")
-                .alias("field.include.list"),
-            Key::new("field.exclude.list", List, "The value's fields to leave out, as `FIELD` or `TOPIC:FIELD`."),
-            Key::new(
-                "replace.null.with.default",
-                Boolean,
-                "Whether a schema's default replaces null, except in change events.",
-            )
-            .default("true"),
-            Key::new("unavailable.value.placeholder", Text, "The value that stands for an unchanged TOAST column.")
-                .default("__debezium_unavailable_value"),
-            Key::new("integer.time.unit", Text, "The unit of integers without a logical type in time columns.")
-                .one_of(&["seconds", "milliseconds", "microseconds", "nanoseconds", "guess"]),
-            Key::new("string.decimal.format", Text, "What strings without a schema contain in numeric columns.")
-                .one_of(&["number", "base64"]),
-            Key::new("string.binary.format", Text, "The encoding of strings that are written to binary columns.")
-                .one_of(&["base64", "base64-url-safe", "hex"]),
-            Key::new("batch.size", Int, "The most rows in one statement.").within(0..=i32::MAX.into()).default("3000"),
-        ];
+    let own = vec![
+        Key::new("insert.mode", Text, "The statement for a record. `multi` is the same as `insert`.")
+            .one_of(&["insert", "upsert", "update", "multi"])
+            .default("insert"),
+        Key::new("pk.mode", Text, "Where the primary key comes from.")
+            .one_of(&["none", "kafka", "record_key", "record_value"])
+            .alias("primary.key.mode")
+            .default("none"),
+        Key::new("pk.fields", List, "The fields of the primary key.").alias("primary.key.fields"),
+        Key::new("delete.enabled", Boolean, "Whether tombstones and delete events delete rows or are skipped."),
+        Key::new("truncate.enabled", Boolean, "Whether truncate events delete all rows.").default("false"),
+        Key::new("auto.create", Boolean, "Whether to create missing tables.").default("false"),
+        Key::new("auto.evolve", Boolean, "Whether to add missing columns.").default("false"),
+        Key::new("schema.evolution", Text, "`basic` sets auto.create and auto.evolve.").one_of(&["none", "basic"]),
+        Key::new("table.name.format", Text, "The table, as `NAME` or `SCHEMA.NAME`, with placeholders.")
+            .alias("collection.name.format")
+            .default("${topic}"),
+        Key::new("table.name.normalize", Boolean, "Whether `_` replaces all but letters and digits in the topic."),
+        Key::new("topics.to.tables.mapping", List, "Pairs `TOPIC:NAME`. The name replaces the topic."),
+        Key::new("fields.whitelist", List, "The value's fields to write, as `FIELD` or `TOPIC:FIELD`.")
+            .alias("field.include.list"),
+        Key::new("field.exclude.list", List, "The value's fields to leave out, as `FIELD` or `TOPIC:FIELD`."),
+        Key::new(
+            "replace.null.with.default",
+            Boolean,
+            "Whether a schema's default replaces null, except in change events.",
+        )
+        .default("true"),
+        Key::new("unavailable.value.placeholder", Text, "The value that stands for an unchanged TOAST column.")
+            .default("__debezium_unavailable_value"),
+        Key::new("integer.time.unit", Text, "The unit of integers without a logical type in time columns.").one_of(&[
+            "seconds",
+            "milliseconds",
+            "microseconds",
+            "nanoseconds",
+            "guess",
+        ]),
+        Key::new("string.decimal.format", Text, "What strings without a schema contain in numeric columns.")
+            .one_of(&["number", "base64"]),
+        Key::new("string.binary.format", Text, "The encoding of strings that are written to binary columns.")
+            .one_of(&["base64", "base64-url-safe", "hex"]),
+        Key::new("delete.full.row", Boolean, "Whether delete events have the whole old row (REPLICA IDENTITY FULL)."),
+        Key::new("batch.size", Int, "The most rows in one statement.").within(0..=i32::MAX.into()).default("3000"),
+    ];
     [crate::sql::connection_keys(), own].concat()
 }
 
@@ -130,6 +135,7 @@ pub(super) struct Settings {
     pub key_mode: KeyMode,
     pub key_fields: Vec<String>,
     pub deletes: Deletes,
+    pub has_full_rows: bool,
     pub truncates: bool,
     pub creates_tables: bool,
     pub adds_columns: bool,
@@ -176,6 +182,7 @@ impl Settings {
                 "hex" => BinaryFormat::Hex,
                 _ => BinaryFormat::Unknown,
             },
+            has_full_rows: config.flag("delete.full.row"),
             dialect,
             zone: crate::sql::time_zone(config, dialect)?,
             action: match config.text("insert.mode") {

@@ -180,3 +180,15 @@ async fn batches_are_larger_where_each_costs_a_transaction() {
         assert_eq!(fixture.poll().await.unwrap().records.len(), count);
     }
 }
+
+#[tokio::test]
+async fn snapshot_without_the_primary_key_has_the_key_of_the_stream() {
+    let sql = "CREATE TABLE t (id int PRIMARY KEY, code int NOT NULL, n int); CREATE UNIQUE INDEX t_code ON t (code);
+        ALTER TABLE t REPLICA IDENTITY USING INDEX t_code; INSERT INTO t VALUES (1, 7, 1);
+        CREATE PUBLICATION dbz_publication FOR TABLE t (code, n)";
+    let Some(mut fixture) = Fixture::new(sql, &[]).await else { return };
+    fixture.start().await.unwrap();
+    assert_eq!(lines(&fixture.take(1).await), ["r {code=7} null {code=7,n=1}"]);
+    fixture.db.execute("UPDATE t SET n = 3").await;
+    assert_eq!(lines(&fixture.drain().await), ["u {code=7} null {code=7,n=3}"]);
+}

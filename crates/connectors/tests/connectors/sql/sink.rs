@@ -284,3 +284,15 @@ async fn delete_by_a_value_outside_the_replica_identity_is_rejected() {
     task.put(&keyed(&[(r#"{"code":0}"#, &delete(0))])).await.unwrap();
     assert_eq!(database.rows("SELECT * FROM t").await, ["6"]);
 }
+
+#[tokio::test]
+async fn delete_by_a_zero_of_a_full_row_is_applied() {
+    let mut database = Database::sqlite();
+    database.execute("CREATE TABLE t (code INT PRIMARY KEY); INSERT INTO t VALUES (0), (5)").await;
+    let own =
+        [("pk.mode", "record_value"), ("pk.fields", "code"), ("delete.enabled", "true"), ("delete.full.row", "true")];
+    let (_host, mut task) = start(&database, &own).await;
+    let delete = r#"{"before":{"id":1,"code":0},"source":{"connector":"postgresql"},"op":"d"}"#;
+    task.put(&keyed(&[(r#"{"id":1}"#, delete)])).await.unwrap();
+    assert_eq!(database.rows("SELECT * FROM t").await, ["5"]);
+}

@@ -38,7 +38,8 @@ const IMPLIED_TYPES: [(&str, &[&str]); 4] = [
 const UNCOMPARED: [&str; 4] = ["contains", "propertyNames", "unevaluatedProperties", "unevaluatedItems"];
 
 impl Model {
-    pub(in crate::json) fn build(documents: &Documents<'_>) -> Built<Self> {
+    /// With `follows_dynamic`, a dynamic reference counts as all of its possible targets. That model is not compared.
+    pub(in crate::json) fn build(documents: &Documents<'_>, follows_dynamic: bool) -> Built<Self> {
         let model = Self {
             shapes: vec![Shape::Any],
             root: ANY,
@@ -47,7 +48,14 @@ impl Model {
             width: 1,
             has_dynamic_references: false,
         };
-        let mut builder = Builder { documents, model, ids: HashMap::new(), subschemas: Vec::new() };
+        let mut builder = Builder {
+            documents,
+            follows_dynamic,
+            dynamic_edges: 0,
+            model,
+            ids: HashMap::new(),
+            subschemas: Vec::new(),
+        };
         builder.model.root = builder.id(documents.root(0));
         let mut next = 0;
         while let Some(&(id, at)) = builder.subschemas.get(next) {
@@ -94,6 +102,8 @@ enum Extent {
 
 struct Builder<'a> {
     documents: &'a Documents<'a>,
+    follows_dynamic: bool,
+    dynamic_edges: usize,
     model: Model,
     ids: HashMap<(usize, usize), Id>,
     /// All subschemas found so far, in the order in which they are built.
@@ -169,6 +179,16 @@ impl<'a> Builder<'a> {
                 return Ok(target);
             }
             parts.push(target);
+        }
+        if self.follows_dynamic {
+            let targets = self.documents.dynamic_targets(at);
+            self.dynamic_edges += targets.len();
+            if self.dynamic_edges > MAX_COMPARISON_STEPS {
+                return Err(self
+                    .documents
+                    .error(at, format!("dynamic references have over {MAX_COMPARISON_STEPS} targets")));
+            }
+            parts.extend(targets.into_iter().map(|target| Shape::Ref(self.id(target))));
         }
         self.untyped_parts(at, &mut parts)?;
         self.typed_parts(at, &mut parts)?;
