@@ -135,7 +135,7 @@ class ConsoleTest(unittest.TestCase):
         expect(self.page.locator("#results tbody tr")).to_have_count(1)
         self.save("search")
         with self.page.expect_download() as download:
-            self.follow("Export JSON lines")
+            self.press("Export JSON lines")
         self.assertEqual(json.loads(Path(download.value.path()).read_text())["key"], f"order-{ORDERS - 1}")
         self.open("records/customers")
         self.see("Libuše")
@@ -213,7 +213,7 @@ class ConsoleTest(unittest.TestCase):
             self.assertEqual(self.page.locator(".injected").count(), 0, url)
             self.save(shape(url))
             for link in self.page.eval_on_selector_all("a[href]", "(links) => links.map((it) => it.href)"):
-                is_download = urlsplit(link).path.endswith(("/export", "/bytes"))
+                is_download = urlsplit(link).path.endswith("/bytes")
                 if link.startswith(queue[0]) and not is_download and shape(link) not in seen:
                     seen.add(shape(link))
                     queue.append(link)

@@ -272,6 +272,7 @@ pub struct Records {
     header: Header,
     rest: Bytes,
     index: i32,
+    max_headers: i32,
 }
 
 impl Records {
@@ -291,7 +292,12 @@ impl Records {
             Codec::None => batch.slice(HEADER_LENGTH..view.bytes().len()),
             codec => Unpacker::new(codec, view.body(), limit)?.read_to_end()?.into(),
         };
-        Ok(Records { header: *view.header(), rest, index: 0 })
+        Ok(Records { header: *view.header(), rest, index: 0, max_headers: i32::MAX })
+    }
+
+    /// Makes the iteration fail at a record with more headers. A header takes up to 32 times its stored size in memory.
+    pub fn limit_headers(self, max_headers: i32) -> Records {
+        Records { max_headers, ..self }
     }
 
     /// The header of the batch.
@@ -304,6 +310,9 @@ impl Records {
         let mut frames = Frames::Plain(&self.rest);
         let frame = frames.next(index)?.ok_or(BatchError::Record { index, reason: "the batch ends before it" })?;
         let view = RecordView::parse(frame.body).map_err(|reason| BatchError::Record { index, reason })?;
+        if view.header_count > self.max_headers {
+            return Err(BatchError::Record { index, reason: "it has more headers than this reader accepts" });
+        }
         let share = |field: Option<&[u8]>| field.map(|field| self.rest.slice_ref(field));
         let record = Record {
             offset: self.header.base_offset().saturating_add(i64::from(view.offset_delta)),

@@ -13,7 +13,7 @@ use observe::Loggers;
 use crate::config_file;
 use crate::exit::Failure;
 use crate::output::terminal;
-use crate::serve::services::Service;
+use crate::serve::services::{Listening, Service};
 use crate::serve::{READY_LINE, StopSignals};
 
 /// The key that turns on the registry inside a node.
@@ -107,9 +107,11 @@ pub(crate) fn in_node(service: Service) -> Pin<Box<dyn Future<Output = Result<()
             "bootstrap.servers" | "security.protocol" => (format!("kafkastore.{key}"), value),
             _ => (key, value),
         });
-        let registry = ::registry::Registry::start(read_config(pairs.collect())?).await.map_err(Failure::new)?;
+        let config = read_config(pairs.collect())?;
+        let requires_authentication = config.requires_authentication();
+        let registry = ::registry::Registry::start(config).await.map_err(Failure::new)?;
         // The node may have stopped waiting for the URL.
-        let _ = service.listening.send(registry.urls().join(", "));
+        let _ = service.listening.send(Listening { urls: registry.urls().join(", "), requires_authentication });
         // The node drops the sender to stop the service.
         let _ = service.stop.await;
         registry.stop().await;

@@ -125,6 +125,11 @@ fn keys(mode: Mode) -> Vec<Key> {
 }
 
 impl WorkerConfig {
+    /// Whether callers of the REST API must authenticate.
+    pub fn requires_authentication(&self) -> bool {
+        self.http.requires_authentication()
+    }
+
     /// Checks a worker's properties and resolves their placeholders. Also returns a warning for each unknown key.
     pub fn from_properties<K: AsRef<str>, V: AsRef<str>>(
         mode: Mode,

@@ -99,6 +99,7 @@
 
   document.addEventListener("click", ({ target }) => {
     if (target.closest("[data-theme-toggle]")) toggleTheme();
+    if (target.closest("[data-reload]")) location.reload();
   });
 
   document.addEventListener("change", ({ target }) => {

@@ -25,7 +25,8 @@ pub async fn examine(admin: &Admin, style: Style) -> Result<(Vec<Finding>, Snaps
 
 fn findings(snapshot: &Snapshot, style: Style) -> Vec<Finding> {
     let checks = [no_redundancy, shared_racks, displaced_leaders, reassignments];
-    faults(snapshot, style).into_iter().chain(checks.iter().filter_map(|check| check(snapshot))).collect()
+    let warnings = checks.iter().filter_map(|check| check(snapshot)).chain(snapshot.incompleteness(Severity::Warning));
+    faults(snapshot, style).into_iter().chain(warnings).collect()
 }
 
 /// Brokers, disks and replicas that do not work. The snapshot may omit the topics whose replicas are all in sync.

@@ -55,7 +55,11 @@ pub fn findings(snapshot: &Snapshot, voters: &Voters, id: NodeId, unavoidable: S
             .remedy(format!("add replicas, run `vltava cluster drain {id}`, or pass --accept-unavoidable"))
             .affecting(snapshot.select(is_unavoidable)),
     ];
-    let nodes = [unknown_node(snapshot, voters, id), lost_majority(voters, id, unavoidable)];
+    let nodes = [
+        unknown_node(snapshot, voters, id),
+        lost_majority(voters, id, unavoidable),
+        snapshot.incompleteness(Severity::Error),
+    ];
     nodes.into_iter().chain(partitions).flatten().collect()
 }
 

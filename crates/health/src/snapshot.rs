@@ -7,7 +7,9 @@ use types::{ErrorCode, NodeId, TopicPartition};
 use vltava_client::{
     Admin, AdminError, ConfigEntry, ConfigResource, DescribeConfigs, Each, LogDir, Reassignment, TopicDescription,
 };
+use wire::DescribeActivityRequest;
 
+use crate::finding::{Finding, Severity};
 use crate::{ReadError, Style};
 
 /// A broker that accepts no connection within this time counts as unreachable.
@@ -124,6 +126,8 @@ pub struct Snapshot {
     pub brokers: BTreeMap<NodeId, Broker>,
     /// The partitions of all topics.
     pub partitions: Vec<Partition>,
+    /// The number of further partitions, whose topics the caller may not describe. Apache Kafka does not report it.
+    pub hidden_partitions: usize,
     /// By topic, the values of the few settings that checks need, unless they are empty.
     pub topic_configs: BTreeMap<String, BTreeMap<String, String>>,
 }
@@ -140,6 +144,7 @@ impl Snapshot {
         step(0, "the brokers");
         let mut snapshot = Snapshot { brokers: read_brokers(admin, style).await?, ..Snapshot::default() };
         step(1, "the topic settings");
+        let count_before = snapshot.count_partitions(admin).await;
         let topics: Vec<String> = admin.list_topics().await?.into_iter().map(|topic| topic.name).collect();
         snapshot.read_topic_configs(admin, &topics).await?;
         if parts.broker_configs {
@@ -152,7 +157,34 @@ impl Snapshot {
         }
         step(4, "the partitions");
         snapshot.read_partitions(admin, topics, parts.reassignments).await?;
+        if count_before > snapshot.partitions.len() {
+            // A topic may have been deleted meanwhile.
+            let count = count_before.min(snapshot.count_partitions(admin).await);
+            snapshot.hidden_partitions = count.saturating_sub(snapshot.partitions.len());
+        }
         Ok(snapshot)
+    }
+
+    /// The number of all partitions, whatever the ACLs of their topics. It is 0 if no broker reports it.
+    async fn count_partitions(&self, admin: &Admin) -> usize {
+        let alive: Vec<NodeId> = self.brokers.keys().copied().filter(|id| self.is_alive(*id)).collect();
+        let request = DescribeActivityRequest { include_status: true, ..DescribeActivityRequest::default() };
+        let responses = admin.describe_activity(&alive, &request).await;
+        responses
+            .values()
+            .flatten()
+            .map(|it| usize::try_from(it.status.partition_count).unwrap_or(0))
+            .min()
+            .unwrap_or(0)
+    }
+
+    /// The finding that a check has not seen all partitions.
+    pub(crate) fn incompleteness(&self, severity: Severity) -> Option<Finding> {
+        let hidden = self.hidden_partitions;
+        let finding = Finding::new(severity, "hidden-partitions", "partitions were not checked")
+            .cause(format!("the ACLs hide {hidden} of the cluster's partitions from this principal"))
+            .remedy("use a principal with Describe and DescribeConfigs on all topics");
+        (hidden > 0).then_some(finding)
     }
 
     /// Adds only these topics to a snapshot that has its brokers. Reading the reassignments needs an active controller.

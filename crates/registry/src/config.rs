@@ -47,6 +47,11 @@ pub struct RegistryConfig {
 }
 
 impl RegistryConfig {
+    /// Whether callers of the REST API must authenticate.
+    pub fn requires_authentication(&self) -> bool {
+        self.http.requires_authentication()
+    }
+
     /// Reads Confluent's keys; of several with one name, the last counts. Also returns a warning for each key that is
     /// ignored.
     pub fn from_properties<K: AsRef<str>, V: AsRef<str>>(

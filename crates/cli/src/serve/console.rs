@@ -7,7 +7,7 @@ use ::console::{Console, ConsoleConfig};
 use config::{SecurityProtocol, Settings};
 use vltava_http::Listener;
 
-use super::services::Service;
+use super::services::{Listening, Service};
 use crate::connect::set;
 use crate::exit::Failure;
 use crate::output::terminal;
@@ -32,18 +32,30 @@ pub(super) fn in_node(service: Service) -> Pin<Box<dyn Future<Output = Result<()
     Box::pin(async move {
         let own = service.node.with_prefix("vltava.console.");
         let mut pairs = service.properties;
-        let mut defaults: Pairs = service.started.iter().filter_map(|(name, urls)| url_of(name, urls)).collect();
-        if own.iter().all(|(key, _)| key != "bootstrap.servers") {
-            defaults.extend(connection(&service.node, &service.addresses));
+        let is_unset = |key: &str| own.iter().all(|(own, _)| own != key);
+        if is_unset("bootstrap.servers") {
+            for (key, value) in connection(&service.node, &service.addresses).iter().filter(|(key, _)| is_unset(key)) {
+                set(&mut pairs, key, value);
+            }
         }
-        for (key, value) in defaults.iter().filter(|(key, _)| own.iter().all(|(own, _)| own != key)) {
-            set(&mut pairs, key, value);
+        let (config, _) = ConsoleConfig::from_properties(pairs.clone()).map_err(Failure::new)?;
+        let requires_authentication = config.requires_authentication();
+        for (name, listening) in &service.started {
+            let Some((key, url)) = url_of(name, &listening.urls).filter(|(key, _)| is_unset(key)) else { continue };
+            if requires_authentication && !listening.requires_authentication {
+                terminal::warn(&format!(
+                    "console: it does not use the {name} service, which would give every user all permissions. Connect \
+                     that service to a SASL listener, or set `vltava.console.{key}={url}` to accept this"
+                ));
+            } else {
+                set(&mut pairs, &key, &url);
+            }
         }
         let (config, warnings) = ConsoleConfig::from_properties(pairs).map_err(Failure::new)?;
         warnings.iter().for_each(|warning| terminal::warn(&format!("console: {warning}")));
         let console = Console::start(config).await.map_err(Failure::new)?;
         // The node may have stopped waiting for the URL.
-        let _ = service.listening.send(console.urls().join(", "));
+        let _ = service.listening.send(Listening { urls: console.urls().join(", "), requires_authentication });
         // The node drops the sender to stop the service.
         let _ = service.stop.await;
         console.stop().await;

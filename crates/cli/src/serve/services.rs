@@ -28,6 +28,14 @@ const SERVICES: &[(&str, Run)] = &[
     ("console", super::console::in_node),
 ];
 
+/// What a service reports when its port is bound.
+#[derive(Clone)]
+pub(crate) struct Listening {
+    /// Separated by commas.
+    pub(crate) urls: String,
+    pub(crate) requires_authentication: bool,
+}
+
 /// What a service is started with.
 pub(crate) struct Service {
     /// The node's keys that begin with `vltava.NAME.`, without that prefix. `listeners` is the service's own listener.
@@ -37,12 +45,12 @@ pub(crate) struct Service {
     pub(crate) node: Settings,
     /// The name and the bound address of each of the node's listeners.
     pub(crate) addresses: Vec<(String, SocketAddr)>,
-    /// The name and the URL of each service that has started before this one.
-    pub(crate) started: Vec<(&'static str, String)>,
+    /// The services that have started before this one, by name.
+    pub(crate) started: Vec<(&'static str, Listening)>,
     /// The file that the node's settings were read from.
     pub(crate) file: Option<PathBuf>,
     /// Takes the service's URL, for the start page. Send it as soon as the port is bound.
-    pub(crate) listening: mpsc::Sender<String>,
+    pub(crate) listening: mpsc::Sender<Listening>,
     /// Completes when the node stops.
     pub(crate) stop: oneshot::Receiver<()>,
 }
@@ -59,7 +67,7 @@ pub(super) struct Services {
 impl Services {
     /// Starts the services that are turned on. One that fails is reported, and the node runs without it.
     pub(super) fn start(server: &Server, settings: &Settings, file: Option<&Path>) -> Services {
-        let mut services = Services::default();
+        let (mut services, mut started) = (Services::default(), Vec::new());
         for (name, run) in SERVICES {
             let Some(properties) = properties(name, server, settings) else { continue };
             let ((listening, address), (stop, stopped), (end, ended)) =
@@ -68,7 +76,7 @@ impl Services {
                 properties,
                 node: settings.clone(),
                 addresses: server.addresses().to_vec(),
-                started: services.addresses.clone(),
+                started: started.clone(),
                 file: file.map(Into::into),
                 listening,
                 stop: stopped,
@@ -82,7 +90,10 @@ impl Services {
             if let Err(error) = thread {
                 terminal::warn(&format!("the node runs without its {name} service: {error}"));
             }
-            services.addresses.extend(address.recv_timeout(STOP_TIMEOUT).ok().map(|address| (*name, address)));
+            if let Ok(listening) = address.recv_timeout(STOP_TIMEOUT) {
+                services.addresses.push((*name, listening.urls.clone()));
+                started.push((*name, listening));
+            }
             services.stops.push(stop);
             services.ends.push(ended);
         }

@@ -16,7 +16,7 @@ use crate::config_file;
 use crate::connect::{default, properties, set};
 use crate::exit::Failure;
 use crate::output::terminal;
-use crate::serve::services::Service;
+use crate::serve::services::{Listening, Service};
 use crate::serve::{READY_LINE, StopSignals};
 use crate::settings::{Pairs, value};
 
@@ -138,8 +138,9 @@ pub(crate) fn in_node(service: Service) -> Pin<Box<dyn Future<Output = Result<()
         config.denied_paths = denied;
         // The terminal stops a background process that reads from it, and that would stop the broker.
         config.allows_standard_streams = false;
+        let requires_authentication = config.requires_authentication();
         let worker = Worker::start(config, super::plugins()).await?;
-        let _ = service.listening.send(worker.url().to_owned());
+        let _ = service.listening.send(Listening { urls: worker.url().to_owned(), requires_authentication });
         let outcome = tokio::select! {
             error = worker.failed() => Err(error.into()),
             _ = service.stop => Ok(()),

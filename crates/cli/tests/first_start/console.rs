@@ -34,3 +34,14 @@ fn a_node_runs_without_a_console_whose_port_is_taken() {
     let log = log_of(directory.path());
     assert_eq!(log.matches("runs without its console").count(), 1, "{log}");
 }
+
+#[test]
+fn a_console_with_a_login_does_not_use_an_open_registry() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let keys =
+        ["console.listener=localhost:0", "registry.listener=localhost:0", "console.http.authentication=required"];
+    let keys: Vec<String> = keys.map(|key| format!("vltava.{key}")).into_iter().chain([listeners()]).collect();
+    Node::start(directory.path(), &keys.iter().flat_map(|key| ["--set", key]).collect::<Vec<_>>()).stop("-TERM");
+    let log = log_of(directory.path());
+    assert!(log.contains("does not use the registry service"), "{log}");
+}

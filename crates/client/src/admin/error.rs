@@ -55,7 +55,7 @@ impl AdminError {
 }
 
 fn refusal(code: ErrorCode, message: Option<&str>) -> String {
-    match message {
+    match message.filter(|message| *message != code.to_string()) {
         Some(message) => format!("{code}: {message}"),
         None => code.to_string(),
     }

@@ -49,6 +49,16 @@ impl FetchedRecords {
         self.records.decompression_limit = Some(DecompressionLimit::bytes(max_bytes));
     }
 
+    /// Makes the iteration fail at a record with more than `max_headers` headers.
+    pub fn limit_headers(&mut self, max_headers: i32) {
+        self.records.max_headers = max_headers;
+    }
+
+    /// After an error that affects only one batch, the offset after that batch.
+    pub fn failed_batch_end(&self) -> Option<Offset> {
+        self.records.failed_batch_end
+    }
+
     fn new(partition: TopicPartition, offset: Offset, response: PartitionResponse, isolation: IsolationLevel) -> Self {
         let end_offset = match isolation {
             IsolationLevel::ReadUncommitted => response.high_watermark,

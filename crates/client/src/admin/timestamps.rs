@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use batch::{BatchView, Records};
+use batch::{BatchError, BatchView, DecompressionLimit, Records};
 use bytes::{Buf, Bytes};
 use types::{Offset, TimestampMs, TopicPartition};
 use wire::fetch_request::{Partition, Topic};
@@ -12,6 +12,10 @@ use wire::{FetchRequest, FetchResponse};
 
 use super::rounds::{Call, Route, answer, by_topic, key, whatever_passes};
 use super::{Admin, AdminError, Each};
+
+/// A batch beyond these limits counts with its largest timestamp.
+const MAX_DECOMPRESSED_BYTES: u64 = 8 << 20;
+const MAX_HEADERS: i32 = 10_000;
 
 /// The last version of Fetch that names topics.
 const NAMES_UNTIL: i16 = 12;
@@ -104,9 +108,10 @@ impl Admin {
 
 /// Searches fetched batches, of which the last may be incomplete, for the first record at or after `offset`.
 fn first_timestamp(mut bytes: Bytes, mut offset: Offset, high_watermark: Offset) -> Probe {
-    while let Ok(size) = BatchView::parse_stored(&bytes).map(|view| view.bytes().len()) {
-        let records = match Records::new(&bytes) {
-            Ok(records) => records,
+    while let Ok((size, header)) = BatchView::parse_stored(&bytes).map(|view| (view.bytes().len(), *view.header())) {
+        let records = match Records::with_limit(&bytes, DecompressionLimit::bytes(MAX_DECOMPRESSED_BYTES)) {
+            Ok(records) => records.limit_headers(MAX_HEADERS),
+            Err(BatchError::UnpacksTooLarge { .. }) => return Probe::Record(header.max_timestamp()),
             Err(error) => return Probe::Corrupt(error.to_string()),
         };
         let header = *records.header();
@@ -114,7 +119,7 @@ fn first_timestamp(mut bytes: Bytes, mut offset: Offset, high_watermark: Offset)
             match record {
                 Ok(record) if record.offset >= offset => return Probe::Record(record.timestamp),
                 Ok(_) => {}
-                Err(error) => return Probe::Corrupt(error.to_string()),
+                Err(_) => return Probe::Record(header.max_timestamp()),
             }
         }
         offset = offset.max(header.next_offset());

@@ -34,6 +34,9 @@ pub(crate) struct Fetched {
     check_crcs: bool,
     /// Replaces the default limit on the decompressed size of a batch.
     pub(crate) decompression_limit: Option<DecompressionLimit>,
+    pub(crate) max_headers: i32,
+    /// The offset after a batch whose records could not be read although its header is intact.
+    pub(crate) failed_batch_end: Option<Offset>,
 }
 
 impl Fetched {
@@ -59,6 +62,8 @@ impl Fetched {
             isolation,
             check_crcs,
             decompression_limit: None,
+            max_headers: i32::MAX,
+            failed_batch_end: None,
         }
     }
 
@@ -110,6 +115,7 @@ impl Fetched {
                     // It would be found again and again: nothing more comes from here.
                     self.current = None;
                     self.rest.clear();
+                    self.failed_batch_end = Some(after);
                     return Some(Err(self.corrupt(error.to_string())));
                 }
             }
@@ -141,8 +147,11 @@ impl Fetched {
                 continue;
             }
             let limit = self.decompression_limit.unwrap_or_else(|| DecompressionLimit::for_stored(size));
-            let records = Records::with_limit(&whole, limit).map_err(|error| self.give_up(&error))?;
-            self.current = Some((records, epoch));
+            let records = Records::with_limit(&whole, limit).map_err(|error| {
+                self.failed_batch_end = Some(header.next_offset());
+                self.give_up(&error)
+            })?;
+            self.current = Some((records.limit_headers(self.max_headers), epoch));
             return Ok(true);
         }
         Ok(false)

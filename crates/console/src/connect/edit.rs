@@ -11,6 +11,9 @@ use super::secrets::{Drafts, MASK};
 use super::{CLASS_KEY, Config, NAME_KEY, items, link, short_class, stored_config, text, worker};
 use crate::frame::{Connect, Context, Error, Form, Link, Outcome};
 
+/// The form has a field for each key.
+const MAX_KEYS: usize = 2000;
+
 #[derive(Serialize, Template)]
 #[template(path = "connect/plugins.html")]
 struct Plugins {
@@ -129,6 +132,9 @@ async fn submit(context: &Context, worker: &Connect, existing: Option<&str>, sto
     let (mut form, drafts) = (context.form(), context.of_session::<Drafts>());
     let name = existing.map_or_else(|| form.required(NAME_KEY), str::to_owned);
     let (mut config, extra) = fields::read(&form);
+    if config.len() > MAX_KEYS {
+        return Err(Error::invalid(format!("A configuration may have at most {MAX_KEYS} keys.")));
+    }
     config.insert(NAME_KEY.to_owned(), name.clone());
     config.insert(CLASS_KEY.to_owned(), stored.get(CLASS_KEY).cloned().unwrap_or_default());
     if !extra.is_empty() {

@@ -59,6 +59,11 @@ pub(crate) enum Login {
 }
 
 impl ConsoleConfig {
+    /// Whether users must log in.
+    pub fn requires_authentication(&self) -> bool {
+        self.login != Login::None
+    }
+
     /// Reads the keys that docs/console.md lists. Also returns a warning for each key that has no effect.
     pub fn from_properties<K: Into<String>, V: Into<String>>(
         pairs: impl IntoIterator<Item = (K, V)>,

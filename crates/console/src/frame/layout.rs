@@ -55,6 +55,8 @@ struct ErrorPage<'a> {
     hint: &'a str,
     /// The page then retries until the cluster is back.
     is_temporary: bool,
+    /// The browser still has the submitted form, and sends it again on a reload.
+    can_resend: bool,
 }
 
 /// Wraps rendered content in the layout.
@@ -108,7 +110,8 @@ pub(super) fn error(visit: &Visit, session: Option<&Session>, error: &Error) -> 
         _ => ("Something went wrong", ""),
     };
     let is_temporary = visit.is_get && error.status.is_server_error();
-    let content = ErrorPage { title, error, hint, is_temporary }.to_string();
+    let can_resend = !visit.is_get && error.status.is_server_error();
+    let content = ErrorPage { title, error, hint, is_temporary, can_resend }.to_string();
     let body = page(visit, session, title, &content, &[]).unwrap_or_else(|_| error.message.clone().into_response());
     (error.status, body).into_response()
 }

@@ -151,6 +151,7 @@ async fn is_accepted(client: &ClientConfig) -> Result<bool, Error> {
         }
     }
     Err(Error::unavailable(
-        "The console cannot reach a broker to verify the credentials. The node's log has the cause.",
+        "The console cannot reach a broker to verify the credentials. The node's log has the cause. If it is an \
+         unknown certificate, set vltava.console.ssl.truststore.location and vltava.console.ssl.truststore.type.",
     ))
 }

@@ -36,7 +36,7 @@ struct Browse {
 impl Browse {
     /// Whether one of the fields that are folded away by default is in use.
     fn has_options(&self) -> bool {
-        ["partition", "offset", "since", "until", "filter", "committed"].iter().any(|it| !self.form.get(it).is_empty())
+        ["partition", "offset", "since", "until", "filter"].iter().any(|it| !self.form.get(it).is_empty())
     }
 }
 

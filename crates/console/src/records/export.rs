@@ -1,5 +1,7 @@
 //! Streams the records that a query selects as a file. The records of each partition are in the order of their offsets.
 
+use std::time::Duration;
+
 use axum::body::Body;
 use axum::http::header;
 use axum::response::IntoResponse;
@@ -14,6 +16,8 @@ use super::source::{Extent, Source};
 use crate::frame::{Context, Error, Outcome, url};
 
 const CHUNK_BYTES: usize = 64 << 10;
+/// A slow download would otherwise hold its slot without end.
+const TIME_LIMIT: Duration = Duration::from_hours(1);
 
 pub(super) async fn download(context: Context) -> Outcome {
     let (format, extension) = match context.query("format") {
@@ -28,7 +32,12 @@ pub(super) async fn download(context: Context) -> Outcome {
         )));
     }
     let disposition = format!("attachment; filename=\"{}.{extension}\"", url::segment(&source.topic));
-    let job: Job<String> = Box::new(move |source, output| Box::pin(write(source, query, extent, format, output)));
+    let job: Job<String> = Box::new(move |source, output| {
+        Box::pin(async move {
+            let written = tokio::time::timeout(TIME_LIMIT, write(source, query, extent, format, output)).await;
+            written.unwrap_or_else(|_| Err(Error::unavailable("The export took over an hour. Select fewer records.")))
+        })
+    });
     let mut chunks = slots::spawn(&context, Kind::Search, source, job).await?;
     // An early error still gets a page. A later one aborts the response, so the browser reports a failed download.
     let first = chunks.next().await.transpose()?;
@@ -63,6 +72,7 @@ async fn write(
                 chunk.len() >= CHUNK_BYTES
             }
             Event::Failed(_, error) => return Err(error.into()),
+            Event::Skipped(sentence) => return Err(Error::invalid(sentence)),
             // Even an empty chunk keeps the connection from timing out. The response starts only when a record has
             // shown that the user may read the topic.
             Event::Finished(_) | Event::Progress => matcher.records > 0,

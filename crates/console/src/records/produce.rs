@@ -142,6 +142,8 @@ pub(super) async fn send(
     let mut config = ProducerConfig::new(context.client_config()).linger(Duration::ZERO);
     config.client.request_timeout = config.client.request_timeout.min(SEND_TIMEOUT);
     (config.max_block, config.delivery_timeout) = (SEND_TIMEOUT, SEND_TIMEOUT);
+    // With idempotence, a missing Write permission would be reported as a missing permission on the cluster.
+    (config.idempotence, config.retries) = (false, 0);
     config.max_request_size = MAX_RECORD_BYTES;
     let RecordMetadata { partition, offset, .. } = match deliver(Producer::new(config)?, record).await {
         Ok(metadata) => metadata,

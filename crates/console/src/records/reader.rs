@@ -9,14 +9,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use types::{ErrorCode, Offset, TopicPartition};
-use vltava_client::{Admin, AdminError, ConsumerRecord, FetchedRecords, IsolationLevel, OffsetSpec};
+use vltava_client::{Admin, AdminError, ConsumerError, ConsumerRecord, FetchedRecords, IsolationLevel, OffsetSpec};
 
 /// The bytes that one round requests. Each broker may exceed this by one batch.
 const ROUND_BYTES: usize = 1 << 20;
 const MAX_PARTITIONS_PER_ROUND: usize = 128;
 const MAX_DECOMPRESSED_BYTES: u64 = 32 << 20;
-/// The reader yields to other tasks after this many bytes of records.
-const YIELD_BYTES: usize = 1 << 20;
+const MAX_HEADERS: i32 = 10_000;
+/// The reader yields to other tasks after this many bytes of records, so that a slow filter can be cancelled.
+const YIELD_BYTES: usize = 64 << 10;
 /// A partition fails after this many consecutive responses that had nothing although it was fetched alone.
 const MAX_EMPTY_RESPONSES: u32 = 20;
 const EMPTY_RESPONSE_BACKOFF: Duration = Duration::from_millis(100);
@@ -28,6 +29,8 @@ pub(super) enum Event {
     Finished(i32),
     /// The rest of this partition's ranges cannot be read.
     Failed(i32, AdminError),
+    /// A batch exceeds the limits or is corrupt. The text names its offsets and the reason.
+    Skipped(String),
     /// Some time has passed. The caller can check its deadline or report progress.
     Progress,
 }
@@ -133,7 +136,10 @@ impl Reader {
                         pending.advance(record.offset.saturating_add(1));
                         return Some(Event::Record(record));
                     }
-                    Some(Err(error)) => Some(AdminError::Invalid(error.to_string())),
+                    Some(Err(error)) => match records.failed_batch_end() {
+                        Some(end) => return Some(Event::Skipped(skip(pending, end, &error))),
+                        None => Some(AdminError::Invalid(error.to_string())),
+                    },
                     None => {
                         pending.advance(records.next_offset());
                         None
@@ -182,6 +188,7 @@ impl Reader {
             let mut response = responses.remove(&pending.partition).unwrap_or(Err(AdminError::Unanswered("fetch")));
             if let Ok(records) = &mut response {
                 records.limit_decompression(MAX_DECOMPRESSED_BYTES);
+                records.limit_headers(MAX_HEADERS);
                 self.last_round.bytes += records.size();
             }
             let is_out_of_range = response.as_ref().is_err_and(|it| it.code() == Some(ErrorCode::OffsetOutOfRange));
@@ -199,6 +206,17 @@ impl Reader {
         pending.advance(listed.into_values().next().and_then(|listed| listed.ok()?.offset).unwrap_or(0));
         pending.position() != pending.fetched_at
     }
+}
+
+/// Moves past the batch that ends before `end`, and returns a sentence about it.
+fn skip(pending: &mut Pending, end: Offset, error: &ConsumerError) -> String {
+    pending.advance(end);
+    let (first, reason) = match error {
+        ConsumerError::Corrupt { offset, reason, .. } => (*offset, reason.clone()),
+        other => (end - 1, other.to_string()),
+    };
+    let (partition, last) = (pending.partition.partition, end - 1);
+    format!("The console cannot read offsets {first} to {last} of partition {partition}: {reason}. Use vltava consume.")
 }
 
 /// The bytes of a record's key, value and headers, and a few for the record itself.

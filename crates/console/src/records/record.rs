@@ -49,7 +49,7 @@ impl Page {
             headers: headers
                 .map(|it| ShownHeader { key: show(Some(&it.key)), value: show(it.value.as_deref()) })
                 .collect(),
-            form: form.or("topic", &source.topic).or("partition", record.partition.partition),
+            form: form.or("topic", &source.topic),
         }
     }
 
@@ -88,6 +88,7 @@ pub(super) async fn resend(context: Context) -> Outcome {
     let (source, record) = read(&context).await?;
     let mut form = context.form();
     let (topic, partition) = (form.required("topic"), form.number("partition"));
+    let partition = partition.or((topic == *source.topic).then_some(record.partition.partition));
     let headers = record.headers.iter().map(|it| Some((str::from_utf8(&it.key).ok()?, it.value.as_deref())));
     let headers = headers.collect::<Option<Vec<_>>>().unwrap_or_else(|| {
         form.fail("The name of a header is not UTF-8, so the record cannot be sent unchanged.");
@@ -128,6 +129,7 @@ async fn read(context: &Context) -> Result<(Source, ConsumerRecord), Error> {
         match event {
             Event::Record(record) => return Ok((source, record)),
             Event::Failed(_, error) => return Err(error.into()),
+            Event::Skipped(sentence) => return Err(Error::invalid(sentence)),
             Event::Finished(_) | Event::Progress => {}
         }
     }

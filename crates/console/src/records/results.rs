@@ -27,6 +27,9 @@ pub(super) struct Results {
     newer: Option<Link>,
     /// False if the scan has stopped, or is still running, before it has filled the page or reached the end.
     is_complete: bool,
+    /// Whether offsets follow in the direction of the scan.
+    #[serde(skip)]
+    has_more: bool,
     /// Where an incomplete scan continues.
     resume: Option<Link>,
     #[serde(skip)]
@@ -90,6 +93,7 @@ impl Pager {
             path: self.query.link.path().to_owned(),
             rows,
             resume: onward.clone().filter(|_| !is_complete),
+            has_more: onward.is_some(),
             older,
             newer,
             is_complete,

@@ -26,6 +26,8 @@ const WINDOW_GROWTH: i64 = 4;
 const FULL_WINDOW_BYTES: usize = 4 << 20;
 /// With a filter, the first windows have about this many records together.
 const FIRST_SEARCH_RECORDS: usize = 4096;
+/// The unreadable batches that a page names.
+const MAX_SKIPPED: usize = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Direction {
@@ -113,6 +115,8 @@ pub(super) struct Scan {
     rows: BTreeMap<(i32, Offset), Row>,
     pub(super) matcher: Matcher,
     pub(super) failures: Failures,
+    /// The first of the batches that could not be read.
+    skipped: BTreeSet<String>,
 }
 
 impl Scan {
@@ -136,8 +140,8 @@ impl Scan {
             reader.add(partition, &[lane.open_window(direction)]);
             lanes.insert(partition, lane);
         }
-        let (hits, rows, failures) = Default::default();
-        Scan { source, reader, direction, limit, lanes, hits, rows, matcher, failures }
+        let (hits, rows, failures, skipped) = Default::default();
+        Scan { source, reader, direction, limit, lanes, hits, rows, matcher, failures, skipped }
     }
 
     /// Scans for about this long. Returns whether the page is complete.
@@ -151,8 +155,9 @@ impl Scan {
                 }
                 Event::Finished(partition) => self.finish_window(partition),
                 Event::Failed(partition, error) => _ = self.failures.0.insert(partition, error),
+                Event::Skipped(sentence) if self.skipped.len() < MAX_SKIPPED => _ = self.skipped.insert(sentence),
                 Event::Progress if Instant::now() >= deadline => return false,
-                Event::Progress => {}
+                Event::Progress | Event::Skipped(_) => {}
             }
         }
         true
@@ -211,9 +216,9 @@ impl Scan {
     /// Sentences about what the scan could not read or decode.
     pub(super) fn warnings(&self) -> Vec<String> {
         let undecoded = self.matcher.undecoded.iter().map(|(count, reason)| {
-            format!("The filter saw {count} keys or values as raw bytes. The first was not decoded: {reason}.")
+            format!("The filter saw undecoded keys or values ({count}). The first was not decoded: {reason}.")
         });
-        self.failures.sentences().into_iter().chain(undecoded).collect()
+        self.failures.sentences().into_iter().chain(self.skipped.iter().cloned()).chain(undecoded).collect()
     }
 
     /// The number of offsets that have not been scanned.
@@ -243,7 +248,7 @@ impl Scan {
                     self.rows.insert((record.partition.partition, record.offset), row);
                 }
                 Event::Failed(partition, error) => _ = self.failures.0.insert(partition, error),
-                Event::Finished(_) | Event::Progress => {}
+                Event::Finished(_) | Event::Skipped(_) | Event::Progress => {}
             }
         }
         wanted.iter().filter_map(|position| self.rows.get(position).cloned()).collect()

@@ -3,13 +3,15 @@
 //! A search, an export or a tail has a thread with the lowest CPU priority, and its own connections. So it takes only
 //! the CPU time that the broker leaves, and a fetch quota that throttles it does not delay the user's other pages.
 
+use std::collections::HashMap;
 use std::future::ready;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::{self, BoxStream};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use vltava_client::{Admin, AdminConfig};
 
@@ -34,20 +36,46 @@ pub(super) enum Kind {
 /// For each [`Kind`], how many run at once in one console, and their name.
 const LIMITS: [(usize, &str); 3] = [(4, "pages of records"), (2, "searches and exports"), (8, "live tails")];
 
-struct Slots([Arc<Semaphore>; 3]);
+struct Slots {
+    of_node: [Arc<Semaphore>; 3],
+    /// By user and kind. A user gets half of the node's slots, so that others can always work.
+    of_users: Mutex<HashMap<(String, usize), Weak<Semaphore>>>,
+}
 
 impl Default for Slots {
     fn default() -> Slots {
-        Slots(LIMITS.map(|(limit, _)| Arc::new(Semaphore::new(limit))))
+        Slots { of_node: LIMITS.map(|(limit, _)| Arc::new(Semaphore::new(limit))), of_users: Mutex::default() }
     }
 }
 
-pub(super) async fn acquire(context: &Context, kind: Kind) -> Result<OwnedSemaphorePermit, Error> {
-    let semaphore = context.shared::<Slots>().0[kind as usize].clone();
+impl Slots {
+    fn of_user(&self, user: &str, kind: Kind, limit: usize) -> Arc<Semaphore> {
+        let mut users = self.of_users.lock();
+        users.retain(|_, semaphore| semaphore.strong_count() > 0);
+        let known = users.entry((user.to_owned(), kind as usize)).or_default();
+        let semaphore = known.upgrade().unwrap_or_else(|| Arc::new(Semaphore::new(limit)));
+        *known = Arc::downgrade(&semaphore);
+        semaphore
+    }
+}
+
+/// Returns the permits of the user, if there is a login, and of the node.
+pub(super) async fn acquire(context: &Context, kind: Kind) -> Result<Vec<OwnedSemaphorePermit>, Error> {
+    let (slots, (limit, name)) = (context.shared::<Slots>(), LIMITS[kind as usize]);
     let timeout = if let Kind::Page = kind { context.config().timeout.max(SLOT_TIMEOUT) } else { SLOT_TIMEOUT };
-    let permit = tokio::time::timeout(timeout, semaphore.acquire_owned()).await.ok().and_then(Result::ok);
-    let (limit, name) = LIMITS[kind as usize];
-    permit.ok_or_else(|| Error::unavailable(format!("This node is at its limit of {limit} {name}. Try again later.")))
+    let of_user = context.user().map(|user| (slots.of_user(user, kind, limit / 2), "your user", limit / 2));
+    let mut permits = Vec::new();
+    for (semaphore, owner, limit) in
+        of_user.into_iter().chain([(slots.of_node[kind as usize].clone(), "this node", limit)])
+    {
+        let Ok(Ok(permit)) = tokio::time::timeout(timeout, semaphore.acquire_owned()).await else {
+            return Err(Error::unavailable(format!(
+                "The limit of {limit} {name} for {owner} is reached. Try again later."
+            )));
+        };
+        permits.push(permit);
+    }
+    Ok(permits)
 }
 
 /// Takes the results of a job. It waits while the browser has not taken the previous one.

@@ -137,6 +137,9 @@ fn read(form: &mut Form) -> Option<Vec<Acl>> {
     if principal.split_once(':').is_none_or(|(kind, name)| kind.is_empty() || name.is_empty()) {
         form.reject("principal", "Enter a type and a name, such as User:alice.");
     }
+    if principal.split_once(':').is_some_and(|(kind, _)| kind != "User" && kind.eq_ignore_ascii_case("User")) {
+        form.reject("principal", "The type is case-sensitive. Write User: instead.");
+    }
     if let Err(error) = AclHost::parse(&host) {
         form.reject("host", error);
     }
@@ -146,6 +149,9 @@ fn read(form: &mut Form) -> Option<Vec<Acl>> {
     let name = if kind == AclResourceType::Cluster { CLUSTER_NAME.to_owned() } else { form.required("resource") };
     if pattern == Some(PatternType::Prefixed) && name.ends_with('*') {
         form.reject("resource", "A prefix has no wildcard. Remove the *, or choose Literal with * for all names.");
+    }
+    if pattern == Some(PatternType::Literal) && kind == AclResourceType::Topic && name != "*" && name.contains('*') {
+        form.reject("resource", "No topic has a * in its name. Choose Prefixed and remove the *.");
     }
     let checked = checked_operations(form, kind);
     let (permission, pattern) = permission.zip(pattern).filter(|_| form.is_valid())?;

@@ -129,6 +129,9 @@ pub(super) async fn show_new(context: Context) -> Outcome {
 pub(super) async fn create(context: Context) -> Outcome {
     let mut page = Page { user: None, form: context.form() };
     let name = page.form.required("name");
+    if name.starts_with("User:") {
+        page.form.reject("name", "Enter the name without User:, which only ACLs use.");
+    }
     if !name.is_empty() && User::find(&context, &name).await?.is_some() {
         page.form.reject("name", "This user exists. Change the password on the user's page.");
     }

@@ -23,6 +23,12 @@ struct Page {
     delete: Form,
 }
 
+impl Page {
+    fn is_of_a_service(&self) -> bool {
+        ["_schemas", "connect-configs", "connect-offsets", "connect-status"].contains(&self.name.as_str())
+    }
+}
+
 async fn load(context: &Context) -> Result<Page, Error> {
     let topic = describe(context).await?;
     Ok(Page { name: topic.name, partitions: topic.partitions.len(), is_internal: topic.is_internal, ..Page::default() })

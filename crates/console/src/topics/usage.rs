@@ -23,6 +23,8 @@ pub(super) struct Usage {
     pub(super) offline: i32,
     pub(super) under_replicated: i32,
     pub(super) reassigning: i32,
+    /// Whether a leader may not have reported its part of the sums below.
+    pub(super) is_partial: bool,
     /// The size of the leaders' logs.
     pub(super) bytes: i64,
     pub(super) bytes_with_replicas: i64,
@@ -55,6 +57,11 @@ impl Usage {
             reassigning: topic.reassigning_count,
             ..Usage::default()
         }
+    }
+
+    /// Marks a sum that lacks a partition.
+    pub(super) fn at_least(&self, sum: String) -> String {
+        if self.is_partial { format!("≥ {sum}") } else { sum }
     }
 
     fn add(&mut self, part: &Topic) {
@@ -97,6 +104,7 @@ pub(super) async fn gather(
             topics.entry(topic.name.clone()).or_insert_with(|| Usage::of(topic)).add(topic);
         }
     }
+    topics.values_mut().for_each(|topic| topic.is_partial = topic.offline > 0 || failure.is_some());
     let total =
         total.ok_or_else(|| failure.unwrap_or_else(|| Error::unavailable("The cluster has no active broker.")))?;
     Ok((topics.into_values().collect(), total))

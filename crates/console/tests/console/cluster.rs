@@ -122,3 +122,29 @@ async fn clients_and_denials_are_shown_only_with_describe_on_the_cluster() {
     let overview = bob.json("/").await;
     assert_eq!((&overview["health"]["tone"], &overview["graphs"]), (&json!("info"), &Value::Null));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_node_is_safe_to_stop_while_topics_are_hidden() {
+    let broker = TestBroker::secured_with(&[]).await;
+    let admin = Admin::new(AdminConfig::new(support::client_of(&broker, "admin"))).expect("valid settings");
+    support::create_topic(&admin, "payments", 2).await;
+    broker.allow("bob", security::Operation::Describe, security::ResourceType::Cluster, "kafka-cluster").await;
+    let console = support::secured(&broker, &[]).await;
+    for (user, is_hidden) in [("bob", true), ("admin", false)] {
+        for path in ["/operations/safe-to-stop", "/operations/health"] {
+            let page = console.login(user).await.html(path).await;
+            assert_eq!(page.contains("ACLs hide 2 of"), is_hidden, "{page}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_overview_names_a_lost_quorum() {
+    let mut cluster = TestCluster::combined(3).start().await;
+    let browser = support::start(&cluster.address(1).to_string(), &[("page.timeout.ms", "1000")]).await;
+    eventually("the overview loads", async || browser.get("/").await.text.contains("3 of 3")).await;
+    cluster.kill(2).await;
+    cluster.kill(3).await;
+    let names_quorum = async || browser.get("/").await.text.contains("quorum has no reachable leader");
+    eventually("the cause is named", names_quorum).await;
+}

@@ -317,6 +317,48 @@ async fn reading_and_writing_need_their_acls() {
     assert!(bob.html(LIST).await.contains("confidential"));
     for path in ["/produce", "/0/0/resend"] {
         let page = bob.post(&format!("{LIST}{path}"), &[("topic", "orders")]).await;
-        assert!(page.status == 403 && page.text.contains("AUTHORIZATION_FAILED"), "{page:?}");
+        assert!(page.status == 403 && page.text.contains("TOPIC_AUTHORIZATION_FAILED"), "{page:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_with_too_many_headers_hides_no_other_batch() {
+    let (_broker, browser, producer) = with_topic(1).await;
+    let headers = vec![("", None); 10_001];
+    for record in [order(0).key("key-0"), order(0).key("key-1").headers(&headers), order(0).key("key-2")] {
+        send(&producer, record).await;
+    }
+    for query in ["", "?key=key&wait=true"] {
+        assert_eq!(numbers(&browser.json(&format!("{LIST}{query}")).await), [2, 0]);
+    }
+    for path in ["", "/0/1"] {
+        assert!(browser.get(&format!("{LIST}{path}")).await.text.contains("offsets 1 to 1 of partition 0"), "{path}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_that_is_sent_to_another_topic_gets_the_partition_of_its_key() {
+    let (broker, browser, producer) = with_topic(4).await;
+    create_topic(&admin(&broker), "other", 4).await;
+    let by_key = vltava_client::partition_for_key(b"k", 4);
+    let own = (by_key + 1) % 4;
+    send(&producer, order(own).key("k")).await;
+    assert!(browser.html(&format!("{LIST}/{own}/0")).await.contains(r#"name="partition" value="""#));
+    for (topic, partition) in [("orders", own), ("other", by_key)] {
+        let page = browser.submit(&format!("{LIST}/{own}/0/resend"), &[("topic", topic)]).await;
+        assert!(page.contains(&format!("partition {partition} of {topic}")), "{page}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_user_cannot_take_all_tails() {
+    let broker = TestBroker::secured_with(&[]).await;
+    create_topic(&Admin::new(AdminConfig::new(client_of(&broker, "admin"))).unwrap(), "orders", 1).await;
+    broker.allow("bob", Operation::Read, ResourceType::Topic, "orders").await;
+    let (console, path, mut tails) = (secured(&broker, &[]).await, format!("{LIST}/tail"), Vec::new());
+    for _ in 0..4 {
+        tails.push(Events::open(&console.login("bob").await, &path).await);
+    }
+    assert_eq!(Events::open(&console.login("bob").await, &path).await.next().await.0, "failed");
+    assert_eq!(Events::open(&console.login("admin").await, &path).await.next().await.0, "records");
 }

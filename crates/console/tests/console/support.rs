@@ -1,5 +1,4 @@
 //! Starts consoles, and calls them as a browser does.
-#![allow(dead_code, reason = "the tests that use it are being written")]
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
