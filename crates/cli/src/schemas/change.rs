@@ -100,11 +100,14 @@ pub(super) struct Config {
     /// NONE, BACKWARD, FORWARD or FULL; the last three also with _TRANSITIVE.
     #[arg(long, value_name = "LEVEL")]
     compatibility: Option<String>,
+    /// STRICT or LENIENT. LENIENT lets a JSON Schema with open objects add optional properties.
+    #[arg(long)]
+    policy: Option<String>,
     /// READWRITE, READONLY or IMPORT.
     #[arg(long)]
     mode: Option<String>,
     /// Remove the subject's own configuration and mode.
-    #[arg(long, requires = "subject", conflicts_with_all = ["compatibility", "mode"])]
+    #[arg(long, requires = "subject", conflicts_with_all = ["compatibility", "policy", "mode"])]
     reset: bool,
 }
 
@@ -116,8 +119,10 @@ impl Config {
         if let Some(mode) = mode.as_deref().filter(|mode| *mode != "READONLY") {
             client.set_mode(subject, mode, false).await?;
         }
-        if let Some(level) = self.compatibility {
-            let config = Map::from_iter([("compatibility".to_owned(), level.to_uppercase().into())]);
+        let changes = [("compatibility", self.compatibility), ("compatibilityPolicy", self.policy)].into_iter();
+        let config: Map<_, _> =
+            changes.filter_map(|(key, value)| Some((key.to_owned(), value?.to_uppercase().into()))).collect();
+        if !config.is_empty() {
             client.set_config(subject, config).await?;
         }
         if let Some(mode) = mode.as_deref().filter(|mode| *mode == "READONLY") {
@@ -132,7 +137,9 @@ impl Config {
         let (config, mode) = (client.config(subject, true).await?, client.mode(subject, true).await?);
         let level = config.as_ref().and_then(|config| config.get("compatibilityLevel")?.as_str());
         let mut report = Report::new();
-        report.line(format!("compatibility {}, mode {}", dash(level), dash(mode.as_ref())));
+        let policy = config.as_ref().and_then(|config| config.get("compatibilityPolicy")?.as_str());
+        let policy = policy.map(|policy| format!(", policy {policy}")).unwrap_or_default();
+        report.line(format!("compatibility {}, mode {}{policy}", dash(level), dash(mode.as_ref())));
         report.set("subject", subject);
         report.set("config", config);
         report.set("mode", mode);

@@ -73,6 +73,7 @@ fn schemas_are_checked_compared_and_deleted() {
     shop.ok("schemas register s note.avsc");
     assert_eq!(shop.ok("schemas get s").replace([' ', '\n'], ""), WITH_NOTE);
     assert_eq!(shop.json(0, "schemas get --id 1")["schema"], ORDER);
+    assert_eq!(shop.ok("schemas config s --policy lenient"), "compatibility FORWARD, mode READWRITE, policy LENIENT\n");
     shop.ok("schemas config s --mode readonly");
     shop.run(1, "schemas delete s", "");
     assert_eq!(shop.ok("schemas config s --reset"), "compatibility BACKWARD, mode READWRITE\n");

@@ -258,7 +258,8 @@ impl<'a> Comparison<'a> {
             let is_excused = self.policy == Policy::Lenient && !must_be_written;
             if !is_excused && !self.accepts(read, written)? {
                 let explanation = "{writer} allows any value under this name and {reader} restricts it; close objects \
-                                   with \"additionalProperties\": false, or use the policy LENIENT for optional properties";
+                                   with \"additionalProperties\": false, or set compatibilityPolicy to LENIENT \
+                                   (vltava schemas config --policy) to allow optional properties";
                 self.fail("PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL", Some(read), None, explanation);
             }
             return Ok(());

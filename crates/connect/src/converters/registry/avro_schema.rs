@@ -21,6 +21,8 @@ pub(super) const ENUM_DEFAULT: &str = "io.confluent.connect.avro.enum.default.";
 pub(super) const FIELD_DEFAULT: &str = "io.confluent.connect.avro.field.default";
 /// Attributes that start with this, such as `avro.java.string`, are parameters with the same name.
 pub(super) const AVRO_PREFIX: &str = "avro";
+/// The parameter of a long with a logical type that Connect lacks, such as `timestamp-micros`.
+pub(super) const LOGICAL_TYPE: &str = "logicalType";
 pub(super) const FIXED_SIZE: &str = "connect.fixed.size";
 pub(super) const DEFAULT_PRECISION: u32 = 64;
 
@@ -202,7 +204,8 @@ impl Mapper {
             Logical::Time => "time-millis",
             Logical::Timestamp => "timestamp-millis",
         });
-        members.extend(logical.map(|name| ("logicalType", quoted(name))));
+        let kept = schema.parameter(LOGICAL_TYPE).filter(|_| matches!(schema.kind, Type::Int64));
+        members.extend(logical.or(kept).map(|name| (LOGICAL_TYPE, quoted(name))));
         members.extend(parameters(schema).into_iter().filter(|(key, _)| key.starts_with(AVRO_PREFIX)));
         Ok(members)
     }
@@ -245,6 +248,7 @@ impl Mapper {
 /// The parameters that belong to the type, and not to the field that has it.
 fn parameters(schema: &Schema) -> Members<'_> {
     let own = schema.parameters.iter().filter(|(key, _)| *key != *FIELD_DEFAULT);
+    let own = own.filter(|(key, _)| *key != *LOGICAL_TYPE || !matches!(schema.kind, Type::Int64));
     own.map(|(key, value)| (&**key, quoted(value))).collect()
 }
 

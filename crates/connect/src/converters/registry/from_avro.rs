@@ -7,7 +7,7 @@ use serde_json::Value as Json;
 
 use super::avro_schema::{
     AVRO_PREFIX, DEFAULT_NAME, DEFAULT_PRECISION, ENUM, ENUM_DEFAULT, ENUM_DOC, FIELD_DEFAULT, FIELD_DOC, FIXED_SIZE,
-    MAP_ENTRY, RECORD_DOC, UNION,
+    LOGICAL_TYPE, MAP_ENTRY, RECORD_DOC, UNION,
 };
 use super::{Budget, Options, PRECISION};
 
@@ -66,7 +66,10 @@ impl Mapper<'_> {
                 Some("int16") => Type::Int16,
                 _ => Type::Int32,
             }),
-            Kind::Long => Schema::of(Type::Int64),
+            Kind::Long => match property(node, LOGICAL_TYPE).as_str().filter(|_| node.logical.is_some()) {
+                Some(name) => Schema::of(Type::Int64).with_parameter(LOGICAL_TYPE, name),
+                None => Schema::of(Type::Int64),
+            },
             Kind::Float => Schema::of(Type::Float32),
             Kind::Double => Schema::of(Type::Float64),
             Kind::Bytes => Schema::of(Type::Bytes),

@@ -84,7 +84,12 @@ fn set(
     let converted = match (or_default(schema, value, options), &schema.kind) {
         (Value::Null, _) if schema.optional => return Ok(()),
         (Value::Array(items), Type::Array(item)) => {
-            Proto::List(items.iter().map(|value| to_item(field, item, value, options)).collect::<Result<_>>()?)
+            let explain = |value: &Value, error| match value {
+                Value::Null => Error::data("a Protobuf list cannot hold null; leave the field out, or use Avro"),
+                _ => error,
+            };
+            let convert = |value| to_item(field, item, value, options).map_err(|error| explain(value, error));
+            Proto::List(items.iter().map(convert).collect::<Result<_>>()?)
         }
         (Value::Map(entries), Type::Map(keys, values)) => {
             let (key, item) = entry(field).ok_or_else(|| mismatch("list", value))?;

@@ -247,6 +247,13 @@ async fn schemas_are_mapped_by_confluents_rules() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn microseconds_keep_their_logical_type() {
+    let micros = r#"{"type":"long","logicalType":"timestamp-micros"}"#;
+    let (data, stored) = Stage::start().await.copy("avro", &[], micros, "7").await;
+    assert_eq!((data.schema.unwrap().parameter("logicalType"), &*stored), (Some("timestamp-micros"), micros));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn payloads_keep_their_bytes() {
     let stage = Stage::start().await;
     let raw = Data::new(Schema::of(Type::Bytes), Bytes::from_static(b"abc"));

@@ -26,17 +26,20 @@ const MAX_MS: u64 = 260_000_000_000_000;
 /// Sources mark PostgreSQL's `infinity` with numbers near the limit of 64 bits.
 const INFINITE: u64 = 9_223_372_036_000_000_000;
 
-/// The column type for one of Debezium's logical types, and the nanoseconds in a unit of its number.
-fn debezium_type(schema: &Schema) -> Option<(Kind, i128)> {
+/// The column type for one of Avro's or Debezium's logical types, and the nanoseconds in a unit of its number.
+fn named_type(schema: &Schema) -> Option<(Kind, i128)> {
     let timestamp = |has_zone| Kind::Timestamp { has_zone, digits: 6 };
-    Some(match schema.name.as_deref()?.strip_prefix("io.debezium.")? {
+    let of_avro = || schema.parameter("logicalType");
+    Some(match schema.name.as_deref().and_then(|name| name.strip_prefix("io.debezium.")).or_else(of_avro)? {
+        "timestamp-micros" => (timestamp(true), MICRO),
+        "timestamp-nanos" => (timestamp(true), 1),
         "time.Date" | "time.IsoDate" => (Kind::Date, DAY),
         "time.Time" | "time.IsoTime" => (Kind::Time(6), MILLI),
-        "time.MicroTime" => (Kind::Time(6), MICRO),
+        "time.MicroTime" | "time-micros" => (Kind::Time(6), MICRO),
         "time.NanoTime" => (Kind::Time(6), 1),
-        "time.Timestamp" | "time.IsoTimestamp" => (timestamp(false), MILLI),
-        "time.MicroTimestamp" => (timestamp(false), MICRO),
-        "time.NanoTimestamp" => (timestamp(false), 1),
+        "time.Timestamp" | "time.IsoTimestamp" | "local-timestamp-millis" => (timestamp(false), MILLI),
+        "time.MicroTimestamp" | "local-timestamp-micros" => (timestamp(false), MICRO),
+        "time.NanoTimestamp" | "local-timestamp-nanos" => (timestamp(false), 1),
         "time.ZonedTimestamp" => (timestamp(true), MILLI),
         "time.MicroDuration" => (Kind::Interval, MICRO),
         "data.Json" => (Kind::Json, 0),
@@ -50,7 +53,7 @@ fn debezium_type(schema: &Schema) -> Option<(Kind, i128)> {
 pub(super) fn column_kind(schema: Option<&Schema>, value: &Value) -> Option<Kind> {
     const TIMESTAMP: Kind = Kind::Timestamp { has_zone: false, digits: 6 };
     if let Some(schema) = schema {
-        return Some(match (debezium_type(schema), schema.logical(), &schema.kind) {
+        return Some(match (named_type(schema), schema.logical(), &schema.kind) {
             (Some((kind, _)), ..) => kind,
             (_, Some(Logical::Decimal(scale)), _) => Kind::Decimal(Some((65, scale))),
             (_, Some(Logical::Date), _) => Kind::Date,
@@ -145,7 +148,7 @@ impl Converter<'_> {
             }
             (Kind::Hstore, _) if let Some(text) = hstore(value) => text.into(),
             (Kind::Interval, _) if let Some(number) = value.as_i64() => {
-                let is_micros = self.is_event || schema.and_then(debezium_type).is_some();
+                let is_micros = self.is_event || schema.and_then(named_type).is_some();
                 let unit = if is_micros { MICRO } else { self.unit(number, kind)? };
                 format!("{} microseconds", i128::from(number) * unit / MICRO).into()
             }
@@ -244,10 +247,11 @@ impl Converter<'_> {
         };
         let scaled = |unit: i128| i128::from(number) * unit;
         let is_days = number.unsigned_abs() < MAX_DAYS || self.is_event && i32::try_from(number).is_ok();
-        Ok(Some(match (schema.and_then(debezium_type), kind) {
+        Ok(Some(match (schema.and_then(named_type), kind) {
             (_, Kind::Integer(_) | Kind::Decimal(_)) => return Ok(None),
             (Some((Kind::Date, unit)), _) => Temporal::Date(scaled(unit)),
             (Some((Kind::Time(_), unit)), _) => Temporal::Time(scaled(unit)),
+            (Some((Kind::Timestamp { has_zone: true, .. }, unit)), _) => Temporal::Instant(scaled(unit)),
             (Some((Kind::Timestamp { .. }, unit)), _) => Temporal::Civil(scaled(unit)),
             (_, Kind::Date) if is_days => Temporal::Date(scaled(DAY)),
             (_, Kind::Time(_)) => Temporal::Time(scaled(self.unit(number, kind)?)),
@@ -267,8 +271,8 @@ impl Converter<'_> {
             (TimeUnit::Nanos(unit), _) => unit,
             (TimeUnit::Unknown, _) if number != 0 => {
                 return Err(Error::data(
-                    "the number has no unit of time; enable schemas, or set integer.time.unit to `seconds`, \
-                     `milliseconds`, `microseconds`, `nanoseconds` or `guess`",
+                    "the number has no unit of time; use Avro or JSON with schemas, or set integer.time.unit to \
+                     `seconds`, `milliseconds`, `microseconds`, `nanoseconds` or `guess`",
                 ));
             }
             (_, Kind::Interval) => MICRO,

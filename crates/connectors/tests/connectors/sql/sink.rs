@@ -296,3 +296,16 @@ async fn delete_by_a_zero_of_a_full_row_is_applied() {
     task.put(&keyed(&[(r#"{"id":1}"#, delete)])).await.unwrap();
     assert_eq!(database.rows("SELECT * FROM t").await, ["5"]);
 }
+
+#[tokio::test]
+async fn avros_microseconds_fill_a_timestamp_column() {
+    use connect_api::{Data, Field, Schema, Struct, Type};
+    let mut database = Database::sqlite();
+    database.execute("CREATE TABLE t (at TIMESTAMP)").await;
+    let (_host, mut task) = start(&database, &[]).await;
+    let micros = Schema::of(Type::Int64).with_parameter("logicalType", "timestamp-micros");
+    let schema = Schema::of(Type::Struct(vec![Field::new("at", micros)]));
+    let row = Struct { schema: schema.clone(), values: vec![1_704_067_200_123_456_i64.into()] };
+    task.put(&records("t", [Data::new(schema, row)])).await.unwrap();
+    assert_eq!(database.rows("SELECT * FROM t").await, ["2024-01-01 00:00:00.123456"]);
+}
