@@ -29,6 +29,25 @@
 //! - Timestamps are milliseconds since 1970. [`Windows`] group records by time.
 //! - A [`Processor`] is an operator with its own stores and timers.
 //! - A record that fails goes to the [`ErrorHandler`], which stops the application by default.
+//!
+//! # Type mistakes
+//!
+//! The compiler explains a codec of the wrong type ("`Str` is not a codec for `i64`"):
+//!
+//! ```compile_fail,E0277
+//! # use vltava_streams::codec::Str;
+//! # let topology = vltava_streams::Topology::new("app");
+//! topology.stream("in", Str, Str).group_by_key(Str, Str).count("counts").to("out", Str, Str);
+//! ```
+//!
+//! It also rejects a join after a change of keys ("it must be repartitioned before a join"):
+//!
+//! ```compile_fail,E0277
+//! # use vltava_streams::codec::Str;
+//! # let topology = vltava_streams::Topology::new("app");
+//! let names = topology.table("names", "names", Str, Str);
+//! topology.stream("in", Str, Str).select_key_ref(|_, value| value).join_table(&names, |_, name| name.clone());
+//! ```
 
 mod binary;
 pub mod codec;

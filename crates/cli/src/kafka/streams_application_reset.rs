@@ -59,8 +59,14 @@ pub(crate) struct ApplicationReset {
 impl ApplicationReset {
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
         let admin = connect(Some(self.bootstrap_server.clone()), None, self.command_config.clone()).admin()?;
-        self.require_stopped(&admin).await?;
+        let exists = self.require_stopped(&admin).await?;
         let (targets, doomed) = (self.targets(&admin).await?, self.topics_to_delete(&admin).await?);
+        if !exists {
+            crate::output::terminal::warn(&format!(
+                "the group '{}' does not exist; check --application-id",
+                self.application_id
+            ));
+        }
         let mut printed = Printed::new();
         if self.dry_run {
             printed
@@ -80,16 +86,17 @@ impl ApplicationReset {
         Ok(printed)
     }
 
-    async fn require_stopped(&self, admin: &Admin) -> Result<(), Failure> {
+    /// Returns whether the group exists.
+    async fn require_stopped(&self, admin: &Admin) -> Result<bool, Failure> {
         let mut seconds_left = if self.force { FORCE_TIMEOUT_SECONDS } else { 0 };
         loop {
             let members = match admin.describe_groups([&self.application_id]).await.into_values().next() {
                 Some(Ok(group)) => group.members.len(),
                 Some(Err(error)) if error.code() != Some(ErrorCode::GroupIdNotFound) => return Err(failure(error)),
-                _ => 0,
+                _ => return Ok(false),
             };
             if members == 0 {
-                return Ok(());
+                return Ok(true);
             }
             if seconds_left == 0 {
                 return Err(Failure::new(format!(

@@ -1,14 +1,13 @@
-//! Generates the input of a demo. The seed is fixed, so every run makes the same choices.
+//! Generates the input of a demo. Every run makes the same choices.
 
+use std::cell::Cell;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
-use runtime::Random;
 use serde::Serialize;
 
 /// The time between two calls of a demo's `generate`.
 pub const TICK: Duration = Duration::from_millis(100);
-
-const SEED: u64 = 7;
 
 /// A topic, a key and a value.
 pub type Record = (&'static str, String, String);
@@ -20,13 +19,14 @@ pub struct Generator {
     /// The time of this tick, in milliseconds since 1970.
     pub now: i64,
     generate: fn(&mut Generator),
-    random: Random,
+    /// The number of earlier choices. Its hash makes the next one.
+    choices: Cell<u64>,
     records: Vec<Record>,
 }
 
 impl Generator {
     pub fn new(generate: fn(&mut Generator)) -> Generator {
-        Generator { ticks: 0, now: 0, generate, random: Random::seeded(SEED), records: Vec::new() }
+        Generator { ticks: 0, now: 0, generate, choices: Cell::new(0), records: Vec::new() }
     }
 
     /// Returns the records of the next tick.
@@ -39,7 +39,9 @@ impl Generator {
 
     /// Returns a number in `0..limit`.
     pub fn below(&self, limit: u32) -> u32 {
-        (self.random.next_u64() % u64::from(limit)) as u32
+        let mut hasher = DefaultHasher::new();
+        self.choices.replace(self.choices.get() + 1).hash(&mut hasher);
+        (hasher.finish() % u64::from(limit)) as u32
     }
 
     pub fn pick<T: Copy>(&self, choices: &[T]) -> T {

@@ -26,7 +26,10 @@ async fn main() -> ExitCode {
         eprintln!("usage: demos {} [KEY=VALUE]...", DEMOS.map(|demo| demo.name).join("|"));
         return ExitCode::from(2);
     };
-    tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(std::io::stderr).init();
+    tracing_subscriber::fmt()
+        .with_max_level(tracing_subscriber::filter::LevelFilter::WARN)
+        .with_writer(std::io::stderr)
+        .init();
     match runner::run(&demo, &properties).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

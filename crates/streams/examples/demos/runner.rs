@@ -4,7 +4,6 @@ use std::io::Write;
 use std::time::Duration;
 
 use axum::Router;
-use runtime::Clock;
 use tokio::net::TcpListener;
 use vltava_streams::client::{
     Admin, Consumer, ErrorCode, Execution, IsolationLevel, NewTopic, Producer, ProducerRecord, TopicPartition,
@@ -81,9 +80,9 @@ async fn skip_earlier_results(consumer: &mut Consumer, demo: &Demo) -> Result<()
 async fn produce_input(producer: &Producer, demo: &Demo, streams: &Streams) -> Result<(), BoxError> {
     streams.running().await?;
     eprintln!("Running. Press Ctrl-C to stop.");
-    let (clock, mut generator) = (Clock::system(), Generator::new(demo.generate));
+    let mut generator = Generator::new(demo.generate);
     loop {
-        for (topic, key, value) in generator.tick(clock.now_ms()) {
+        for (topic, key, value) in generator.tick(now_ms()) {
             producer.send(ProducerRecord::to(topic).key(&key).value(&value)).await?.await?;
         }
         tokio::time::sleep(TICK).await;
@@ -108,4 +107,9 @@ async fn serve(endpoint: Option<(Router, String)>) -> Result<(), BoxError> {
         listener.map_err(|error| format!("cannot listen on {address}: {error}; set `application.server`"))?;
     eprintln!("Serving queries on http://{address}");
     Ok(axum::serve(listener, router).await?)
+}
+
+#[allow(clippy::disallowed_methods, reason = "the demos use only what an application has")]
+fn now_ms() -> i64 {
+    std::time::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as i64)
 }

@@ -28,7 +28,7 @@ use crate::BoxError;
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a codec for `{T}`",
     label = "expected a codec for `{T}`",
-    note = "use `Str` for `String`, `I64` for `i64`, `Raw` for `Vec<u8>`, `Json` for serde types and `Opt(codec)` for an `Option`"
+    note = "use `Str` for `String`, `I64` for `i64`, `Raw` for `Vec<u8>`, `Json` for serde types, `TimeWindowed` or `SessionWindowed` for `Windowed` keys, and `Opt(codec)` for an `Option`"
 )]
 pub trait Codec<T>: Send + Sync + 'static {
     /// Appends the bytes of `value` to `out`. It is not called for a value that [`is_null`](Codec::is_null).

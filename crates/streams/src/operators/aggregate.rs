@@ -133,9 +133,13 @@ impl<K: Data, V: Data, A: Data> Input<K, A> for StreamInput<K, V, A> {
                 add(row, key, value);
             };
             cx.with_buffer(|cx, buffer| {
-                if codec.as_ref().is_some_and(|codec| codec.is_null(value)) || key_serde.encode(key, buffer)?.is_none()
-                {
+                if codec.as_ref().is_some_and(|codec| codec.is_null(value)) {
                     return cx.drop_record();
+                }
+                match key_serde.encode(key, buffer) {
+                    Ok(Some(_)) => {}
+                    Ok(None) => return cx.drop_record(),
+                    Err(error) => return cx.fail_encoding(error),
                 }
                 if aggregator.add(cx, key, buffer, &fold)? {
                     return Ok(());

@@ -236,6 +236,8 @@ impl<K: Data, V: Data> Table<K, V> {
         topology.owns(&other.topology);
         self.require(Need::OldValues, OPERATOR);
         other.require(Need::Lookups, OPERATOR);
+        // A subscription must not see a cached row whose change is yet to come: the join would miss a tombstone.
+        other.view.require(Need::EveryUpdate);
         let (subscriptions, _) = topology.repartition_topic(&format!("{}-topic", names.subscriptions), None);
         let (responses, _) = topology.repartition_topic(&format!("{}-topic", names.responses), None);
         let right = Codecs { key: other.key.clone(), value: right_value };

@@ -118,7 +118,10 @@ impl<K: Data, L: Data, R: Data, O: Data> Join<K, L, R, O> {
     fn on_left(&self, cx: &mut Context, key: &K, value: &L) -> Flow {
         cx.with_buffers(|cx, key_buffer, value_buffer| {
             let (key_bytes, value_bytes) =
-                (self.left.key.encode(key, key_buffer)?, self.left.value.encode(value, value_buffer)?);
+                match (self.left.key.encode(key, key_buffer), self.left.value.encode(value, value_buffer)) {
+                    (Ok(key), Ok(value)) => (key, value),
+                    (Err(error), _) | (_, Err(error)) => return cx.fail_encoding(error),
+                };
             self.on_record(cx, Side::Left, key_bytes, value_bytes, &|cx, partner| {
                 self.emit(cx, key, Some(value), self.right.value.decode_option(partner)?.as_ref())
             })
@@ -128,7 +131,10 @@ impl<K: Data, L: Data, R: Data, O: Data> Join<K, L, R, O> {
     fn on_right(&self, cx: &mut Context, key: &K, value: &R) -> Flow {
         cx.with_buffers(|cx, key_buffer, value_buffer| {
             let (key_bytes, value_bytes) =
-                (self.left.key.encode(key, key_buffer)?, self.right.value.encode(value, value_buffer)?);
+                match (self.left.key.encode(key, key_buffer), self.right.value.encode(value, value_buffer)) {
+                    (Ok(key), Ok(value)) => (key, value),
+                    (Err(error), _) | (_, Err(error)) => return cx.fail_encoding(error),
+                };
             self.on_record(cx, Side::Right, key_bytes, value_bytes, &|cx, partner| {
                 self.emit(cx, key, self.left.value.decode_option(partner)?.as_ref(), Some(value))
             })

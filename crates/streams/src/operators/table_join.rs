@@ -31,8 +31,6 @@ impl<K, L, R, O> View<K, O> for Join<K, L, R, O> {
 
     fn require(&self, need: Need) -> bool {
         if need == Need::OldValues {
-            // An old value is joined with the other side's current row. That row must have been emitted already.
-            self.require(Need::EveryUpdate);
             self.sends_old_values.store(true, Relaxed);
         }
         self.left.require(need) & self.right.require(need)
@@ -110,6 +108,8 @@ impl<K: Data, V: Data> Table<K, V> {
         other.require(if is_outer[1] { Need::OldValues } else { Need::Lookups }, "a join of tables");
         let (left, right) = (self.view.clone(), other.view.clone());
         let joined = Arc::new(Join { left: left.clone(), right: right.clone(), join, sends_old_values: false.into() });
+        // A look-up must not see a cached row whose change is yet to come: the join would miss a tombstone.
+        joined.require(Need::EveryUpdate);
         let table = self.derive(self.topology.add_join("table-join", &[self.node, other.node]), joined.clone(), None);
 
         let (side, shared) = (Side { other: right, is_outer: is_outer[0], next: table.port.clone() }, joined.clone());

@@ -23,6 +23,9 @@ const CLOCK_TICK: Duration = Duration::from_millis(50);
 /// The longest sleep of a thread.
 pub(super) const IDLE_TICK: Duration = Duration::from_secs(1);
 
+/// After a longer time without a run, a task's lag is out of date.
+const MAX_RUN_GAP: Duration = Duration::from_millis(500);
+
 /// A run of records should take about this long, so that slow user code delays neither commits nor other tasks.
 const RUN_TIME: Duration = Duration::from_millis(10);
 const MAX_RUN_RECORDS: usize = 4096;
@@ -65,6 +68,8 @@ pub(super) struct Hosted {
     /// The work that a codec waits for.
     fetch: Option<Fetch>,
     run_records: usize,
+    /// When the last run started, by the monotonic clock.
+    last_run: Option<Duration>,
     /// The counters that were already added to the metrics.
     counted: Counters,
     /// The partition under which queries see the stores.
@@ -82,6 +87,7 @@ impl Hosted {
             lag: None,
             fetch: None,
             run_records: 1,
+            last_run: None,
             counted: Counters::default(),
             published: None,
         }
@@ -122,6 +128,12 @@ impl Hosted {
             result.map_err(|error| TaskError::Codec(CodecError::Invalid(error)))?;
         }
         let started = clock.monotonic();
+        if self.last_run.replace(started).is_some_and(|last| started - last > MAX_RUN_GAP)
+            && self.task.uses_wall_clock()
+        {
+            // Records may have arrived while the thread stalled, so that time must not close idle windows.
+            (0..self.inputs.len()).for_each(|input| self.task.set_lag(input, None));
+        }
         let pause = self.task.process(clock.now_ms(), self.run_records)?;
         self.count(metrics);
         if clock.monotonic() - started > RUN_TIME * 2 {
@@ -176,4 +188,40 @@ fn borrow<'a>(record: &'a ConsumerRecord, headers: &'a mut Vec<u8>) -> RecordRef
     }
     let (key, value) = (record.key.as_deref(), record.value.as_deref());
     RecordRef { key, value, timestamp: record.timestamp_ms, headers: Headers(headers) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::{I64, Str};
+    use crate::store::MemoryBackend;
+    use crate::task::TaskConfig;
+    use crate::{Topology, Windows};
+
+    #[test]
+    fn a_stalled_thread_does_not_count_as_idle_input() {
+        let (topology, second) = (Topology::new("app"), Duration::from_secs(1));
+        let windows = Windows::tumbling(second).emit_on_close().close_when_idle(second);
+        let counts = topology.stream("in", Str, Str).group_by_key(Str, Str).windowed_by(windows).count("store");
+        counts.updates().map(|window, count| (window.key.clone(), *count)).to("out", Str, I64);
+        let (plan, clock) = (topology.plan().unwrap(), Clock::manual(0));
+        let mut backends = |_: &_| Ok(Arc::new(MemoryBackend::default()) as _);
+        let task = Task::new(&plan, &plan.subtopologies[0], 0, TaskConfig::default(), &mut backends).unwrap();
+        let mut hosted = Hosted::new(task, TaskState::Running, [None].into_iter());
+        hosted.start(&clock, Waker::noop()).unwrap();
+        let record = RecordRef { key: Some(b"k"), value: Some(b"v"), timestamp: 0, headers: Headers::default() };
+        hosted.task.add_record(0, 0, record);
+        let mut results_after = |pause: Duration, runs: usize| {
+            for _ in 0..runs {
+                hosted.task.set_lag(0, Some(0));
+                clock.advance(pause);
+                hosted.process(&clock, Waker::noop(), &mut Metrics::default()).unwrap();
+            }
+            hosted.task.output().filter(|(to, _)| &**hosted.task.topic_name(to.topic) == "out").count()
+        };
+        assert_eq!(
+            [results_after(CLOCK_TICK, 3), results_after(second * 10, 1), results_after(CLOCK_TICK, 40)],
+            [0, 0, 1]
+        );
+    }
 }

@@ -30,6 +30,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Corruption this soon after a rebuild stops the instance.
 const MIN_REBUILD_INTERVAL: Duration = Duration::from_hours(1);
+const SLOW_START: Duration = Duration::from_secs(5);
 const MIN_CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -181,6 +182,16 @@ fn run(instance: &Arc<Instance>, directory: &StateDirectory) -> Result<(), Fault
     result
 }
 
+/// The first requests of an instance wait for a minute if no broker is reachable.
+async fn warn_if_slow<T>(request: impl Future<Output = T>) -> T {
+    let mut request = std::pin::pin!(request);
+    if let Ok(response) = tokio::time::timeout(SLOW_START, &mut request).await {
+        return response;
+    }
+    tracing::warn!("the cluster has not responded yet; check bootstrap.servers and the security settings");
+    request.await
+}
+
 type Ended = mpsc::UnboundedSender<Result<(), Fault>>;
 
 struct Supervisor<'a> {
@@ -229,7 +240,8 @@ impl Supervisor<'_> {
     async fn serve(&mut self, ended: Ended) -> Result<(), Fault> {
         let instance = self.instance;
         let admin = Admin::new(AdminConfig::new(instance.config.consumer.client.clone()))?;
-        let planned = topics::plan(&admin, &instance.subtopologies).await?;
+        let planned = warn_if_slow(topics::plan(&admin, &instance.subtopologies)).await?;
+        topics::warn_of_missing_outputs(&admin, &instance.plan).await;
         instance.routes.lock().task_counts = planned.tasks.iter().map(|tasks| tasks.count).collect();
         for preparation in instance.plan.prepare_codecs() {
             preparation.await.map_err(|error| TaskError::Codec(CodecError::Invalid(error)))?;

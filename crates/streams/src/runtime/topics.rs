@@ -93,6 +93,20 @@ pub(super) async fn look_up(
     Ok(topics)
 }
 
+/// A missing output topic is no error, because the broker may create it.
+pub(super) async fn warn_of_missing_outputs(admin: &Admin, plan: &Plan) {
+    let outputs = plan.subtopologies.iter().flat_map(|it| &it.sinks).map(|topic| &plan.topics[topic.0]);
+    let names: BTreeSet<String> =
+        outputs.filter(|it| it.kind == TopicKind::External).map(|it| it.name.to_string()).collect();
+    let Ok(found) = look_up(admin, names.clone(), |_| false).await else { return };
+    for topic in names.iter().filter(|name| !found.contains_key(*name)) {
+        tracing::warn!(
+            topic,
+            "an output topic does not exist; create it, unless the broker should do so with its defaults"
+        );
+    }
+}
+
 /// Derives the tasks and the missing internal topics from the topics that exist.
 pub(super) async fn plan(admin: &Admin, subtopologies: &[Subtopology]) -> Result<streams_plan::Plan, Fault> {
     let is_source = |name: &str| subtopologies.iter().flat_map(|it| &it.source_topics).any(|source| source == name);

@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, Weak};
 
 use fjall::{Database, Keyspace, KeyspaceCreateOptions};
@@ -30,11 +30,14 @@ const MAX_KEY_BYTES: usize = u16::MAX as usize;
 /// fjall's smallest limit. A start replays the journal, so a small one starts fast.
 const MAX_JOURNAL_BYTES: u64 = 64 << 20;
 const DELETES_PER_BATCH: usize = 4096;
+/// With less free space, a failed flush or compaction is due to the disk. fjall removes the files of the failed attempt.
+const MIN_FREE_BYTES: u64 = 256 << 20;
 
 /// The database of one instance.
 pub(crate) struct Disk {
     keyspace: Keyspace,
     database: Database,
+    path: PathBuf,
     corruption: OnceLock<String>,
     opened: Mutex<BTreeMap<Vec<u8>, Weak<DiskBackend>>>,
 }
@@ -49,7 +52,13 @@ impl Disk {
             // Writes stall when about four memtables wait to be flushed.
             let options = || KeyspaceCreateOptions::default().max_memtable_size(memory_bytes / 10);
             let keyspace = database.keyspace("stores", options)?;
-            Ok::<_, fjall::Error>(Disk { keyspace, database, corruption: OnceLock::new(), opened: Mutex::default() })
+            Ok::<_, fjall::Error>(Disk {
+                keyspace,
+                database,
+                path: path.to_owned(),
+                corruption: OnceLock::new(),
+                opened: Mutex::default(),
+            })
         };
         // fjall panics on some kinds of corruption.
         match std::panic::catch_unwind(open) {
@@ -77,6 +86,14 @@ impl Disk {
         let mut opened = self.opened.lock();
         let found = self.check(self.keyspace.get(local_key(ORIGIN, &name, &[])?))?;
         if must_reset || found.as_deref() != Some(&origin[..]) {
+            if !must_reset && found.is_some_and(|found| !found.is_empty()) {
+                tracing::warn!(
+                    store,
+                    partition,
+                    "the store's topic was deleted and created again; its rows are dropped, which is a loss of state \
+                     unless the application was reset"
+                );
+            }
             self.delete(&name)?;
             self.check(self.keyspace.insert(local_key(ORIGIN, &name, &[])?, &origin[..]))?;
         }
@@ -122,11 +139,20 @@ impl Disk {
 
     fn check<T>(&self, result: fjall::Result<T>) -> Result<T, StoreError> {
         result.map_err(|error| {
-            if is_corruption(&error) {
-                self.corruption.get_or_init(|| error.to_string());
-            }
-            StoreError::Backend(error.into())
+            self.failure(error, || runtime::Disk::os().free_space(&self.path).ok().map(|it| it.available))
         })
+    }
+
+    /// fjall reports every failure of its background threads as `Poisoned`, without the cause.
+    fn failure(&self, error: fjall::Error, free_bytes: impl FnOnce() -> Option<u64>) -> StoreError {
+        if matches!(error, fjall::Error::Poisoned) && free_bytes().is_some_and(|free| free < MIN_FREE_BYTES) {
+            let problem = format!("the disk of {} is full; free some space or change `state.dir`", self.path.display());
+            return StoreError::Backend(problem.into());
+        }
+        if is_corruption(&error) {
+            self.corruption.get_or_init(|| error.to_string());
+        }
+        StoreError::Backend(error.into())
     }
 }
 
@@ -200,6 +226,16 @@ mod tests {
         };
         store.scan(&[0], &[9], reverse, &mut visit).unwrap();
         keys
+    }
+
+    #[test]
+    fn a_full_disk_is_not_corruption() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = Disk::open(directory.path(), 1 << 20).unwrap().unwrap();
+        assert!(disk.failure(fjall::Error::Poisoned, || Some(4096)).to_string().contains("is full"));
+        assert_eq!(disk.corruption(), None);
+        disk.failure(fjall::Error::Poisoned, || Some(1 << 40));
+        assert!(disk.corruption().is_some());
     }
 
     #[test]

@@ -70,7 +70,10 @@ impl Materialized {
         Materialized { in_memory: true, ..self }
     }
 
-    /// Disables the changelog. The state is then lost when its task moves to another instance.
+    /// Disables the changelog. The state then stays on the instance when its task moves to another one.
+    ///
+    /// A store on disk survives restarts and an application reset. A task that returns within `state.cleanup.delay.ms`
+    /// finds its old rows. Use [`in_memory`](Self::in_memory) for a store that always starts empty.
     pub fn without_changelog(self) -> Materialized {
         Materialized { has_changelog: false, ..self }
     }

@@ -123,7 +123,8 @@ impl<K: Data, V: Data> Query<K, V> {
 pub struct KeyValueQuery<K, V>(Query<K, V>);
 
 impl<K: Data, V: Data> KeyValueQuery<K, V> {
-    /// Returns the value of `key`.
+    /// Returns the value of `key`. It is also `None` if another instance has the key; see
+    /// [`Streams::locate_key`](crate::Streams::locate_key).
     pub fn get(&self, key: &K) -> Result<Option<V>, QueryError> {
         self.get_as_of(key, i64::MAX)
     }

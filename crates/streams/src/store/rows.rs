@@ -234,9 +234,11 @@ impl<K: Data, V: Data> RowWriter<K, V> {
     /// Encodes a row, replaces it and emits the change. A null key is dropped.
     pub fn put(&self, cx: &mut Context, key: &K, new: Option<&V>) -> Flow {
         cx.with_buffers(|cx, key_buffer, value_buffer| {
-            let Some(key_bytes) = self.rows.key.encode(key, key_buffer)? else { return cx.drop_record() };
-            let encoded = self.rows.value.encode_option(new, value_buffer)?;
-            self.replace(cx, key_bytes, key, encoded.and(new), encoded)
+            match (self.rows.key.encode(key, key_buffer), self.rows.value.encode_option(new, value_buffer)) {
+                (Ok(None), _) => cx.drop_record(),
+                (Ok(Some(key_bytes)), Ok(encoded)) => self.replace(cx, key_bytes, key, encoded.and(new), encoded),
+                (Err(error), _) | (_, Err(error)) => cx.fail_encoding(error),
+            }
         })
     }
 

@@ -315,6 +315,12 @@ impl Context {
         Ok(())
     }
 
+    /// The same for a key or a value that cannot be encoded. Call it only before the operator changes its state.
+    #[cold]
+    pub fn fail_encoding(&mut self, error: CodecError) -> Flow {
+        self.fail(FailureKind::Encode, error.into())
+    }
+
     /// Returns an error of the current record that the error handler cannot skip.
     pub fn fatal(&self, kind: FailureKind, error: BoxError) -> TaskError {
         TaskError::Record(Box::new(self.failure(kind, error)))

@@ -120,9 +120,13 @@ impl Task {
         plan: &Plan,
         subtopology: &Arc<Subtopology>,
         partition: i32,
-        config: TaskConfig,
+        mut config: TaskConfig,
         backends: &mut BackendProvider<'_>,
     ) -> Flow<Task> {
+        // A flush would start one asynchronous call for each cached key, and the commit would wait for all of them.
+        if !subtopology.hooks[Hook::Poll as usize].is_empty() {
+            config.cache_bytes = 0;
+        }
         let mut stores = Vec::with_capacity(plan.stores.len());
         for info in &plan.stores {
             let is_used = info.is_global || subtopology.stores.contains(&info.id);

@@ -88,6 +88,9 @@ struct Entry<T> {
     headers: u32,
 }
 
+/// The capacity that an emptied queue keeps in each of its buffers. One closing window can need much more.
+const MAX_KEPT_BYTES: usize = 8 << 20;
+
 impl<T> Default for RecordQueue<T> {
     fn default() -> Self {
         RecordQueue { bytes: Vec::new(), entries: Vec::new(), head: 0 }
@@ -159,6 +162,8 @@ impl<T: Copy> RecordQueue<T> {
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.entries.clear();
+        self.bytes.shrink_to(MAX_KEPT_BYTES);
+        self.entries.shrink_to(MAX_KEPT_BYTES / size_of::<Entry<T>>());
         self.head = 0;
     }
 

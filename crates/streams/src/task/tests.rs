@@ -211,6 +211,18 @@ fn calls_are_bounded_and_ordered_and_delay_the_commit() {
 }
 
 #[test]
+fn a_cache_does_not_pile_up_calls_for_the_commit() {
+    let topology = Topology::new("app");
+    let windows = Windows::tumbling(Duration::from_millis(1));
+    let counts = topology.stream("in", Str, Str).group_by_key(Str, Str).windowed_by(windows).count("store");
+    counts.updates().map_values_async(2, |_, _| std::future::pending::<Result<(), BoxError>>()).for_each(|_, _| {});
+    let mut task = start(&topology, cached());
+    (0..100).for_each(|offset| add(&mut task, 0, offset, "x", offset));
+    task.process(0, 100).unwrap();
+    assert_eq!((task.prepare_commit(0).unwrap(), task.cx.pending_calls), (None, 2));
+}
+
+#[test]
 fn plan_has_javas_internal_topics_and_copartition_groups() {
     let topology = Topology::new("app");
     let (left, right) = (topology.stream("left", Str, Str), topology.stream("right", Str, Str));

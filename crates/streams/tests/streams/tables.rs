@@ -1,9 +1,9 @@
 //! Tables: expiry, caches, several partitions and JSON.
 
 use serde::{Deserialize, Serialize};
-use vltava_streams::codec::{I64, Ignore, Json, Opt, Str};
+use vltava_streams::codec::{Codec, CodecError, Field, I64, Ignore, Json, Opt, Str};
 use vltava_streams::testing::{TestDriver, TestOptions, TestTopic};
-use vltava_streams::{Materialized, Suppress, Topology};
+use vltava_streams::{ErrorHandler, Materialized, Suppress, Topology};
 
 use crate::{ms, read, send};
 
@@ -177,4 +177,59 @@ fn a_key_that_is_too_long_for_the_disk_stays_out_of_the_changelog() {
     let error = driver.send(&input, "k".repeat(65_001), "v", 0).unwrap_err().to_string();
     assert!(error.contains("topic in, partition 0, offset 1") && error.contains("too long"), "{error}");
     assert_eq!(driver.records("app-rows-changelog").len(), 1);
+}
+
+/// The last result of a join with counts that pass a filter, after two commits.
+fn last_joined(options: TestOptions, is_by_foreign_key: bool, inputs: [&[&str]; 2]) -> String {
+    let topology = Topology::new("app");
+    let single = |name| topology.stream(name, Str, Str).group_by_key(Str, Str).count(name).filter(|_, n| *n == 1);
+    let joined = match is_by_foreign_key {
+        true => topology.table("left", "left", Str, Str).join_by_foreign_key(
+            &single("right"),
+            "by-key",
+            |key, _| Some(key.clone()),
+            |_, _| "row".to_owned(),
+        ),
+        false => single("left").join(&single("right"), |_, _| "row".to_owned()),
+    };
+    joined.to("out", Str, Str);
+    let mut driver = TestDriver::with_options(&topology, options).unwrap();
+    for topics in inputs {
+        topics.iter().for_each(|topic| send(&mut driver, topic, "a=x@0"));
+        driver.commit().unwrap();
+    }
+    read(&mut driver, "out").rsplit(' ').next().unwrap().to_owned()
+}
+
+#[test]
+fn caches_do_not_change_the_last_result_of_a_join() {
+    let cases: [(bool, [&[&str]; 2]); 2] =
+        [(false, [&["left", "right"], &["left", "right"]]), (true, [&["right", "left", "right"], &[]])];
+    for (is_by_foreign_key, inputs) in cases {
+        assert_eq!(last_joined(TestOptions::default(), is_by_foreign_key, inputs), "a=-@0");
+        assert_eq!(last_joined(cached(), is_by_foreign_key, inputs), "a=-@0");
+    }
+}
+
+struct RejectsBad;
+
+impl Codec<String> for RejectsBad {
+    fn encode(&self, field: &Field, value: &String, out: &mut Vec<u8>) -> Result<(), CodecError> {
+        if value == "bad" { Err(CodecError::invalid("it is bad")) } else { Str.encode(field, value, out) }
+    }
+
+    fn decode(&self, field: &Field, bytes: &[u8]) -> Result<String, CodecError> {
+        Str.decode(field, bytes)
+    }
+}
+
+#[test]
+fn a_key_that_a_store_cannot_encode_goes_to_the_error_handler() {
+    let topology = Topology::new("app");
+    let counts = topology.stream("in", Str, Str).group_by_key(RejectsBad, Str).count("counts");
+    counts.map_values(i64::to_string).to("out", Str, Str);
+    let options = TestOptions::default().error_handler(ErrorHandler::skip());
+    let mut driver = TestDriver::with_options(&topology, options).unwrap();
+    send(&mut driver, "in", "bad=x@0 a=x@1");
+    assert_eq!(read(&mut driver, "out"), "a=1@1");
 }
