@@ -4,10 +4,12 @@
 //! request: rates are differences of the metrics' counters. Elections are in `kraft/history.rs`, and rebalances in
 //! `coordinator/rebalances.rs`.
 
+mod census;
 mod clients;
 mod denials;
 mod rates;
 
+pub(crate) use census::{LastCensus, is_under_replicated};
 pub(crate) use clients::{ClientUsage, Clients, Connected, Registration};
 pub(crate) use denials::Denials;
 pub(crate) use rates::{Rates, SAMPLE_INTERVAL_MS};
@@ -27,12 +29,13 @@ pub(crate) struct RecentActivity {
     pub(crate) rates: Rates,
     pub(crate) clients: Arc<Clients>,
     pub(crate) denials: Denials,
+    pub(crate) census: LastCensus,
 }
 
 impl RecentActivity {
     pub(crate) fn new(clock: &Clock) -> RecentActivity {
-        let (clients, denials) = Default::default();
-        RecentActivity { started_ms: clock.now_ms(), rates: Rates::new(clock.clone()), clients, denials }
+        let (clients, denials, census) = Default::default();
+        RecentActivity { started_ms: clock.now_ms(), rates: Rates::new(clock.clone()), clients, denials, census }
     }
 }
 

@@ -45,7 +45,7 @@ async fn paged_by_brokers(
     limit: usize,
 ) -> Result<Option<Found>, Error> {
     let admin = context.admin();
-    let brokers: Vec<i32> = admin.nodes().await?.iter().map(|node| node.id).collect();
+    let brokers: Vec<i32> = admin.describe_cluster(false).await?.nodes.iter().map(|it| it.node.id).collect();
     let request = DescribeActivityRequest {
         include_groups: true,
         filter: search.into(),

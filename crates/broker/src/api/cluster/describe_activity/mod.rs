@@ -91,21 +91,18 @@ fn status(node: &Node) -> Status {
             ..LogDir::default()
         }
     });
-    let mut status = Status {
+    let census = node.activity.census.of(&image, node.id);
+    Status {
+        replica_count: census.replicas,
+        leader_count: census.leaders,
+        non_preferred_leader_count: census.non_preferred_leaders,
         version: Str::from_static(env!("CARGO_PKG_VERSION")),
         topic_count: image.topic_count() as i32,
         partition_count: image.partition_count() as i32,
         connection_count: node.activity.clients.connection_count() as i32,
         log_dirs: log_dirs.collect(),
         ..Status::default()
-    };
-    for partition in image.topics().flat_map(|topic| topic.partitions.values()) {
-        let is_displaced = partition.has_leader() && partition.preferred_leader() != Some(partition.leader);
-        status.non_preferred_leader_count += i32::from(is_displaced);
-        status.replica_count += i32::from(partition.replicas.contains(&node.id));
-        status.leader_count += i32::from(partition.leader == node.id);
     }
-    status
 }
 
 /// `Names` and `After` do not apply to clients.

@@ -1,12 +1,13 @@
 //! The topics section: the state of each topic from the metadata, and this broker's part of its size and rates.
 
-use metadata::image::{Partition, Topic as Described};
+use metadata::image::Topic as Described;
 use security::{Operation, Resource};
 use types::Str;
 use wire::DescribeActivityRequest;
 use wire::describe_activity_response::{Replica, Topic};
 
 use super::page::Selection;
+use crate::activity::is_under_replicated;
 use crate::node::Node;
 use crate::request::Context;
 
@@ -17,15 +18,13 @@ pub(super) fn list(
     selection: &Selection<'_>,
 ) -> (i32, Vec<Topic>) {
     let image = context.node.cluster.image();
-    let is_unhealthy = |name: &str| {
-        let needs_attention = |it: &Partition| !it.has_leader() || is_under_replicated(it) || it.is_reassigning();
-        image.topic(name).is_some_and(|topic| topic.partitions.values().any(|it| needs_attention(it)))
-    };
+    let census = request.only_unhealthy_topics.then(|| context.node.activity.census.of(&image, context.node.id));
+    let unhealthy = census.as_ref().map(|census| &census.unhealthy_topics);
     let mut page = selection.page();
     let mut consider = |name: &Str| {
         if selection.matches(name)
             && !(request.exclude_internal_topics && types::is_internal(name))
-            && (!request.only_unhealthy_topics || is_unhealthy(name))
+            && unhealthy.is_none_or(|names| names.binary_search(name).is_ok())
             && context.would_allow(Operation::Describe, Resource::topic(name))
         {
             page.add(name);
@@ -33,16 +32,12 @@ pub(super) fn list(
     };
     match &selection.names {
         Some(names) => names.iter().filter(|name| image.topic_id(name).is_some()).for_each(|name| consider(name)),
+        None if let Some(names) = unhealthy => names.iter().for_each(consider),
         None => image.topic_names().for_each(consider),
     }
     let (count, names) = page.finish();
     let topics = names.iter().filter_map(|name| image.topic(name));
     (count, topics.map(|topic| describe(&context.node, topic, request.include_replicas)).collect())
-}
-
-/// Replicas that a reassignment is still copying do not count.
-fn is_under_replicated(partition: &Partition) -> bool {
-    partition.replicas.iter().any(|id| !partition.isr.contains(id) && !partition.adding_replicas.contains(id))
 }
 
 fn describe(node: &Node, described: &Described, include_replicas: bool) -> Topic {
