@@ -51,7 +51,7 @@ fn generate(data: &mut Generator) {
         return;
     }
     let item = |_| (data.pick(&["Tea", "COFFEE", "cocoa"]).to_owned(), 1 + data.below(5));
-    let items = (0..data.below(4)).map(item).collect();
+    let items = (0..data.ticks / 5 % 4).map(item).collect();
     let order = Order { email: format!("user{}@example.com", data.below(100)), items };
     data.send_json("transform-orders", &format!("order-{}", data.ticks / 5), &order);
 }
