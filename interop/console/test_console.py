@@ -157,6 +157,8 @@ class ConsoleTest(unittest.TestCase):
         self.follow(MARKUP)
         expect(self.page.locator("h1")).to_contain_text(MARKUP)
         self.open("groups/billing/reset")
+        # Without a topic, the reset covers only the partitions in which the group has committed.
+        self.fill({"topic": "orders"})
         self.page.locator("select[name=to]").select_option("latest")
         self.press("Preview")
         self.fill({"confirm": "billing"})
