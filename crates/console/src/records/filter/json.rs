@@ -2,9 +2,6 @@
 
 use std::borrow::Cow;
 
-/// Up to this length, a plain loop finds the end of a string faster than a call of `memchr`.
-const SHORT_STRING_BYTES: usize = 24;
-
 /// One step of a path.
 #[derive(Clone, Debug)]
 pub(super) enum Step {
@@ -63,13 +60,8 @@ fn split_value(json: &[u8]) -> Option<(&[u8], &[u8])> {
 
 fn string_length(json: &[u8]) -> Option<usize> {
     let mut at = 1;
-    while at < SHORT_STRING_BYTES && !matches!(json.get(at)?, b'"' | b'\\') {
-        at += 1;
-    }
     loop {
-        if !matches!(json.get(at)?, b'"' | b'\\') {
-            at += memchr::memchr2(b'"', b'\\', &json[at..])?;
-        }
+        at += memchr::memchr2(b'"', b'\\', json.get(at..)?)?;
         if json[at] == b'"' {
             return Some(at + 1);
         }
@@ -94,7 +86,7 @@ fn container_length(json: &[u8]) -> Option<usize> {
 /// The content of a string. Any other value is returned unchanged.
 fn unquote(value: &[u8]) -> Cow<'_, [u8]> {
     match value {
-        [b'"', content @ .., b'"'] if content.iter().all(|byte| *byte != b'\\') => Cow::Borrowed(content),
+        [b'"', content @ .., b'"'] if !content.contains(&b'\\') => Cow::Borrowed(content),
         [b'"', ..] => {
             serde_json::from_slice(value).map_or(Cow::Borrowed(value), |text: String| text.into_bytes().into())
         }
