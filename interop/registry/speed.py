@@ -15,13 +15,15 @@ import time
 from pathlib import Path
 
 import fastavro  # type: ignore[import-not-found]
-from servers import VLTAVA, CheckError, Node, Server, wait_for
+from servers import VLTAVA, CheckError, Node, Server
 
 from registries import Cluster, Registry, call
 
 SCALE = float(os.environ.get("SCALE", "1"))
 SCHEMA_COUNTS = [int(10_000 * SCALE), int(100_000 * SCALE)]
 LOOKUPS, RECORDS, ROUNDS = int(30_000 * SCALE), int(500_000 * SCALE), 3
+LOADS = 5
+COMPACT, WITH_SPACES = (",", ":"), (", ", ": ")
 ORDER = {"type": "record", "name": "Order", "namespace": "shop", "fields": [
     {"name": "id", "type": "long"}, {"name": "customer", "type": "string"}, {"name": "total", "type": "double"},
     {"name": "note", "type": ["null", "string"], "default": None},
@@ -66,24 +68,39 @@ def request_micros(registry: Registry, paths: list[str]) -> float:
         return (cpu_seconds(registry) - before) / len(paths) * 1e6
 
 
-def stored_schema(number: int) -> str:
-    subject, schema = f"topic-{number}-value", json.dumps({**ORDER, "name": f"Order{number}"}, separators=(",", ":"))
+def stored_schema(number: int, separators: tuple[str, str]) -> str:
+    subject, schema = f"topic-{number}-value", json.dumps({**ORDER, "name": f"Order{number}"}, separators=COMPACT)
     key = {"keytype": "SCHEMA", "subject": subject, "version": 1, "magic": 1}
     value = {"subject": subject, "version": 1, "id": number, "schema": schema, "deleted": False}
-    return f"{json.dumps(key)}\t{json.dumps(value)}\n"
+    return f"{json.dumps(key, separators=separators)}\t{json.dumps(value, separators=separators)}\n"
 
 
-def measure_registry(folder: Path, node: Node, count: int) -> None:
-    topic, tools = f"schemas-{count}", Cluster(node.address, "")
-    tools.vltava("topics", "create", topic, "--config", "cleanup.policy=compact")
-    tools.vltava("produce", topic, "--key-separator", "\t", text="".join(map(stored_schema, range(1, count + 1))))
-    reading = statistics.median(timed("consume", topic, "-b", node.address)[0] for _ in range(ROUNDS))
-    start = time.monotonic()
+def load(folder: Path, node: Node, topic: str, count: int) -> tuple[float, float, float, float]:
+    """The seconds of `vltava consume`, of the start and of the first lookup by GUID, and the memory after the start."""
+    reading, start = timed("consume", topic, "-b", node.address)[0], time.monotonic()
     with Registry(folder, node.address, topic) as registry:
-        wait_for("the last schema", lambda: call(f"{registry.url}/schemas/ids/{count}")[0] == 200)
-        ready = time.monotonic() - start
-        print(f"{count} schemas: ready in {ready:.2f} s with {resident_mb(registry):.0f} MB; "
-              f"vltava consume reads the topic in {reading:.2f} s ({ready / reading:.1f}x)")
+        status, last = call(f"{registry.url}/schemas/ids/{count}")
+        ready, megabytes = time.monotonic(), resident_mb(registry)
+        if status != 200 or call(f"{registry.url}/schemas/guids/{last['guid']}")[0] != 200:
+            raise CheckError(f"the last schema of {topic} is missing")
+        return reading, ready - start, time.monotonic() - ready, megabytes
+
+
+def measure_loading(folder: Path, node: Node, count: int, separators: tuple[str, str]) -> str:
+    """Returns the topic. The registry must remember each key that does not have Confluent's compact spelling."""
+    topic, tools = f"schemas-{count}{'' if separators == COMPACT else '-with-spaces'}", Cluster(node.address, "")
+    tools.vltava("topics", "create", topic, "--config", "cleanup.policy=compact")
+    records = "".join(stored_schema(number, separators) for number in range(1, count + 1))
+    tools.vltava("produce", topic, "--key-separator", "\t", text=records)
+    rounds = [load(folder, node, topic, count) for _ in range(LOADS)]
+    reading, ready, indexing, megabytes = map(statistics.median, zip(*rounds, strict=True))
+    print(f"{topic}: ready in {ready:.2f} s with {megabytes:.0f} MB; vltava consume reads the topic in {reading:.2f} s "
+          f"({ready / reading:.1f}x); the first lookup by GUID takes {indexing:.2f} s")
+    return topic
+
+
+def measure_lookups(folder: Path, node: Node, topic: str, count: int) -> None:
+    with Registry(folder, node.address, topic) as registry:
         ids = [f"/schemas/ids/{number * 7919 % count + 1}" for number in range(LOOKUPS)]
         rounds = [(request_micros(registry, ids), request_micros(registry, ["/"] * LOOKUPS)) for _ in range(ROUNDS)]
         lookup, constant = map(statistics.median, zip(*rounds, strict=True))
@@ -125,7 +142,8 @@ def main() -> None:
         print(f"an idle node: {plain:.1f} MB; with a registry: {idle:.1f} MB ({idle - plain:+.1f} MB)")
         with Node(folder, {"vltava.durability": "kafka"}) as node:
             for count in SCHEMA_COUNTS:
-                measure_registry(folder, node, count)
+                measure_lookups(folder, node, measure_loading(folder, node, count, COMPACT), count)
+            measure_loading(folder, node, SCHEMA_COUNTS[-1], WITH_SPACES)
             measure_decoding(folder, node)
     print("measured everything")
 

@@ -1,8 +1,10 @@
 //! The properties that the fuzz target `registry_record` checks.
 
+use std::ptr;
+
 use crate::decide::repairs;
-use crate::records::{Decoded, Record, decode_schema, decode_usual_schema};
-use crate::state::State;
+use crate::records::{Decoded, Key, Record, decode_schema, decode_usual_schema};
+use crate::state::{State, Version};
 use crate::subject::{GLOBAL, context_of};
 
 /// Loads a topic from lines of a key, a tab and a value. A line without a tab is a tombstone.
@@ -13,7 +15,11 @@ use crate::subject::{GLOBAL, context_of};
 /// versions, or a new writer's repairs are incomplete.
 pub fn load_topic(lines: &[u8]) {
     let mut state = State::default();
-    for line in lines.split(|byte| *byte == b'\n') {
+    for (index, line) in lines.split(|byte| *byte == b'\n').enumerate() {
+        // The check builds the index of GUIDs, which the later records must then keep up to date.
+        if index.is_power_of_two() {
+            check_indexes(&state);
+        }
         let mut parts = line.splitn(2, |byte| *byte == b'\t');
         let (key, value) = (parts.next().unwrap_or_default(), parts.next());
         if let Ok(Some(record)) = Record::decode(key, value) {
@@ -22,6 +28,9 @@ pub fn load_topic(lines: &[u8]) {
         }
         if let Some((value, usual)) = value.and_then(|value| Some((value, decode_usual_schema(value)?))) {
             assert_eq!(decode_schema(value).ok(), Some(usual));
+        }
+        if let Some(usual) = Key::decode_usual(key) {
+            assert_eq!(usual.encode(), key);
         }
         // An invalid record is skipped.
         let _ = state.load(Decoded::new(key, value), 0);
@@ -38,11 +47,15 @@ pub fn load_topic(lines: &[u8]) {
 fn check_indexes(state: &State) {
     for version in state.versions_in(GLOBAL) {
         let (context, id) = (context_of(&version.subject), version.id);
-        assert!(state.uses(context, id).any(|it| it == version));
-        assert!(state.uses(context, id).all(|it| state.version(&it.subject, it.number) == Some(it)));
+        assert!(state.uses(context, id).any(|it| ptr::eq(it, version)));
+        let is_stored = |it: &Version| state.version(&it.subject, it.number).is_some_and(|stored| ptr::eq(stored, it));
+        assert!(state.uses(context, id).all(is_stored));
         assert!(state.uses(context, id).all(|it| it.definition.schema == version.definition.schema));
-        assert!(state.ids(context, version.guid).any(|it| it == id));
+        assert!(state.ids(context, version.guid()).any(|it| it == id));
+        assert!(
+            state.ids(context, version.guid()).all(|id| state.uses(context, id).any(|it| it.guid() == version.guid()))
+        );
         assert!(state.referrers(version).all(|it| !it.definition.references.is_empty()));
-        assert_eq!(version.guid, version.definition.guid());
+        assert_eq!(version.guid(), version.definition.guid());
     }
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use crate::model::{Config, Definition, Guid, Metadata, Mode, Reference, RuleSet, nullable};
+use crate::model::{Config, Definition, Metadata, Mode, Reference, RuleSet, nullable};
 use crate::{schema_text, subject};
 
 /// The subject of the NOOP record that keeps a context's highest id. Other registries skip NOOP records.
@@ -57,8 +57,7 @@ pub(crate) struct Record {
 
 /// The work on a record of the topic that does not need the state, and so can be done on another thread.
 pub(crate) enum Decoded {
-    /// With the GUID of a schema.
-    Valid(Record, Option<Guid>),
+    Valid(Record),
     /// Its key type is not one that this registry uses.
     Foreign,
     /// With the context and the id of a schema, if they can be read.
@@ -68,19 +67,10 @@ pub(crate) enum Decoded {
 impl Decoded {
     pub(crate) fn new(key: &[u8], value: Option<&[u8]>) -> Decoded {
         match Record::decode(key, value) {
-            Ok(Some(record)) => {
-                let guid = record.change.guid();
-                Decoded::Valid(record, guid)
-            }
+            Ok(Some(record)) => Decoded::Valid(record),
             Ok(None) => Decoded::Foreign,
             Err(error) => Decoded::Invalid(error, salvage_id(key, value.unwrap_or_default())),
         }
-    }
-}
-
-impl Change {
-    fn guid(&self) -> Option<Guid> {
-        if let Change::Schema { definition, .. } = self { Some(definition.guid()) } else { None }
     }
 }
 
@@ -187,6 +177,15 @@ impl Key {
         })
     }
 
+    /// A SCHEMA key without escapes in the spelling of [`Key::encode`], which most records have.
+    pub(crate) fn decode_usual(bytes: &[u8]) -> Option<Key> {
+        let fields = bytes.strip_prefix(br#"{"keytype":"SCHEMA","subject":""#)?.strip_suffix(br#","magic":1}"#)?;
+        let (subject, rest) = fields.split_at(fields.iter().position(|byte| matches!(byte, b'"' | b'\\' | ..b' '))?);
+        let version = rest.strip_prefix(br#"","version":"#).filter(|it| matches!(it, [b'1'..=b'9', ..]))?;
+        let subject = str::from_utf8(subject).ok().filter(|subject| !subject.is_empty())?;
+        Some(Key::Schema(subject.into(), str::from_utf8(version).ok()?.parse().ok()?))
+    }
+
     /// `None` for a key type that this registry does not use.
     fn decode(bytes: &[u8]) -> Result<Option<Key>, String> {
         let fields: KeyFields = serde_json::from_slice(bytes).map_err(|error| format!("invalid key: {error}"))?;
@@ -243,12 +242,18 @@ impl Record {
 
     /// `None` for a key type that this registry does not use. The schema's text is not parsed.
     pub(crate) fn decode(key_bytes: &[u8], value: Option<&[u8]>) -> Result<Option<Record>, String> {
-        let Some(key) = Key::decode(key_bytes)? else { return Ok(None) };
+        let (key, spelling) = match Key::decode_usual(key_bytes) {
+            Some(key) => (key, None),
+            None => {
+                let Some(key) = Key::decode(key_bytes)? else { return Ok(None) };
+                let spelling = (key.encode() != key_bytes).then(|| key_bytes.into());
+                (key, spelling)
+            }
+        };
         let change = match value {
             Some(value) => decode_value(&key, value).map_err(|error| format!("invalid value: {error}"))?,
             None => Change::Tombstone,
         };
-        let spelling = (key.encode() != key_bytes).then(|| key_bytes.into());
         Ok(Some(Record { key, spelling, change }))
     }
 }
@@ -303,6 +308,24 @@ mod tests {
         ] {
             let expected = is_usual.then(|| decode_schema(value.as_bytes()).unwrap());
             assert_eq!(decode_usual_schema(value.as_bytes()), expected, "{value}");
+        }
+    }
+
+    #[test]
+    fn the_fast_path_takes_only_keys_in_the_usual_spelling() {
+        for (subject, version, is_usual) in [
+            ("é", "10", true),
+            ("", "1", false),
+            (r#"a\"b"#, "1", false),
+            ("a\tb", "1", false),
+            ("a", "01", false),
+            ("a", "+1", false),
+            ("a", "2147483648", false),
+            ("a", r#"1,"version":2"#, false),
+        ] {
+            let key = format!(r#"{{"keytype":"SCHEMA","subject":"{subject}","version":{version},"magic":1}}"#);
+            let expected = is_usual.then(|| Key::decode(key.as_bytes()).unwrap().unwrap());
+            assert_eq!(Key::decode_usual(key.as_bytes()), expected, "{key}");
         }
     }
 

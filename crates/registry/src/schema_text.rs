@@ -3,6 +3,8 @@
 //! The text is most of the record, and about every fifth character of an Avro schema is an escaped quote. `serde_json`
 //! is slow with so many escapes. This module never rejects a record: without a result, the caller uses `serde_json`.
 
+const WORD: usize = 8;
+
 /// A record's value whose string after the first `"schema":` has been taken out.
 pub(crate) struct Split {
     pub(crate) text: String,
@@ -23,18 +25,53 @@ pub(crate) fn split(value: &[u8]) -> Option<Split> {
 
 /// The contents of a JSON string, and the index of its closing quote. `None` if it is invalid or has a rare escape.
 fn unescape(escaped: &[u8]) -> Option<(String, usize)> {
-    let (mut text, mut bytes) = (vec![0; escaped.len()], escaped.iter());
-    for length in 0..text.len() {
-        text[length] = match *bytes.next()? {
-            b'\\' => match *bytes.next()? {
-                literal @ (b'"' | b'\\') => literal,
-                b'n' => b'\n',
-                _ => return None,
-            },
-            b'"' => return Some((str::from_utf8(&text[..length]).ok()?.to_owned(), escaped.len() - bytes.len() - 1)),
-            ..b' ' => return None,
-            byte => byte,
+    let (mut text, mut read, mut written) = (vec![0; escaped.len() + WORD], 0, 0);
+    loop {
+        // The whole word is copied. Later words overwrite what follows its plain bytes.
+        let word = first_word(&escaped[read..]);
+        text[written..written + WORD].copy_from_slice(&word);
+        let plain = plain_bytes(word);
+        (read, written) = (read + plain, written + plain);
+        if plain == WORD {
+            continue;
+        }
+        text[written] = match escaped[read..] {
+            [b'\\', literal @ (b'"' | b'\\'), ..] => literal,
+            [b'\\', b'n', ..] => b'\n',
+            [b'"', ..] => return Some((str::from_utf8(&text[..written]).ok()?.to_owned(), read)),
+            _ => return None,
         };
+        (read, written) = (read + 2, written + 1);
     }
-    None
+}
+
+/// The first bytes, padded with zeros.
+fn first_word(bytes: &[u8]) -> [u8; WORD] {
+    bytes.first_chunk().copied().unwrap_or_else(|| std::array::from_fn(|index| *bytes.get(index).unwrap_or(&0)))
+}
+
+/// The number of bytes before the first quote, backslash or control character.
+fn plain_bytes(word: [u8; WORD]) -> usize {
+    let (word, each) = (u64::from_le_bytes(word), |byte: u8| u64::from_le_bytes([byte; WORD]));
+    // A subtraction sets the top bit of the first byte that is below the limit. Its borrow affects only later bytes.
+    let below = |word: u64, limit: u8| word.wrapping_sub(each(limit));
+    let special = below(word ^ each(b'"'), 1) | below(word ^ each(b'\\'), 1) | below(word, b' ');
+    (special & !word & each(0x80)).trailing_zeros() as usize / 8
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_byte_is_classified_at_every_position() {
+        for (byte, filler) in (0..=u8::MAX).flat_map(|byte| [b' ', b'#', b']', 0x80, 0xff].map(|it| (byte, it))) {
+            for position in 0..WORD {
+                let mut word = [filler; WORD];
+                word[position] = byte;
+                let is_special = matches!(byte, b'"' | b'\\' | ..b' ');
+                assert_eq!(plain_bytes(word), if is_special { position } else { WORD }, "{word:?}");
+            }
+        }
+    }
 }

@@ -3,7 +3,7 @@
 //! The maps are persistent, so a clone is cheap. Requests work on a snapshot and hold no lock while they parse.
 
 use std::cmp::Ordering;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use crate::error::{Result, subject_not_found, version_not_found};
 use crate::model::{Config, Definition, Guid, Mode};
@@ -15,18 +15,22 @@ use crate::subject::{self, GLOBAL, context_of};
 type VersionKey = (Arc<str>, i32);
 
 /// One version of a subject.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(crate) struct Version {
     pub(crate) subject: Arc<str>,
     pub(crate) number: i32,
     pub(crate) id: i32,
-    pub(crate) guid: Guid,
     pub(crate) definition: Arc<Definition>,
     pub(crate) is_deleted: bool,
     pub(crate) timestamp_ms: i64,
+    guid: OnceLock<Guid>,
 }
 
 impl Version {
+    pub(crate) fn guid(&self) -> Guid {
+        *self.guid.get_or_init(|| self.definition.guid())
+    }
+
     pub(crate) fn key(&self) -> Key {
         Key::Schema(self.subject.clone(), self.number)
     }
@@ -55,7 +59,20 @@ struct Context {
     is_declared: bool,
     /// The versions of each id.
     uses: SortedMap<(i32, VersionKey), Arc<Version>>,
-    ids: SortedMap<(Guid, i32), ()>,
+    /// The ids of each GUID. Hashing all schemas takes as long as reading them, so the first lookup builds this index.
+    ids: OnceLock<SortedMap<(Guid, i32), ()>>,
+}
+
+impl Context {
+    fn ids(&self) -> &SortedMap<(Guid, i32), ()> {
+        self.ids.get_or_init(|| {
+            let mut pairs: Vec<_> = self.uses.iter().map(|(_, it)| (it.guid(), it.id)).collect();
+            pairs.sort_unstable();
+            let mut ids = SortedMap::default();
+            pairs.into_iter().for_each(|pair| _ = ids.insert(pair, ()));
+            ids
+        })
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -75,7 +92,7 @@ impl State {
     /// Applies a record of the topic. An invalid one changes nothing, except that its id is not used again.
     pub(crate) fn load(&mut self, decoded: Decoded, timestamp_ms: i64) -> std::result::Result<(), String> {
         match decoded {
-            Decoded::Valid(record, guid) => self.apply_with_guid(record, guid, timestamp_ms),
+            Decoded::Valid(record) => self.apply(record, timestamp_ms),
             Decoded::Foreign => {}
             Decoded::Invalid(error, id) => {
                 if let Some((context, id)) = id {
@@ -89,10 +106,6 @@ impl State {
 
     /// Applies a record. It makes none of the API's checks, because compaction may have removed any earlier record.
     pub(crate) fn apply(&mut self, record: Record, timestamp_ms: i64) {
-        self.apply_with_guid(record, None, timestamp_ms);
-    }
-
-    fn apply_with_guid(&mut self, record: Record, guid: Option<Guid>, timestamp_ms: i64) {
         if let Some(owner) = self.other_owner_of_id(&record) {
             let (id, key, owner) = (owner.id, &record.key, &*owner.subject);
             tracing::warn!(id, ?key, owner, "skipped a schema whose id belongs to another schema");
@@ -103,9 +116,16 @@ impl State {
             (Key::Schema(subject, number), Change::Schema { id, definition, is_deleted }) => {
                 // The versions of an id share their definition.
                 let twin = self.uses(context_of(&subject), id).next().filter(|twin| twin.definition == definition);
-                let guid = guid.or(twin.map(|twin| twin.guid)).unwrap_or_else(|| definition.guid());
                 let definition = twin.map_or(definition, |twin| twin.definition.clone());
-                self.insert(Version { subject, number, id, guid, definition, is_deleted, timestamp_ms });
+                self.insert(Version {
+                    subject,
+                    number,
+                    id,
+                    definition,
+                    is_deleted,
+                    timestamp_ms,
+                    guid: OnceLock::new(),
+                });
             }
             (Key::Schema(subject, number), _) => self.remove(subject, number),
             (Key::DeleteSubject(subject), Change::DeleteUpTo(last)) => {
@@ -179,7 +199,9 @@ impl State {
         }
         let context = self.contexts.get_or_default(context_of(&version.subject));
         context.highest_id = context.highest_id.max(version.id);
-        context.ids.insert((version.guid, version.id), ());
+        if let Some(ids) = context.ids.get_mut() {
+            ids.insert((version.guid(), version.id), ());
+        }
         context.uses.insert((version.id, key), version);
     }
 
@@ -195,8 +217,10 @@ impl State {
             self.referrers.remove(&(target, key.clone()));
         }
         self.change_context(name, |context| drop(context.uses.remove(&(version.id, key))));
-        if !self.uses(name, version.id).any(|other| other.guid == version.guid) {
-            self.change_context(name, |context| _ = context.ids.remove(&(version.guid, version.id)));
+        let is_indexed = self.contexts.get(name).is_some_and(|context| context.ids.get().is_some());
+        if is_indexed && !self.uses(name, version.id).any(|other| other.guid() == version.guid()) {
+            let pair = (version.guid(), version.id);
+            self.change_context(name, |context| _ = context.ids.get_mut().map(|ids| ids.remove(&pair)));
         }
     }
 
@@ -254,14 +278,19 @@ impl State {
         from.map(|(_, version)| version.as_ref()).take_while(move |version| version.id == id)
     }
 
-    /// The ids of a GUID. There are several only after an import.
+    /// The ids of a GUID. There are several only after an import. The first call for a context is slow.
     pub(crate) fn ids<'a>(&'a self, context: &str, guid: Guid) -> impl Iterator<Item = i32> + use<'a> {
         let from = self
             .contexts
             .get(context)
             .into_iter()
-            .flat_map(move |it| it.ids.iter_from(|(other, _)| lowest(other, &guid)));
+            .flat_map(move |it| it.ids().iter_from(|(other, _)| lowest(other, &guid)));
         from.take_while(move |((other, _), ())| *other == guid).map(|((_, id), ())| *id)
+    }
+
+    /// Whether [`State::ids`] is fast in every context.
+    pub(crate) fn has_guid_index(&self) -> bool {
+        self.contexts.iter().all(|(_, it)| it.ids.get().is_some() || it.uses.is_empty())
     }
 
     /// The versions that refer to this one directly, including soft-deleted ones.

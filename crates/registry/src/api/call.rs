@@ -124,7 +124,7 @@ impl Call {
             subject: &version.subject,
             version: version.number,
             id: Some(version.id),
-            guid: version.guid,
+            guid: version.guid(),
             definition,
             ts: version.timestamp_ms,
             deleted: version.is_deleted,

@@ -58,7 +58,7 @@ async fn handle(store: &Store, request: Request) -> Result<Vec<u8>> {
     let call = Call { caller, path, query, body, config: store.config.clone() };
     match route.handler {
         Handler::Constant(text) => Ok(text.into()),
-        Handler::Immutable(handler) | Handler::Quick(handler) | Handler::Slow(handler) => {
+        Handler::Immutable(handler) | Handler::ByGuid(handler) | Handler::Quick(handler) | Handler::Slow(handler) => {
             read(store, route, handler, Arc::new(call)).await
         }
         Handler::Write(handler) => Box::pin(write(store, handler, call)).await,
@@ -79,14 +79,14 @@ async fn read(store: &Store, route: &'static Route, handler: Read, call: Arc<Cal
         matches!(route.handler, Handler::Slow(_)) || call.query.get("format").is_some_and(|it| !it.is_empty());
     let run = async |state: Arc<State>| {
         route.needs.check(&call, &state)?;
-        if !is_slow {
+        if !is_slow && (!matches!(route.handler, Handler::ByGuid(_)) || state.has_guid_index()) {
             return handler(&call, &state);
         }
         let call = call.clone();
         store.compute(move || handler(&call, &state)).await
     };
     if let Some(cached) = store.reader.cached() {
-        if !matches!(route.handler, Handler::Immutable(_))
+        if !matches!(route.handler, Handler::Immutable(_) | Handler::ByGuid(_))
             && let Some(latest) = Box::pin(store.reader.latest_if_available()).await
         {
             return run(latest).await;

@@ -21,6 +21,8 @@ pub(super) enum Handler {
     Constant(&'static str),
     /// Reads what does not change, so a result from the cached state is as good as one from the latest.
     Immutable(Read),
+    /// Like `Immutable`, but on a blocking thread if it must build the index of GUIDs.
+    ByGuid(Read),
     Quick(Read),
     /// Parses schemas or walks all subjects, on a blocking thread.
     Slow(Read),
@@ -76,8 +78,8 @@ static ROUTES: &[Route] = {
         route("GET", &["schemas", "ids", "*", "schema"], Filtered, Immutable(schemas::text_by_id)),
         route("GET", &["schemas", "ids", "*", "subjects"], Filtered, Slow(schemas::subjects_of_id)),
         route("GET", &["schemas", "ids", "*", "versions"], Filtered, Slow(schemas::versions_of_id)),
-        route("GET", &["schemas", "guids", "*"], Filtered, Immutable(schemas::by_guid)),
-        route("GET", &["schemas", "guids", "*", "ids"], Filtered, Quick(schemas::ids_of_guid)),
+        route("GET", &["schemas", "guids", "*"], Filtered, ByGuid(schemas::by_guid)),
+        route("GET", &["schemas", "guids", "*", "ids"], Filtered, Slow(schemas::ids_of_guid)),
         route("GET", &["schemas", "types"], Nothing, Constant(r#"["AVRO","JSON","PROTOBUF"]"#)),
         route("GET", &["schemas"], Filtered, Slow(schemas::list)),
 

@@ -77,7 +77,7 @@ fn find_guid<'a>(call: &Call, state: &'a State) -> Result<Vec<&'a Version>> {
     let mut ids = ids.peekable();
     ids.peek().ok_or_else(schema_not_found)?;
     let readable =
-        |(context, id)| state.uses(context, id).find(|it| it.guid == guid && may_read(&call.caller, state, it));
+        |(context, id)| state.uses(context, id).find(|it| it.guid() == guid && may_read(&call.caller, state, it));
     let versions: Vec<&Version> = ids.filter_map(readable).collect();
     if versions.is_empty() { Err(forbidden(call)) } else { Ok(versions) }
 }

@@ -45,7 +45,8 @@ fn random_command(random: &Random) -> Command {
 }
 
 fn visible(state: &State) -> impl PartialEq + std::fmt::Debug {
-    let versions: Vec<Version> = state.versions_in(GLOBAL).cloned().collect();
+    let fields = |it: &Version| (it.key(), it.id, it.definition.clone(), it.is_deleted);
+    let versions: Vec<_> = state.versions_in(GLOBAL).map(fields).collect();
     (versions, SUBJECTS.map(|it| (state.highest_id(context_of(it)), state.config(it), state.mode(it))))
 }
 

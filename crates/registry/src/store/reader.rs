@@ -3,6 +3,7 @@
 //! It does nothing until the first request. Then it follows the topic, if there is one. Requests that need the latest
 //! state queue up, and all that are waiting share one ListOffsets request.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,6 +35,8 @@ const FETCH_MAX_WAIT: Duration = Duration::from_secs(1);
 const CATCH_UP_POLL: Duration = Duration::from_millis(1);
 const IDLE_POLL: Duration = Duration::from_secs(3600);
 const MAX_WAITING: usize = 1024;
+/// While the topic is loaded, this many polls are decoded on other threads.
+const MAX_DECODING: usize = 4;
 
 /// The state at one offset of the topic.
 #[derive(Clone, Default)]
@@ -64,7 +67,14 @@ impl Reader {
         let ((published, snapshots), (requests, queue)) =
             (watch::channel(Snapshot::default()), mpsc::channel(MAX_WAITING));
         let (load_timeout, partition) = (config.load_timeout, TopicPartition::new(config.topic.as_str(), 0));
-        let task = Task { config, partition, published, consumer: None, decoding: None, current: Snapshot::default() };
+        let task = Task {
+            config,
+            partition,
+            published,
+            consumer: None,
+            decoding: VecDeque::new(),
+            current: Snapshot::default(),
+        };
         let _task = AbortOnDropHandle::new(tokio::spawn(task.run(queue)));
         Reader { snapshots, requests, load_timeout, stale_until: watch::Sender::new(None), _task }
     }
@@ -126,8 +136,8 @@ struct Task {
     partition: TopicPartition,
     published: watch::Sender<Snapshot>,
     consumer: Option<Consumer>,
-    /// While the topic is loaded, the records that were polled last and are not applied yet.
-    decoding: Option<Decoding>,
+    /// While the topic is loaded, the records that were polled and are not applied yet, in order.
+    decoding: VecDeque<Decoding>,
     current: Snapshot,
 }
 
@@ -179,7 +189,7 @@ impl Task {
             }
             if self.current.is_loaded { self.poll(CATCH_UP_POLL).await? } else { self.load_next().await? }
         }
-        self.apply_decoded(None).await?;
+        self.apply_decoded(0).await?;
         if !std::mem::replace(&mut self.current.is_loaded, true) {
             tracing::info!(topic = self.config.topic, end_offset = end, "loaded the Schema Registry's topic");
             self.published.send_replace(self.current.clone());
@@ -236,22 +246,26 @@ impl Task {
             let decoded = decode(&record);
             (record, decoded)
         };
-        self.apply_decoded(Some(spawn_blocking(move || records.into_iter().map(with_decoded).collect()))).await
+        self.decoding.push_back(spawn_blocking(move || records.into_iter().map(with_decoded).collect()));
+        self.apply_decoded(MAX_DECODING).await
     }
 
-    async fn apply_decoded(&mut self, next: Option<Decoding>) -> Result<()> {
-        let Some(previous) = std::mem::replace(&mut self.decoding, next) else { return Ok(()) };
-        for (record, decoded) in previous.await.map_err(|error| self.reset(&error))? {
-            self.apply(&record, decoded);
+    /// Applies the polls that are decoded, and waits for further ones until at most `max_left` are left.
+    async fn apply_decoded(&mut self, max_left: usize) -> Result<()> {
+        loop {
+            let must_wait = self.decoding.len() > max_left;
+            let Some(next) = self.decoding.pop_front_if(|it| must_wait || it.is_finished()) else { return Ok(()) };
+            for (record, decoded) in next.await.map_err(|error| self.reset(&error))? {
+                self.apply(&record, decoded);
+            }
         }
-        Ok(())
     }
 
     /// The log may have been truncated or replaced, so the next request reads it again. Until that is complete, the
     /// published snapshot stays.
     fn reset(&mut self, error: &dyn std::error::Error) -> vltava_http::HttpError {
         tracing::warn!(topic = self.config.topic, %error, "cannot read the Schema Registry's topic; it will be reloaded");
-        (self.consumer, self.decoding, self.current) = (None, None, Snapshot::default());
+        (self.consumer, self.decoding, self.current) = (None, VecDeque::new(), Snapshot::default());
         store_failed(error)
     }
 
