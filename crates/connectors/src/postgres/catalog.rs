@@ -34,7 +34,7 @@ const UNIQUE_KEYS: &str = "
         array_agg(format_type(a.atttypid, a.atttypmod)
             || coalesce(' COLLATE ' || o.collnamespace::regnamespace || '.' || quote_ident(o.collname), '')
             ORDER BY k.n),
-        bool_and(a.attnotnull AND i.indpred IS NULL)
+        bool_and(a.attnotnull AND i.indpred IS NULL), i.indisreplident
     FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
     CROSS JOIN unnest(i.indkey) WITH ORDINALITY k(attnum, n)
     JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = k.attnum
@@ -131,6 +131,7 @@ pub(super) struct UniqueKey {
     pub types: Vec<String>,
     /// Whether it orders all rows: it has no nulls and no predicate.
     pub is_total: bool,
+    pub is_replica_identity: bool,
 }
 
 /// A connection for catalog queries. Clones share the connection.
@@ -194,7 +195,14 @@ impl Catalog {
 
     /// The primary key comes first, then the replica identity.
     pub(super) async fn unique_keys(&self, table: u32) -> Result<Vec<UniqueKey>> {
-        let key = |row: &Row| Ok(UniqueKey { columns: get(row, 0)?, types: get(row, 1)?, is_total: get(row, 2)? });
+        let key = |row: &Row| {
+            Ok(UniqueKey {
+                columns: get(row, 0)?,
+                types: get(row, 1)?,
+                is_total: get(row, 2)?,
+                is_replica_identity: get(row, 3)?,
+            })
+        };
         self.query(UNIQUE_KEYS, &[&table]).await?.iter().map(key).collect()
     }
 
@@ -211,7 +219,8 @@ impl Catalog {
         let mut definition = self.complete(&relation, &rows).await?;
         // A column list may omit the primary key. The stream then has the replica identity as its key.
         if only.is_some() && definition.key.is_empty() {
-            definition.key = key_of(&relation, self.unique_keys(table.oid).await?.get(1));
+            let keys = self.unique_keys(table.oid).await?;
+            definition.key = key_of(&relation, keys.iter().find(|key| key.is_replica_identity));
         }
         Ok(definition)
     }

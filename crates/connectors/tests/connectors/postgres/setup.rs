@@ -192,3 +192,14 @@ async fn snapshot_without_the_primary_key_has_the_key_of_the_stream() {
     fixture.db.execute("UPDATE t SET n = 3").await;
     assert_eq!(lines(&fixture.drain().await), ["u {code=7} null {code=7,n=3}"]);
 }
+
+#[tokio::test]
+async fn snapshot_takes_no_key_from_an_index_that_is_not_the_replica_identity() {
+    let sql = "CREATE TABLE t (id int PRIMARY KEY, code int NOT NULL UNIQUE); INSERT INTO t VALUES (1, 7);
+        CREATE PUBLICATION dbz_publication FOR TABLE t (code) WITH (publish = 'insert')";
+    let Some(mut fixture) = Fixture::new(sql, &[]).await else { return };
+    fixture.start().await.unwrap();
+    assert_eq!(lines(&fixture.take(1).await), ["r null null {code=7}"]);
+    fixture.db.execute("INSERT INTO t VALUES (2, 8)").await;
+    assert_eq!(lines(&fixture.drain().await), ["c null null {code=8}"]);
+}
