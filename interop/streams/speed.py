@@ -61,7 +61,8 @@ THROUGHPUT = {
                              has_targets=False),
 }
 RECOVERY_ROWS, RECOVERY_ROW_BYTES = scaled(1_000_000), 1004
-FLAT_ROWS = [scaled(400_000), scaled(400_000) * 10]
+# With the first number of keys, the stores are almost empty.
+FLAT_ROWS = [1000, scaled(400_000), scaled(400_000) * 10]
 # The sum of the defaults of the three keys `statestore.*.bytes`.
 BUDGET_MB = (10 + 32 + 64) * 2**20 / 1e6
 GROUPS = [*THROUGHPUT, "start", "recovery", "flat"]
@@ -202,8 +203,23 @@ def recovery_seconds(bench: Bench, program: list[str]) -> float:
 def table_megabytes(bench: Bench, rows: int) -> float:
     with Run(bench, bench.rust, "join", {}, rows) as run:
         run.feed_rows(rows)
-        run.feed(FLAT_ROWS[0])
+        run.feed(FLAT_ROWS[1])
         run.instance.start()
+        run.verify()
+        return run.peak_megabytes()
+
+
+def closing_megabytes(bench: Bench, rows: int) -> float:
+    with Run(bench, bench.rust, "final-count", {}, rows) as run:
+        run.feed_rows(rows)
+        run.instance.start()
+        outputs = [position(f"{run.name}.output", number) for number in range(PARTITIONS)]
+
+        def has_closed() -> bool:
+            run.instance.check()
+            return bool(sum(run.offsets.get_watermark_offsets(it)[1] for it in outputs) >= rows)
+
+        wait_for("the final results", has_closed, RUN_TIMEOUT_SECONDS)
         run.verify()
         return run.peak_megabytes()
 
@@ -237,9 +253,12 @@ def print_comparison(bench: Bench) -> None:
 
 
 def print_growth(bench: Bench) -> None:
-    few, many = (table_megabytes(bench, rows) for rows in FLAT_ROWS)
-    print(f"| Vltava's peak memory, MB | {FLAT_ROWS[0]:,} keys | {FLAT_ROWS[1]:,} keys | Ratio | Stores' budget |")
-    print(f"|---|--:|--:|--:|--:|\n| Table on disk | {few:.0f} | {many:.0f} | {many / few:.2f}x | {BUDGET_MB:.0f} |\n")
+    keys = "".join(f" {rows:,} keys |" for rows in FLAT_ROWS)
+    print(f"| Vltava's peak memory, MB |{keys} Added by the state | Stores' budget |\n|---|--:|--:|--:|--:|--:|")
+    for title, measure in [("Table on disk", table_megabytes), ("One window of each key closes", closing_megabytes)]:
+        empty, few, many = (measure(bench, rows) for rows in FLAT_ROWS)
+        print(f"| {title} | {empty:.0f} | {few:.0f} | {many:.0f} | {many - empty:.0f} | {BUDGET_MB:.0f} |", flush=True)
+    print()
 
 
 def release_build() -> list[str]:

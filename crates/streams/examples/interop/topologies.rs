@@ -28,6 +28,13 @@ pub fn build(name: &str, id: &str) -> Result<Topology, BoxError> {
             .stream(input, Str, Str)
             .join_table(&topology.table(&rows, "rows", Str, Str), |event, row| [event.as_str(), row].concat())
             .to(&output, Str, Str),
+        // All rows have one timestamp, so one window of every key closes at the end.
+        "final-count" => topology
+            .stream(rows, Str, Str)
+            .group_by_key(Str, Str)
+            .windowed_by(Windows::tumbling(WINDOW).emit_on_close().close_when_idle(WINDOW))
+            .count("counts")
+            .to(&output, TimeWindowed::new(Str, WINDOW), I64),
         "counts-and-sums" => counts_and_sums(&topology, &input, &output, &sums),
         _ => return Err(format!("unknown topology {name}").into()),
     }

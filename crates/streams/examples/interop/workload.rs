@@ -127,11 +127,24 @@ impl Workload {
             Ok(())
         })
         .await?;
-        let expected = self.expected_counts(name == "windowed-count");
+        let expected = match name {
+            "final-count" => self.expected_final_counts(),
+            _ => self.expected_counts(name == "windowed-count"),
+        };
         if let Some((key, count)) = expected.iter().find(|(key, count)| counts.get(*key) != Some(count)) {
             return Err(format!("{} has the count {:?}, not {count}", key.escape_ascii(), counts.get(key)).into());
         }
         expect_count("keys", counts.len(), expected.len())
+    }
+
+    fn expected_final_counts(&self) -> HashMap<Vec<u8>, i64> {
+        let windowed_key = |number| {
+            let mut key = Vec::new();
+            put_key(&mut key, number);
+            key.extend(self.start_ms.to_be_bytes());
+            key
+        };
+        (0..self.keys).map(|number| (windowed_key(number), 1)).collect()
     }
 
     fn expected_counts(&self, is_windowed: bool) -> HashMap<Vec<u8>, i64> {

@@ -7,20 +7,22 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use foldhash::HashMap;
+use tokio::sync::{Mutex, watch};
 use vltava_client::{
     CommittedOffset, ConsumerGroupMetadata, ProducerConfig, ProducerRecord, RecordMetadata, SendError, TopicPartition,
 };
 
 use super::clients::Producer;
 use super::error::Fault;
-use crate::task::Task;
+use super::instance::Signal;
+use crate::task::{self, Overflow, Task};
 use crate::topology::TopicId;
 
 const ABORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of sends that wait for their acknowledgements.
 const MAX_PENDING_SENDS: usize = 65_536;
 
-type Written = Pin<Box<dyn Future<Output = Result<Option<RecordMetadata>, SendError>>>>;
+type Written = Pin<Box<dyn Future<Output = Result<Option<RecordMetadata>, SendError>> + Send>>;
 
 /// The offset after the last acknowledged record of each partition that was written since the last commit.
 pub(super) type EndOffsets = BTreeMap<(TopicId, i32), i64>;
@@ -43,6 +45,25 @@ pub(super) struct Output {
     partition_counts: HashMap<Arc<str>, i32>,
     /// Chooses the partition of the records without a key. It changes with each run.
     turn: u32,
+    /// The number of records that overflows have sent since the last [`Output::send`], or their first error.
+    overflowed: Result<u64, Fault>,
+}
+
+/// Lets the tasks of this thread produce in the middle of a record. The I/O threads send the records meanwhile.
+pub(super) fn overflow(output: Arc<Mutex<Output>>, stop: watch::Receiver<Signal>) -> Overflow {
+    let runtime = tokio::runtime::Handle::current();
+    Arc::new(move |cx| {
+        let send = async {
+            let (mut output, mut stop) = (output.lock().await, stop.clone());
+            // After an error, the task is dropped with its uncommitted work, so the records are not needed.
+            let Ok(earlier) = output.overflowed else { return };
+            output.overflowed = tokio::select! {
+                sent = output.send_records(cx) => sent.map(|count| earlier + count),
+                _ = stop.wait_for(|signal| *signal == Signal::Abort) => Err(Fault::Retry("aborted".to_owned())),
+            };
+        };
+        tokio::task::block_in_place(|| runtime.block_on(send));
+    })
 }
 
 impl Output {
@@ -59,6 +80,7 @@ impl Output {
             ends: EndOffsets::new(),
             partition_counts: HashMap::default(),
             turn: 0,
+            overflowed: Ok(0),
         })
     }
 
@@ -87,17 +109,17 @@ impl Output {
 
     /// Moves a task's output into the producer's batches. Returns the number of records.
     pub async fn send(&mut self, task: &mut Task) -> Result<u64, Fault> {
+        let overflowed = std::mem::replace(&mut self.overflowed, Ok(0))?;
         if task.output().next().is_none() {
-            return Ok(0);
+            return Ok(overflowed);
         }
-        self.begin()?;
-        let count = self.send_records(task).await?;
+        let count = self.send_records(task.context()).await?;
         task.clear_output();
-        self.settle(MAX_PENDING_SENDS).await?;
-        Ok(count)
+        Ok(overflowed + count)
     }
 
-    async fn send_records(&mut self, task: &Task) -> Result<u64, Fault> {
+    async fn send_records(&mut self, task: &task::Context) -> Result<u64, Fault> {
+        self.begin()?;
         let headers = task.output().flat_map(|(_, record)| record.headers);
         let headers: Vec<_> = headers.map(|(key, value)| (str::from_utf8(key).unwrap_or("\u{fffd}"), value)).collect();
         let mut unused_headers = &headers[..];
@@ -126,6 +148,7 @@ impl Output {
             let deliveries = self.producer.send_all(records).await?;
             self.pending.push_back((*partition, Box::pin(deliveries.written())));
         }
+        self.settle(MAX_PENDING_SENDS).await?;
         Ok(runs.values().map(|records| records.len() as u64).sum())
     }
 

@@ -25,7 +25,7 @@ use super::storage::{Claim, Storage};
 use super::topics::{self, Topics};
 use super::{Metrics, StreamsConfig, TaskState};
 use crate::data::millis;
-use crate::task::{InputOffset, Task, TaskConfig};
+use crate::task::{InputOffset, Overflow, Task, TaskConfig};
 use crate::topology::TopicId;
 
 /// An input is paused when its task cannot process and has buffered this much of it.
@@ -53,6 +53,7 @@ pub(super) struct Tasks {
     instance: Arc<Instance>,
     storage: Arc<Storage>,
     waker: Waker,
+    overflow: Overflow,
 }
 
 /// The configuration of a consumer that reads assigned partitions and commits nothing.
@@ -66,7 +67,12 @@ fn main_isolation(config: &StreamsConfig) -> IsolationLevel {
 }
 
 impl Tasks {
-    pub fn new(instance: Arc<Instance>, storage: Arc<Storage>, waker: Waker) -> Result<Tasks, Fault> {
+    pub fn new(
+        instance: Arc<Instance>,
+        storage: Arc<Storage>,
+        waker: Waker,
+        overflow: Overflow,
+    ) -> Result<Tasks, Fault> {
         let committed = reader_config(&instance).isolation_level(IsolationLevel::ReadCommitted);
         let main = reader_config(&instance).isolation_level(main_isolation(&instance.config));
         let consumer = Consumer::new(main.in_group(instance.id.clone()))?;
@@ -84,6 +90,7 @@ impl Tasks {
             instance,
             storage,
             waker,
+            overflow,
         })
     }
 
@@ -202,9 +209,10 @@ impl Tasks {
         let options =
             TaskConfig { cache_bytes: config.cache_bytes, max_idle_ms, error_handler: config.error_handler.clone() };
         let (claim, storage) = (self.claims.get_mut(&id).expect("the task is claimed"), &self.storage);
-        let task = Task::new(plan, subtopology, id.partition, options, &mut |store| {
+        let mut task = Task::new(plan, subtopology, id.partition, options, &mut |store| {
             claim.backend(storage, store, store.changelog.and_then(info).map_or([0; 16], |topic| topic.id))
         })?;
+        task.set_overflow(self.overflow.clone());
         let mut changelogs = Vec::new();
         for (store, backend) in task.stores() {
             let Some(topic) = store.changelog else { continue };
@@ -308,8 +316,8 @@ impl Tasks {
         Ok(started.iter().flatten().try_for_each(|(partition, offset)| self.consumer.seek(partition, *offset))?)
     }
 
-    /// Fetches the end offsets for the tasks that have just started. The consumer's fetch session may still have a
-    /// partition from an earlier task, and the broker then reports nothing about it until it gets a new record.
+    /// Fetches the end offsets for the tasks that have just started. A task with an empty input would otherwise wait
+    /// `fetch.max.wait.ms` to learn that it has no lag.
     pub async fn fetch_input_ends(&mut self) -> Result<(), Fault> {
         let inputs = self.running().flat_map(|(_, hosted)| &hosted.inputs).filter(|input| input.end.is_none());
         let partitions: Vec<_> = inputs.filter_map(|input| input.partition.clone()).collect();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 use vltava_client::{CommittedOffset, ProducerConfig, TopicPartition};
 
@@ -13,7 +13,7 @@ use super::error::Fault;
 use super::group::{Grant, Membership};
 use super::hosted::{IDLE_TICK, POSITION_TICK, Wakeup};
 use super::instance::{Instance, Signal};
-use super::output::Output;
+use super::output::{Output, overflow};
 use super::storage::Storage;
 use super::tasks::Tasks;
 use super::{Metrics, State, TaskMetrics};
@@ -34,7 +34,8 @@ pub(super) struct Worker {
     /// The assignment that the tasks follow.
     grant: Grant,
     tasks: Tasks,
-    output: Output,
+    /// The tasks' overflow shares it. Both run on this thread, so nothing waits for the lock.
+    output: Arc<Mutex<Output>>,
     wakeup: Arc<Wakeup>,
     waker: Waker,
     /// What has not been reported to the instance.
@@ -63,7 +64,7 @@ impl Worker {
         if *worker.stop.borrow() == Signal::Abort {
             return result;
         }
-        worker.output.abort().await;
+        worker.output.lock().await.abort().await;
         worker.report();
         // A rebuild restarts the thread, which then continues its membership.
         if worker.storage.check().is_ok() && !matches!(result, Err(Fault::Corrupt(_))) {
@@ -83,9 +84,11 @@ impl Worker {
         let member_id = format!("{}-{}", instance.process_id, thread + 1);
         let transactional_id = instance.config.is_exactly_once().then(|| format!("{}-{member_id}", instance.id));
         let output = Output::new(ProducerConfig { transactional_id, ..instance.config.producer.clone() })?;
+        let output = Arc::new(Mutex::new(output));
         let wakeup = Arc::new(Wakeup::default());
         let waker = Waker::from(wakeup.clone());
-        let tasks = Tasks::new(instance.clone(), storage.clone(), waker.clone())?;
+        let tasks =
+            Tasks::new(instance.clone(), storage.clone(), waker.clone(), overflow(output.clone(), stop.clone()))?;
         let membership = Membership::join(instance.clone(), member_id, thread == 0)?;
         Ok(Worker {
             grant: Grant::default(),
@@ -136,7 +139,7 @@ impl Worker {
             }
             return Ok(());
         }
-        self.output.init().await?;
+        self.output.lock().await.init().await?;
         if Instant::now() >= self.next_input_check && self.tasks.has_absent_inputs() {
             self.commit().await?;
             self.tasks.drop_grown().await?;
@@ -169,7 +172,7 @@ impl Worker {
     async fn follow_group(&mut self) -> Result<(), Fault> {
         let Some(grant) = self.membership.grant_after(self.grant.version)? else { return Ok(()) };
         if grant.session != self.grant.session && !self.tasks.hosted.is_empty() {
-            self.drop_uncommitted()?;
+            self.drop_uncommitted().await?;
         } else if grant.is_suspended || !self.grant.tasks.active.is_subset(&grant.tasks.active) {
             self.commit().await?;
         }
@@ -185,7 +188,7 @@ impl Worker {
         for (_, hosted) in self.tasks.running() {
             wait = wait.min(hosted.process(&self.instance.clock, &self.waker, &mut self.metrics)?);
             self.storage.check()?;
-            self.metrics.produced += self.output.send(&mut hosted.task).await?;
+            self.metrics.produced += self.output.lock().await.send(&mut hosted.task).await?;
         }
         self.has_worked |= self.metrics.processed + self.metrics.produced + self.metrics.failed > 0;
         Ok(wait)
@@ -218,9 +221,13 @@ impl Worker {
         };
         self.storage.check()?;
         let ends = if self.instance.config.is_exactly_once() {
-            self.output.commit_transaction(&offsets, &self.membership.identity(self.grant.session)?).await?
+            self.output
+                .lock()
+                .await
+                .commit_transaction(&offsets, &self.membership.identity(self.grant.session)?)
+                .await?
         } else {
-            let ends = self.output.flush().await?;
+            let ends = self.output.lock().await.flush().await?;
             self.membership.commit(self.grant.session, &offsets).await?;
             ends
         };
@@ -244,7 +251,7 @@ impl Worker {
         let (mut offsets, mut purgeable, mut is_ready) = (Offsets::new(), Vec::new(), true);
         for (id, hosted) in self.tasks.running().filter(|(_, hosted)| hosted.task.needs_commit()) {
             let prepared = hosted.task.prepare_commit(now)?;
-            self.metrics.produced += self.output.send(&mut hosted.task).await?;
+            self.metrics.produced += self.output.lock().await.send(&mut hosted.task).await?;
             is_ready &= prepared.is_some();
             for offset in prepared.into_iter().flatten() {
                 let Some(partition) = hosted.inputs[offset.input].partition.clone() else { continue };
@@ -261,16 +268,16 @@ impl Worker {
         Ok(is_ready.then_some((offsets, purgeable)))
     }
 
-    fn drop_uncommitted(&mut self) -> Result<(), Fault> {
+    async fn drop_uncommitted(&mut self) -> Result<(), Fault> {
         self.metrics.recoveries += 1;
         self.has_worked = false;
-        self.output.reset()?;
+        self.output.lock().await.reset()?;
         self.tasks.drop_all()
     }
 
     /// Goes back to the last commit after an error of the cluster, or fails after `task.timeout.ms` of such errors.
     async fn recover(&mut self, reason: String) -> Result<(), Fault> {
-        self.output.fatal_error().map_or(Ok(()), Err)?;
+        self.output.lock().await.fatal_error().map_or(Ok(()), Err)?;
         let (now, timeout) = (Instant::now(), self.instance.config.task_timeout);
         let since = self.failing.filter(|(_, last)| now - *last <= timeout).map_or(now, |(first, _)| first);
         if now - since >= timeout {
@@ -278,7 +285,7 @@ impl Worker {
         }
         self.failing = Some((since, now));
         tracing::warn!(reason, "restarting the tasks from their last commit");
-        self.drop_uncommitted()?;
+        self.drop_uncommitted().await?;
         // The cause may be that the group has fenced the member.
         self.membership.heartbeat_now();
         self.report();

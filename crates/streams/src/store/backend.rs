@@ -29,6 +29,11 @@ pub(crate) trait Backend: Send + Sync {
     /// partition of its topic. `None` leaves the saved offsets unchanged.
     fn write(&self, batch: WriteBatch, offset: Option<(i32, i64)>) -> Result<(), StoreError>;
 
+    /// The size above which a commit is split into several writes, if its topic can repair a partial one.
+    fn preferred_write_bytes(&self) -> usize {
+        usize::MAX
+    }
+
     /// Returns the saved offset of a partition.
     fn offset(&self, partition: i32) -> Result<Option<i64>, StoreError>;
 }

@@ -1,7 +1,7 @@
 //! One store of one task, as bytes: uncommitted writes over the committed state in a backend.
 //!
-//! Reads see the uncommitted writes. The backend receives them only after the Kafka commit, together with the changelog
-//! offset. A crash therefore leaves an older but consistent state, and only the changelog's tail is replayed.
+//! Reads see the uncommitted writes. The backend receives them only after the Kafka commit, and then the changelog
+//! offset. After a crash, the store differs from its changelog only in keys that the tail after the saved offset has.
 
 use std::ops::Bound::{Excluded, Included};
 use std::sync::Arc;
@@ -302,9 +302,34 @@ impl ByteStore {
             self.committed_time = self.time;
             self.put_local(STORE_TIME_KEY.to_vec(), Some(self.time.to_be_bytes().to_vec()));
         }
-        self.uncommitted_bytes = 0;
-        self.backend.write(std::mem::take(&mut self.uncommitted), offset)?;
+        let (writes, bytes) = (std::mem::take(&mut self.uncommitted), std::mem::take(&mut self.uncommitted_bytes));
+        match offset {
+            Some(offset) if bytes > self.backend.preferred_write_bytes() => self.write_in_parts(writes, offset)?,
+            _ => self.backend.write(writes, offset)?,
+        }
         if is_timed { self.delete_expired() } else { Ok(()) }
+    }
+
+    /// The offset goes last, so a restore repeats the parts before a crash.
+    fn write_in_parts(&self, mut writes: WriteBatch, offset: (i32, i64)) -> Result<(), StoreError> {
+        // A store without an offset counts as empty. With 0, it is rebuilt if its topic no longer starts there.
+        if self.backend.offset(offset.0)?.is_none() {
+            self.backend.write(WriteBatch::new(), Some((offset.0, 0)))?;
+        }
+        // The time goes first, because the backend must have no window after it. In a versioned store it stays last:
+        // a restore would otherwise expire a deletion early, and then keep an older version that follows it.
+        let time = if self.info.layout == Layout::Versioned { None } else { writes.remove_entry(STORE_TIME_KEY) };
+        let limit = self.backend.preferred_write_bytes();
+        let (mut part, mut bytes) = (Vec::new(), 0);
+        for (key, value) in time.into_iter().chain(writes) {
+            if bytes >= limit {
+                self.backend.write(part.drain(..).collect(), None)?;
+                bytes = 0;
+            }
+            bytes += key.len() + value.as_ref().map_or(0, Vec::len) + WRITE_OVERHEAD;
+            part.push((key, value));
+        }
+        self.backend.write(part.into_iter().collect(), Some(offset))
     }
 
     fn delete_expired(&mut self) -> Result<(), StoreError> {
@@ -354,3 +379,6 @@ fn split_value(stored: &[u8]) -> Option<(i64, &[u8])> {
 fn timed_entry((key, (timestamp, value)): (TimedKey<'_>, (i64, &[u8]))) -> TimedEntry {
     TimedEntry { time: key.time, discriminator: key.discriminator, timestamp, value: value.to_vec() }
 }
+
+#[cfg(test)]
+mod tests;

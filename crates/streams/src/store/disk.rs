@@ -14,8 +14,11 @@ use std::error::Error;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
-use fjall::{Database, Keyspace, KeyspaceCreateOptions};
+use fjall::compaction::Leveled;
+use fjall::config::PartitioningPolicy;
+use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 use parking_lot::Mutex;
 
 use super::backend::{Backend, Visitor, WriteBatch};
@@ -29,6 +32,11 @@ const DATA: u8 = 2;
 const MAX_KEY_BYTES: usize = u16::MAX as usize;
 /// fjall's smallest limit. A start replays the journal, so a small one starts fast.
 const MAX_JOURNAL_BYTES: u64 = 64 << 20;
+/// A compaction keeps the index and the filter of its output table in memory.
+const TABLE_BYTES: u64 = 32 << 20;
+/// fjall's first worker only flushes. With one other worker, it spins for as long as that one compacts.
+const WORKER_THREADS: usize = 3;
+const FLUSH_POLL: Duration = Duration::from_millis(1);
 const DELETES_PER_BATCH: usize = 4096;
 /// With less free space, a failed flush or compaction is due to the disk. fjall removes the files of the failed attempt.
 const MIN_FREE_BYTES: u64 = 256 << 20;
@@ -38,24 +46,31 @@ pub(crate) struct Disk {
     keyspace: Keyspace,
     database: Database,
     path: PathBuf,
+    memtable_bytes: u64,
+    /// Held by the thread that seals the memtable.
+    sealing: Mutex<()>,
     corruption: OnceLock<String>,
     opened: Mutex<BTreeMap<Vec<u8>, Weak<DiskBackend>>>,
 }
 
 impl Disk {
     /// Opens or creates the database. Returns `None` if its files are corrupt.
+    ///
+    /// The block cache gets three eighths of the memory. A memtable gets a tenth by fjall's estimate, and its real memory
+    /// is about 1.5 times that. Up to three are alive: the active one, the one being flushed, and one that fjall has not
+    /// dropped yet. The rest is for compactions.
     pub fn open(path: &Path, memory_bytes: usize) -> Result<Option<Arc<Disk>>, StoreError> {
         let memory_bytes = memory_bytes as u64;
         let open = || {
-            let builder = Database::builder(path).cache_size(memory_bytes / 2).max_journaling_size(MAX_JOURNAL_BYTES);
-            let database = builder.open()?;
-            // Writes stall when about four memtables wait to be flushed.
-            let options = || KeyspaceCreateOptions::default().max_memtable_size(memory_bytes / 10);
-            let keyspace = database.keyspace("stores", options)?;
+            let builder = Database::builder(path).cache_size(memory_bytes / 8 * 3).worker_threads(WORKER_THREADS);
+            let database = builder.max_journaling_size(MAX_JOURNAL_BYTES).open()?;
+            let keyspace = database.keyspace("stores", || keyspace_options(memory_bytes))?;
             Ok::<_, fjall::Error>(Disk {
                 keyspace,
                 database,
                 path: path.to_owned(),
+                memtable_bytes: memory_bytes / 10,
+                sealing: Mutex::default(),
                 corruption: OnceLock::new(),
                 opened: Mutex::default(),
             })
@@ -129,11 +144,28 @@ impl Disk {
             for entry in self.keyspace.prefix(local_key(kind, name, &[])?) {
                 batch.remove(&self.keyspace, self.check(entry.key())?);
                 if batch.len() == DELETES_PER_BATCH {
-                    self.check(std::mem::replace(&mut batch, self.database.batch()).commit())?;
+                    self.commit(std::mem::replace(&mut batch, self.database.batch()))?;
                 }
             }
         }
         batch.remove(&self.keyspace, origin);
+        self.commit(batch)
+    }
+
+    /// Writes a batch. If the memtable is full, it first waits until the previous one is flushed, and seals it. fjall
+    /// would queue four memtables, and let the active one grow without a limit while its workers are busy.
+    fn commit(&self, batch: fjall::OwnedWriteBatch) -> Result<(), StoreError> {
+        let sealing = self.sealing.lock();
+        if self.keyspace.tree.active_memtable().size() >= self.memtable_bytes {
+            while self.keyspace.sealed_memtable_count() > 0 {
+                // This fails if the flush has failed.
+                self.check(self.database.persist(PersistMode::Buffer))?;
+                #[allow(clippy::disallowed_methods, reason = "fjall has no event for the end of a flush")]
+                std::thread::sleep(FLUSH_POLL);
+            }
+            self.check(self.keyspace.rotate_memtable())?;
+        }
+        drop(sealing);
         self.check(batch.commit())
     }
 
@@ -154,6 +186,17 @@ impl Disk {
         }
         StoreError::Backend(error.into())
     }
+}
+
+/// fjall saves these options when it creates the keyspace. Partitioned indexes and filters go through the block cache
+/// in small blocks, so their memory does not grow with the number of keys.
+fn keyspace_options(memory_bytes: u64) -> KeyspaceCreateOptions {
+    KeyspaceCreateOptions::default()
+        // `Disk::commit` seals the memtable long before that.
+        .max_memtable_size(memory_bytes)
+        .index_block_partitioning_policy(PartitioningPolicy::all(true))
+        .filter_block_partitioning_policy(PartitioningPolicy::all(true))
+        .compaction_strategy(Arc::new(Leveled::default().with_table_target_size(TABLE_BYTES)))
 }
 
 /// A rebuild does not help against errors of the operating system, such as a full disk or a missing permission.
@@ -205,7 +248,11 @@ impl Backend for DiskBackend {
         if let Some((partition, offset)) = offset {
             batch.insert(keyspace, local_key(OFFSET, &self.name, &partition.to_be_bytes())?, &offset.to_be_bytes()[..]);
         }
-        self.disk.check(batch.commit())
+        self.disk.commit(batch)
+    }
+
+    fn preferred_write_bytes(&self) -> usize {
+        self.disk.memtable_bytes as usize / 8
     }
 
     fn offset(&self, partition: i32) -> Result<Option<i64>, StoreError> {
@@ -217,6 +264,7 @@ impl Backend for DiskBackend {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::store::{ByteStore, Layout, StoreInfo};
 
     fn keys(store: &dyn Backend, reverse: bool) -> Vec<u8> {
         let mut keys = Vec::new();
@@ -236,6 +284,22 @@ mod tests {
         assert_eq!(disk.corruption(), None);
         disk.failure(fjall::Error::Poisoned, || Some(1 << 40));
         assert!(disk.corruption().is_some());
+    }
+
+    #[test]
+    fn a_large_commit_keeps_the_memtables_within_the_limit() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = Disk::open(directory.path(), 1 << 20).unwrap().unwrap();
+        let backend = disk.store("rows", 0, [0; 16], false).unwrap();
+        let mut store = ByteStore::open(StoreInfo::for_tests(Layout::KeyValue, 0), backend.clone()).unwrap();
+        for key in 0..4000u32 {
+            store.put(&key.to_be_bytes(), Some(&[7; 300]), 0).unwrap();
+        }
+        store.commit(Some((0, 4000))).unwrap();
+        let buffered = disk.database.write_buffer_size();
+        assert!(buffered <= 3 << 17, "{buffered} bytes");
+        assert_eq!(backend.offset(0).unwrap(), Some(4000));
+        assert!((0..4000u32).all(|key| store.get(&key.to_be_bytes()).unwrap().is_some()));
     }
 
     #[test]

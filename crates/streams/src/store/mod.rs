@@ -71,6 +71,21 @@ impl StoreInfo {
     pub fn corrupt(&self) -> StoreError {
         StoreError::Corrupt(self.name.as_str().into())
     }
+
+    #[cfg(test)]
+    fn for_tests(layout: Layout, retention: i64) -> Arc<StoreInfo> {
+        let (id, name) = (StoreId(0), "rows".to_owned());
+        Arc::new(StoreInfo {
+            id,
+            name,
+            layout,
+            retention,
+            changelog: None,
+            in_memory: false,
+            is_global: false,
+            codecs: None,
+        })
+    }
 }
 
 /// A row of a table with its timestamp.

@@ -19,6 +19,13 @@ const MAX_TOPICS: usize = 100_000;
 /// The longest changelog key of a store on disk. The store's name and a time must also fit in 65,535 bytes.
 const MAX_DISK_KEY_BYTES: usize = 65_000;
 
+/// At this size, the output goes to the task's [`Overflow`] in the middle of a record.
+const OVERFLOW_BYTES: usize = 4 << 20;
+
+/// Produces [`Context::output`] at once. It blocks while the producer's buffer is full. It cannot fail, because an
+/// error handler must not see an error of the cluster: its owner reports the error after the call of the task.
+pub(crate) type Overflow = Arc<dyn Fn(&Context) + Send + Sync>;
+
 /// The encoded header `v` = 3, by which Java recognizes the format of a suppression buffer's changelog.
 const SUPPRESS_HEADERS: &[u8] = b"\0\0\0\x01v\0\0\0\x01\x03";
 
@@ -104,6 +111,7 @@ pub(crate) struct Context {
     pub waker: Waker,
     pub counters: Counters,
     pub(super) output: RecordQueue<Destination>,
+    pub(super) overflow: Option<Overflow>,
     pub(super) dead_letters: Vec<DeadLetter>,
     pub(super) needs_commit: bool,
     pub(super) stores: Vec<Option<ByteStore>>,
@@ -131,6 +139,7 @@ impl Context {
             waker: Waker::noop().clone(),
             counters: Counters::default(),
             output: RecordQueue::default(),
+            overflow: None,
             dead_letters: Vec::new(),
             needs_commit: false,
             stores,
@@ -243,6 +252,7 @@ impl Context {
             let headers = Headers(if has_version { SUPPRESS_HEADERS } else { &[] });
             let destination = Destination { topic, route: Route::Partition(self.partition) };
             self.output.push(destination, RecordRef { key: Some(key), value, timestamp, headers });
+            self.limit_output();
         }
         Ok(())
     }
@@ -259,8 +269,26 @@ impl Context {
         self.needs_commit = true;
         let record = RecordRef { key, value, timestamp: self.record.timestamp, headers: Headers(&self.record.headers) };
         self.output.push(Destination { topic, route }, record);
+        self.limit_output();
     }
 
+    /// One record can have any number of results, for example when it closes a window of every key.
+    #[inline]
+    fn limit_output(&mut self) {
+        if self.output.bytes() >= OVERFLOW_BYTES
+            && let Some(overflow) = &self.overflow
+        {
+            overflow(self);
+            self.output.clear();
+        }
+    }
+
+    /// The records to produce, in order: results, repartition records, changelog records and dead letters.
+    pub fn output(&self) -> impl Iterator<Item = (Destination, RecordRef<'_>)> {
+        self.output.iter()
+    }
+
+    /// The name of a topic in the output. Ids past [`Plan::topics`] are valid for this task only.
     pub fn topic_name(&self, topic: TopicId) -> &Arc<str> {
         &self.topics[topic.0]
     }

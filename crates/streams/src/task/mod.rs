@@ -48,7 +48,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::task::Waker;
 
-pub(crate) use context::{Clock, Context, RecordContext, Slot};
+pub(crate) use context::{Clock, Context, Overflow, RecordContext, Slot};
 use input::Input;
 use metadata::CommitMetadata;
 pub use records::Headers;
@@ -149,7 +149,7 @@ impl Task {
         Ok(self.cx.store(store)?.put(key, record.value, record.timestamp.clamp(0, MAX_TIMESTAMP))?)
     }
 
-    /// Writes the restored records to the backend, together with the next offset to read from the changelog.
+    /// Writes the restored records to the backend, and then the next offset to read from the changelog.
     pub fn restored(&mut self, store: StoreId, next_offset: i64) -> Flow {
         let partition = self.cx.partition;
         Ok(self.cx.store(store)?.commit(Some((partition, next_offset)))?)
@@ -285,6 +285,16 @@ impl Task {
     /// The records to produce, in order: results, repartition records, changelog records and dead letters.
     pub fn output(&self) -> impl Iterator<Item = (Destination, RecordRef<'_>)> {
         self.cx.output.iter()
+    }
+
+    /// What an [`Overflow`] receives, so that its owner can produce the rest of the output in the same way.
+    pub fn context(&self) -> &Context {
+        &self.cx
+    }
+
+    /// Without an overflow, the output holds all results of a record.
+    pub fn set_overflow(&mut self, overflow: Overflow) {
+        self.cx.overflow = Some(overflow);
     }
 
     pub fn clear_output(&mut self) {

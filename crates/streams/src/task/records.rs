@@ -88,7 +88,7 @@ struct Entry<T> {
     headers: u32,
 }
 
-/// The capacity that an emptied queue keeps in each of its buffers. One closing window can need much more.
+/// The capacity that an emptied queue keeps in each of its buffers. One large record can need more.
 const MAX_KEPT_BYTES: usize = 8 << 20;
 
 impl<T> Default for RecordQueue<T> {

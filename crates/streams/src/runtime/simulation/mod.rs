@@ -58,6 +58,7 @@ const SOMETIMES: &[&str] = &[
     "a repartition topic was purged",
     "a task was revoked",
     "a process crashed before a write to a store",
+    "a process crashed in the middle of a store's commit",
     "a producer was fenced",
     "a request took effect after its timeout",
     "a standby was promoted",

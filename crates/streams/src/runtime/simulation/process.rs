@@ -206,10 +206,19 @@ impl Backend for Store {
         process.step();
         if process.is_dead() {
             process.world.dice.note("a process crashed before a write to a store");
+            let is_part = |(name, write): &(StoreName, _)| *name == self.name && matches!(write, Some((_, None)));
+            if offset.is_some() && journal.lock().last().is_some_and(is_part) {
+                process.world.dice.note("a process crashed in the middle of a store's commit");
+            }
             return Err(StoreError::Backend("the process has crashed".into()));
         }
         journal.lock().push((self.name.clone(), Some((batch.clone(), offset))));
         self.content.write(batch, offset)
+    }
+
+    /// A few entries, so that crashes leave partial commits.
+    fn preferred_write_bytes(&self) -> usize {
+        300
     }
 
     fn offset(&self, partition: i32) -> Result<Option<i64>, StoreError> {

@@ -92,3 +92,21 @@ async fn a_result_that_the_broker_rejects_stops_the_instance_without_a_commit() 
         assert!(error.contains(&app.topic("out")) && error.contains("MESSAGE_TOO_LARGE"), "{error}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_rejected_result_among_many_of_one_record_stops_the_instance_without_a_commit() {
+    let app = App::new().await;
+    app.create(&[("lines", 1), ("out", 1)]).await;
+    app.produce_lines(&["line"]).await;
+    for mut config in [app.config("a"), app.config("a").exactly_once(), app.config("a")] {
+        config.error_handler = ErrorHandler::skip();
+        let topology = Topology::new(&app.id);
+        let lines = topology.stream(app.topic("lines").as_str(), Ignore, Str);
+        let results = lines.flat_map(|_, line, results| {
+            [5 << 20, 1].into_iter().for_each(|bytes| results.emit(line.clone(), "x".repeat(bytes)));
+        });
+        results.to(&app.topic("out"), Str, Str);
+        let error = failure(&Streams::start(topology, config).await.unwrap()).await.to_string();
+        assert!(error.contains("max.request.size"), "{error}");
+    }
+}

@@ -1,6 +1,7 @@
 //! The order of inputs, global tables, asynchronous calls, early commits and timers.
 
 use super::*;
+use vltava_client::OffsetSpec;
 use vltava_streams::{BoxError, Processor, ProcessorContext, Schedule, Timer};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -58,6 +59,37 @@ async fn full_memory_commits_before_the_interval() {
     app.produce_lines(&lines).await;
     eventually("the counts are committed", async || stored(&streams) == Some(totals(&lines))).await;
     streams.close().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_results_of_one_record_are_produced_before_all_of_them_exist() {
+    const RESULTS: usize = 6000;
+    for is_exactly_once in [false, true] {
+        let app = App::new().await;
+        app.create(&[("lines", 1), ("out", 1)]).await;
+        let (topology, (resume, resumed)) = (Topology::new(&app.id), std::sync::mpsc::channel::<()>());
+        let resumed = parking_lot::Mutex::new(resumed);
+        let lines_in = topology.stream(app.topic("lines").as_str(), Ignore, Str);
+        let results = lines_in.flat_map(move |_, line, results| {
+            (0..RESULTS).for_each(|number| results.emit(number.to_string(), line.clone()));
+            let _ = resumed.lock().recv();
+        });
+        results.to(&app.topic("out"), Str, Str);
+        let config = if is_exactly_once { app.config("a").exactly_once() } else { app.config("a") };
+        let streams = Streams::start(topology, config).await.unwrap();
+        app.produce_lines(&["x".repeat(1000)]).await;
+        let (admin, out) = (app.admin(), TopicPartition::new(app.topic("out").as_str(), 0));
+        eventually("the first results are written", async || {
+            let ends = admin.list_offsets([(out.clone(), OffsetSpec::Latest)], IsolationLevel::ReadUncommitted).await;
+            ends[&out].as_ref().is_ok_and(|end| end.offset > Some(0))
+        })
+        .await;
+        drop(resume);
+        let records = app.read("out", |records| records.len() >= RESULTS).await;
+        assert!(records.iter().map(|it| text(it.key.as_deref())).eq((0..RESULTS).map(|number| number.to_string())));
+        streams.clone().close().await.unwrap();
+        assert_eq!(streams.metrics().produced, RESULTS as u64);
+    }
 }
 
 /// Emits a record on each tick of the wall clock, and takes longer than a session for each input record.
