@@ -11,6 +11,10 @@ use crate::task::{Clock, Context, RecordContext, Slot};
 use crate::topology::{Hook, NodeId};
 use crate::{Data, Topology, Windowed};
 
+/// After its lag was unknown, a task waits this long for records that arrived meanwhile. It does not wait for the whole
+/// idle timeout again, because each task that closes a large window stalls the other tasks of its thread.
+const LAG_CONFIRMATION_MS: i64 = 2000;
+
 /// What all kinds of windowed aggregations have.
 pub(super) struct WindowState<K, A> {
     pub writer: Arc<RowWriter<Windowed<K>, A>>,
@@ -89,16 +93,18 @@ impl<K: Data, A: Data> WindowState<K, A> {
 
     fn advance_if_idle(&self, cx: &mut Context, timeout: i64) -> Flow {
         let (wall_clock, stream_time) = (cx.wall_clock, *cx.clock(self.stream_time));
-        if !cx.is_caught_up || stream_time < 0 {
+        if cx.has_lag || stream_time < 0 {
             *cx.state(self.idle) = None;
             return Ok(());
         }
+        let Some(caught_up_since) = cx.caught_up_since else { return Ok(()) };
         let start = *cx.state(self.idle).get_or_insert(IdleStart { wall_clock, stream_time });
         let idle_time = wall_clock - start.wall_clock;
         // Time stops when the last window has closed, so that later records are not late without need.
         let last_close = cx.store(self.store)?.time() + self.spec.span() + self.spec.close_delay();
         let advanced = (start.stream_time + idle_time).min(last_close);
-        if idle_time < timeout || advanced <= stream_time {
+        let is_confirmed = wall_clock - caught_up_since >= timeout.min(LAG_CONFIRMATION_MS);
+        if idle_time < timeout || !is_confirmed || advanced <= stream_time {
             return Ok(());
         }
         *cx.clock(self.stream_time) = advanced;

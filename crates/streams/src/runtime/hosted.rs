@@ -199,9 +199,9 @@ mod tests {
     use crate::{Topology, Windows};
 
     #[test]
-    fn a_stalled_thread_does_not_count_as_idle_input() {
+    fn a_stall_neither_closes_idle_windows_nor_restarts_their_timeout() {
         let (topology, second) = (Topology::new("app"), Duration::from_secs(1));
-        let windows = Windows::tumbling(second).emit_on_close().close_when_idle(second);
+        let windows = Windows::tumbling(second).emit_on_close().close_when_idle(second * 10);
         let counts = topology.stream("in", Str, Str).group_by_key(Str, Str).windowed_by(windows).count("store");
         counts.updates().map(|window, count| (window.key.clone(), *count)).to("out", Str, I64);
         let (plan, clock) = (topology.plan().unwrap(), Clock::manual(0));
@@ -219,9 +219,9 @@ mod tests {
             }
             hosted.task.output().filter(|(to, _)| &**hosted.task.topic_name(to.topic) == "out").count()
         };
-        assert_eq!(
-            [results_after(CLOCK_TICK, 3), results_after(second * 10, 1), results_after(CLOCK_TICK, 40)],
-            [0, 0, 1]
-        );
+        let runs_per_second = (second.as_millis() / CLOCK_TICK.as_millis()) as usize;
+        let steps =
+            [(CLOCK_TICK, 3), (second * 20, 1), (CLOCK_TICK, runs_per_second), (CLOCK_TICK, runs_per_second * 2)];
+        assert_eq!(steps.map(|(pause, runs)| results_after(pause, runs)), [0, 0, 0, 1]);
     }
 }

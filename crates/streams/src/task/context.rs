@@ -98,8 +98,10 @@ pub(crate) struct Context {
     /// The largest timestamp that the task has processed, or -1.
     pub stream_time: i64,
     pub wall_clock: i64,
-    /// Whether every input is known to have no more records at present.
-    pub is_caught_up: bool,
+    /// Whether an input is known to have more records.
+    pub has_lag: bool,
+    /// The wall-clock time since which every input is known to have no more records.
+    pub caught_up_since: Option<i64>,
     /// The estimated memory of the caches.
     pub cache_bytes: usize,
     pub has_dirty_cache: bool,
@@ -131,7 +133,8 @@ impl Context {
             record: RecordContext::punctuation(0),
             stream_time: -1,
             wall_clock: 0,
-            is_caught_up: false,
+            has_lag: false,
+            caught_up_since: None,
             cache_bytes: 0,
             has_dirty_cache: false,
             pending_calls: 0,

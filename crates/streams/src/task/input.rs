@@ -43,6 +43,11 @@ impl Input {
         self.queue.len() == 0 && self.lag == Some(0)
     }
 
+    /// With an unknown lag, the input neither has lag nor is caught up.
+    pub fn has_lag(&self) -> bool {
+        self.queue.len() > 0 || self.lag > Some(0)
+    }
+
     fn enter(&self, cx: &mut Context, offset: i64, record: &RecordRef<'_>, timestamp: i64) {
         (cx.record.topic, cx.record.offset, cx.record.timestamp) = (Some(self.topic), offset, timestamp);
         cx.record.set_headers(record.headers.0);

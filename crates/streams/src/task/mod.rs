@@ -207,7 +207,9 @@ impl Task {
         self.guarded(now, |task| {
             task.poll_calls()?;
             let pause = task.process_records(max_records)?;
-            task.cx.is_caught_up = task.inputs.iter().all(Input::is_caught_up);
+            task.cx.has_lag = task.inputs.iter().any(Input::has_lag);
+            let is_caught_up = task.inputs.iter().all(Input::is_caught_up);
+            task.cx.caught_up_since = is_caught_up.then(|| task.cx.caught_up_since.unwrap_or(now));
             task.run(Hook::WallClock)?;
             task.poll_calls()?;
             task.limit_caches()?;
