@@ -138,7 +138,9 @@ def measure_decoding(folder: Path, node: Node) -> None:
 def main() -> None:
     with tempfile.TemporaryDirectory(prefix="registry-") as name:
         folder = Path(name)
-        plain, idle = idle_mb(folder, "plain", ""), idle_mb(folder, "idle", "127.0.0.1:0")
+        pairs = [(idle_mb(folder, f"plain{it}", ""), idle_mb(folder, f"idle{it}", "127.0.0.1:0"))
+                 for it in range(ROUNDS)]
+        plain, idle = map(statistics.median, zip(*pairs, strict=True))
         print(f"an idle node: {plain:.1f} MB; with a registry: {idle:.1f} MB ({idle - plain:+.1f} MB)")
         with Node(folder, {"vltava.durability": "kafka"}) as node:
             for count in SCHEMA_COUNTS:

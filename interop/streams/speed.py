@@ -254,10 +254,10 @@ def print_comparison(bench: Bench) -> None:
 
 def print_growth(bench: Bench) -> None:
     keys = "".join(f" {rows:,} keys |" for rows in FLAT_ROWS)
-    print(f"| Vltava's peak memory, MB |{keys} Added by the state | Stores' budget |\n|---|--:|--:|--:|--:|--:|")
+    print(f"| Vltava's peak memory, MB |{keys} Stores' budget |\n|---|--:|--:|--:|--:|")
     for title, measure in [("Table on disk", table_megabytes), ("One window of each key closes", closing_megabytes)]:
         empty, few, many = (measure(bench, rows) for rows in FLAT_ROWS)
-        print(f"| {title} | {empty:.0f} | {few:.0f} | {many:.0f} | {many - empty:.0f} | {BUDGET_MB:.0f} |", flush=True)
+        print(f"| {title} | {empty:.0f} | {few:.0f} | {many:.0f} | {BUDGET_MB:.0f} |", flush=True)
     print()
 
 
