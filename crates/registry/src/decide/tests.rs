@@ -45,7 +45,7 @@ fn random_command(random: &Random) -> Command {
 }
 
 fn visible(state: &State) -> impl PartialEq + std::fmt::Debug {
-    let fields = |it: &Version| (it.key(), it.id, it.definition.clone(), it.is_deleted);
+    let fields = |it: &Version| (it.key(), it.id, it.guid(), it.definition.clone(), it.is_deleted, it.timestamp_ms);
     let versions: Vec<_> = state.versions_in(GLOBAL).map(fields).collect();
     (versions, SUBJECTS.map(|it| (state.highest_id(context_of(it)), state.config(it), state.mode(it))))
 }

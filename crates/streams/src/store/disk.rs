@@ -139,17 +139,22 @@ impl Disk {
     fn delete(&self, name: &[u8]) -> Result<(), StoreError> {
         let origin = local_key(ORIGIN, name, &[])?;
         self.check(self.keyspace.insert(&origin[..], ""))?;
-        let mut batch = self.database.batch();
         for kind in [OFFSET, DATA] {
-            for entry in self.keyspace.prefix(local_key(kind, name, &[])?) {
-                batch.remove(&self.keyspace, self.check(entry.key())?);
-                if batch.len() == DELETES_PER_BATCH {
-                    self.commit(std::mem::replace(&mut batch, self.database.batch()))?;
-                }
+            let prefix = local_key(kind, name, &[])?;
+            let mut from = prefix.clone();
+            // Each page has its own iterator, because an open one keeps all later memtables in memory.
+            loop {
+                let page = self.keyspace.range(from..).take(DELETES_PER_BATCH).map(|entry| entry.key());
+                let mut keys: Vec<_> = self.check(page.collect())?;
+                keys.retain(|key| key.starts_with(&prefix));
+                let Some(last) = keys.last() else { break };
+                from = last.to_vec();
+                let mut batch = self.database.batch();
+                keys.into_iter().for_each(|key| batch.remove(&self.keyspace, key));
+                self.commit(batch)?;
             }
         }
-        batch.remove(&self.keyspace, origin);
-        self.commit(batch)
+        self.check(self.keyspace.remove(origin))
     }
 
     /// Writes a batch. If the memtable is full, it first waits until the previous one is flushed, and seals it. fjall
@@ -300,6 +305,22 @@ mod tests {
         assert!(buffered <= 3 << 17, "{buffered} bytes");
         assert_eq!(backend.offset(0).unwrap(), Some(4000));
         assert!((0..4000u32).all(|key| store.get(&key.to_be_bytes()).unwrap().is_some()));
+    }
+
+    #[test]
+    fn a_store_of_several_pages_is_emptied_without_its_neighbor() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = Disk::open(directory.path(), 1 << 20).unwrap().unwrap();
+        let count = DELETES_PER_BATCH * 2 + 1;
+        for partition in [0, 1] {
+            let rows = (0..count).map(|key| (key.to_be_bytes().to_vec(), Some(Vec::new()))).collect();
+            disk.store("rows", partition, [0; 16], false).unwrap().write(rows, Some((partition, 1))).unwrap();
+        }
+        let left = [0, 1].map(|partition| {
+            let store = disk.store("rows", partition, [0; 16], partition == 0).unwrap();
+            (keys(&*store, false).len(), store.offset(partition).unwrap())
+        });
+        assert_eq!(left, [(0, None), (count, Some(1))]);
     }
 
     #[test]
