@@ -8,7 +8,7 @@ from pathlib import Path
 
 from nodes import HERE, CheckError
 
-TEST = "migration::clients_see_no_anomaly_while_nodes_are_replaced"
+TEST = "histories::migration::clients_see_no_anomaly_while_nodes_are_replaced"
 REPORTED_LINES = 40
 
 
@@ -17,10 +17,10 @@ def test_binary() -> str:
     """Builds the test, unless HISTORIES_BINARY names it."""
     if given := os.environ.get("HISTORIES_BINARY"):
         return given
-    build = ["cargo", "test", "--locked", "--workspace", "--test", "histories", "--no-run", "--message-format=json"]
+    build = ["cargo", "test", "--locked", "--workspace", "--test", "cli", "--no-run", "--message-format=json"]
     messages = subprocess.run(build, cwd=HERE.parent.parent, stdout=subprocess.PIPE, check=True).stdout.splitlines()
     artifacts = [message for message in map(json.loads, messages) if message.get("executable")]
-    return next(str(it["executable"]) for it in artifacts if it["target"]["name"] == "histories")
+    return next(str(it["executable"]) for it in artifacts if it["target"]["name"] == "cli")
 
 
 class Load:

@@ -41,9 +41,9 @@ def main():
         with tempfile.TemporaryDirectory(prefix="codes-") as folder, serving(kind, folder, {LISTENER: LISTENER}, SETTINGS) as ports:
             address = {name: f"127.0.0.1:{port}" for name, port in ports.items()}
             print(f"---- {kind}", flush=True)
-            right &= played("rights", "every_row_holds", RIGHTS=address[LISTENER])
+            right &= played("testkit", "rights::every_row_holds", RIGHTS=address[LISTENER])
             if kind == "kafka":
-                right &= played("hostile", HOSTILE=",".join(address[name] for name in ["INSIDE", LISTENER, "CONTROLLER"]))
+                right &= played("cli", "hostile::", HOSTILE=",".join(address[name] for name in ["INSIDE", LISTENER, "CONTROLLER"]))
     sys.exit(0 if right else 1)
 
 

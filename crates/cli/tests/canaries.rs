@@ -7,7 +7,7 @@
 //! Each bug must be found by one of them, beside the tests of its own crate.
 //!
 //! ```text
-//! cargo test -p vltava --features canaries --test canaries -- --nocapture
+//! cargo test -p vltava --features canaries --test cli canaries:: -- --nocapture
 //! ```
 #![allow(clippy::disallowed_methods, reason = "the test runs other tests")]
 
@@ -33,12 +33,12 @@ fn proof(&(_, package, target, tests): &Canary) -> Option<&'static str> {
     match (package, target, tests) {
         ("storage", "lib", "log::crash_tests" | "log::tests::padding")
         | ("broker", "lib", COORDINATORS)
-        | ("testkit", "power_cuts", _) => Some("power cuts"),
-        ("quorum", "simulation", _) => Some("simulation"),
+        | ("testkit", "testkit", "power_cuts::") => Some("power cuts"),
+        ("quorum", "quorum", "simulation::") => Some("simulation"),
         ("broker", "lib", _) if tests.starts_with("simulation::") => Some("simulation"),
         // This bug needs a thread switch inside the publisher's step, which the simulation does not make.
         ("broker", "lib", _) if tests.starts_with("coordinator::tests::deposed") => Some("a directed test"),
-        ("vltava", "histories", _) => Some("histories"),
+        ("vltava", "cli", "histories::") => Some("histories"),
         _ => None,
     }
 }
@@ -57,10 +57,10 @@ const CANARIES: &[Canary] = &[
     ("compaction-drops-last-value", "storage", "lib", "log::compaction"),
     ("tombstone-gone-early", "storage", "lib", "log::compaction"),
     // The quorum.
-    ("second-vote", "quorum", "simulation", ""),
+    ("second-vote", "quorum", "quorum", "simulation::"),
     // Groups and transactions.
-    ("assignment-before-revocation", "groups", "consumer", ""),
-    ("stale-commit-taken", "groups", "coordinator", ""),
+    ("assignment-before-revocation", "groups", "groups", "consumer::"),
+    ("stale-commit-taken", "groups", "groups", "coordinator::"),
     ("epoch-not-bumped", "transactions", "coordinator", ""),
     // The whole node in a simulation, with its clients.
     ("dedup-window-of-four", "broker", "lib", "simulation::scenarios::new_leader_recognizes"),
@@ -96,12 +96,12 @@ const CANARIES: &[Canary] = &[
     ("old-image-published", "broker", "lib", CLUSTER),
     ("follower-skips-fsync", "broker", "lib", CLUSTER),
     // The node: power cuts in the test's process, and what clients see of a real one.
-    ("acknowledged-before-sync", "testkit", "power_cuts", ""),
-    ("commit-answered-before-its-record", "testkit", "power_cuts", ""),
-    ("metadata-not-synced", "testkit", "power_cuts", ""),
-    ("marker-lost", "testkit", "transactions", "versions"),
-    ("aborted-entry-skipped", "vltava", "histories", ""),
-    ("last-stable-offset-one-ahead", "vltava", "histories", ""),
+    ("acknowledged-before-sync", "testkit", "testkit", "power_cuts::"),
+    ("commit-answered-before-its-record", "testkit", "testkit", "power_cuts::"),
+    ("metadata-not-synced", "testkit", "testkit", "power_cuts::"),
+    ("marker-lost", "testkit", "testkit", "transactions::versions"),
+    ("aborted-entry-skipped", "vltava", "cli", "histories::"),
+    ("last-stable-offset-one-ahead", "vltava", "cli", "histories::"),
 ];
 
 /// A check that takes longer hangs.

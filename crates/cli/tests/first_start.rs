@@ -1,15 +1,10 @@
 //! The first command of the README, and Kafka's own file: what a node says when it is up, how it stops, and that its data is there afterwards.
 #![allow(clippy::disallowed_methods, reason = "tests touch real files and processes")]
 
-#[path = "first_start/cluster.rs"]
 mod cluster;
-#[path = "first_start/console.rs"]
 mod console;
-#[path = "first_start/containers.rs"]
 mod containers;
-#[path = "first_start/registry.rs"]
 mod registry;
-#[path = "first_start/schemas.rs"]
 mod schemas;
 
 use std::fs::File;

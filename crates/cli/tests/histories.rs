@@ -2,23 +2,14 @@
 //! Kafka workload finds nothing wrong with it (`testkit::history`). `cluster.rs` runs the same clients on three nodes.
 #![allow(clippy::disallowed_methods, reason = "the clients live in real time")]
 
-#[path = "histories/clients.rs"]
 mod clients;
-#[path = "histories/cluster.rs"]
 mod cluster;
-#[path = "histories/faults.rs"]
 mod faults;
-#[path = "histories/librdkafka.rs"]
 mod librdkafka;
-#[path = "histories/load.rs"]
 mod load;
-#[path = "histories/migration.rs"]
 mod migration;
-#[path = "histories/nodes.rs"]
 mod nodes;
-#[path = "histories/state.rs"]
 mod state;
-#[path = "histories/work.rs"]
 mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -105,7 +96,7 @@ async fn clients_see_nothing_wrong_under_faults() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn librdkafka_sees_nothing_wrong_under_faults_either() {
     let Some(python) = librdkafka::python() else {
-        eprintln!("skipped: librdkafka is not installed: `interop/run histories` does that");
+        testkit::skipped("librdkafka is not installed: run `interop/run --prepare histories`");
         return;
     };
     survive("replicated-or-synced", 1, Duration::from_secs(10), Some(&python)).await;

@@ -2,7 +2,6 @@
 //! given before is written. `operations.rs` runs and interrupts the `cluster` subcommands.
 #![allow(clippy::disallowed_methods, reason = "tests touch real processes")]
 
-#[path = "interrupted/operations.rs"]
 mod operations;
 
 use std::io::{BufRead, BufReader, Read, Write};

@@ -2,15 +2,10 @@
 //! The modules test the rest of what a user at a shell meets: saved files, profiles and fast errors.
 #![allow(clippy::disallowed_methods, reason = "tests touch real processes")]
 
-#[path = "terminal/connect.rs"]
 mod connect;
-#[path = "terminal/files.rs"]
 mod files;
-#[path = "terminal/profiles.rs"]
 mod profiles;
-#[path = "terminal/records.rs"]
 mod records;
-#[path = "terminal/user.rs"]
 mod user;
 
 use std::process::{Command, Stdio};

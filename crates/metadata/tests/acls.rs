@@ -1,11 +1,10 @@
 //! Access control entries: many filters that mean the same do not make an answer without bounds.
 
-mod support;
-
 use metadata::controller::*;
 use security::{Acl, AclFilter, Granted, PatternType, Permission, RawFilter, ResourceType};
-use support::*;
 use types::{ErrorCode, Str};
+
+use crate::support::*;
 
 const ENTRIES: usize = 1_000;
 

@@ -1,12 +1,11 @@
 //! Brokers: registered, unfenced, heard of, fenced, leaving.
 
-mod support;
-
 use machine::Ledger;
 use metadata::controller::*;
 use records::MetadataRecord;
-use support::*;
 use types::{ErrorCode, Str, Uuid};
+
+use crate::support::*;
 
 fn register(cluster: &mut Cluster, change: impl FnOnce(&mut RegisterBroker)) -> Result<i64, metadata::Refusal> {
     let mut command = cluster.registration(1, 1);

@@ -1,13 +1,12 @@
 //! Quotas of clients: what the controller takes, and what it refuses.
 
-mod support;
-
 use metadata::controller::*;
 use metadata::image::QuotaEntity;
 use metadata::image::quota::{CLIENT_ID, IP, USER};
 use records::MetadataRecord;
-use support::*;
 use types::{ErrorCode, Str};
+
+use crate::support::*;
 
 type Parts<'a> = &'a [(&'a str, Option<&'a str>)];
 type Values<'a> = &'a [(&'a str, Option<f64>)];

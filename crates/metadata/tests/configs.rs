@@ -1,13 +1,12 @@
 //! Configurations and features.
 
-mod support;
-
 use metadata::MetadataVersion;
 use metadata::controller::*;
 use metadata::image::{ConfigResource, ResourceType};
 use records::MetadataRecord;
-use support::*;
 use types::{ErrorCode, Str};
+
+use crate::support::*;
 
 fn one(
     cluster: &mut Cluster,

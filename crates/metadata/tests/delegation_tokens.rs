@@ -1,11 +1,10 @@
 //! Delegation tokens: how long they live, who may change them, and that they go.
 
-mod support;
-
 use metadata::Refusal;
 use metadata::controller::*;
-use support::*;
 use types::{ErrorCode, Str};
+
+use crate::support::*;
 
 const MINUTE: i64 = 60_000;
 

@@ -1,7 +1,5 @@
 //! The image: what records say, and what differs between two images.
 
-mod support;
-
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,8 +12,9 @@ use records::{
     PartitionRecord, RemoveAccessControlEntryRecord, RemoveDelegationTokenRecord, RemoveTopicRecord,
     RemoveUserScramCredentialRecord, TopicRecord, UserScramCredentialRecord,
 };
-use support::*;
 use types::{Str, Uuid};
+
+use crate::support::*;
 
 fn applied(records: &[MetadataRecord]) -> ClusterImage {
     let mut image = ClusterImage::new();

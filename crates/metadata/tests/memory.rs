@@ -1,14 +1,13 @@
 //! What entries take in memory has a limit: who would take more is refused, and what is removed is room again.
 
-mod support;
-
 use metadata::controller::*;
 use metadata::image::quota::USER;
 use metadata::image::{ConfigResource, QuotaEntity, ScramKey};
 use security::sasl::ScramCredential;
 use security::{Acl, AclFilter, Granted, PatternType, Permission, ResourceType};
-use support::*;
 use types::{ErrorCode, Str, Uuid};
+
+use crate::support::*;
 
 const LIMIT: usize = 100_000;
 

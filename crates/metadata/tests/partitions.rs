@@ -1,11 +1,10 @@
 //! Partitions: in-sync sets, elections, eligible replicas, reassignments.
 
-mod support;
-
 use metadata::controller::*;
 use metadata::image::{ConfigResource, LeaderRecoveryState};
-use support::*;
 use types::{ErrorCode, Str};
+
+use crate::support::*;
 
 /// Without eligible leader replicas.
 const PLAIN: &str = "4.0";

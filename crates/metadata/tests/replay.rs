@@ -1,8 +1,6 @@
 //! Whatever is asked in whatever order: replayed equals live (C1), the invariants hold after every record, a snapshot is the
 //! image, and the changes between two images are exactly what differs.
 
-mod support;
-
 use std::collections::BTreeMap;
 
 use machine::replay;
@@ -10,8 +8,9 @@ use metadata::controller::*;
 use metadata::image::*;
 use metadata::{Changes, ClusterImage};
 use proptest::prelude::*;
-use support::*;
 use types::{NodeId, Str, Uuid};
+
+use crate::support::*;
 
 const TOPICS: [&str; 4] = ["a", "b.c", "b_c", "d"];
 const FEATURES: [&str; 3] = ["metadata.version", "eligible.leader.replicas.version", "transaction.version"];

@@ -1,10 +1,9 @@
 //! One node alone: nobody else has what it may have lost, so that it must come back as leader of everything, clean or not.
 
-mod support;
-
 use metadata::controller::*;
 use metadata::image::{ConfigResource, LeaderRecoveryState, Partition};
-use support::*;
+
+use crate::support::*;
 
 const ELIGIBLE: &str = "eligible.leader.replicas.version";
 const TOPICS: [&str; 3] = ["t", "u", "__consumer_offsets"];

@@ -1,14 +1,13 @@
 //! Topics: created, extended, deleted.
 
-mod support;
-
 use std::collections::BTreeSet;
 
 use metadata::controller::*;
 use metadata::image::ConfigResource;
 use records::MetadataRecord;
-use support::*;
 use types::{ErrorCode, Str, Uuid};
+
+use crate::support::*;
 
 fn kinds(records: &[MetadataRecord]) -> Vec<&'static str> {
     records.iter().map(MetadataRecord::name).collect()

@@ -1,12 +1,11 @@
 //! Who leads: every role's transitions, as golden scripts.
 
-mod script;
-
 use machine::Machine;
 use quorum::message::{EndQuorumEpochRequest, Request};
 use quorum::{Alarm, EpochStart, Input, LogFacts, QuorumOptions, QuorumState, RoleName, SnapshotFacts, SnapshotId};
-use script::{CLUSTER, Script, batch, endpoints, fetched, hint, key, options};
 use types::{ErrorCode, Str};
+
+use crate::script::{CLUSTER, Script, batch, endpoints, fetched, hint, key, options};
 
 fn log(end_offset: i64, epoch: i32) -> LogFacts {
     LogFacts {
@@ -159,7 +158,7 @@ fn impossible_vote_is_refused_at_the_top_level() {
 fn other_cluster_is_refused() {
     let mut script = Script::fresh(&[1, 2, 3]);
     script.lines();
-    let mut request = script::fetch(2, 0, 0, 0);
+    let mut request = crate::script::fetch(2, 0, 0, 0);
     request.cluster_id = Some(Str::from("another"));
     assert_eq!(script.ask(Request::Fetch(request))[0], "refuse INCONSISTENT_CLUSTER_ID");
 }

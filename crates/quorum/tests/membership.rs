@@ -1,7 +1,5 @@
 //! Voters that come, go and move, as golden scripts.
 
-mod script;
-
 use quorum::message::{
     AddVoterRequest, ApiVersionsResponse, BeginQuorumEpochResponse, RemoveVoterRequest, Request, Response,
     UpdateVoterRequest, UpdateVoterResponse,
@@ -10,8 +8,9 @@ use quorum::{
     ControlRecord, Endpoints, EpochStart, Input, LogFacts, QuorumOptions, QuorumState, RoleName, VersionRange, Voter,
     VoterSet,
 };
-use script::{LISTENER, Script, batch, endpoints, fetch, fetched, hint, key, options};
 use types::{ErrorCode, NodeId, Offset};
+
+use crate::script::{LISTENER, Script, batch, endpoints, fetch, fetched, hint, key, options};
 
 fn voter(id: NodeId) -> Voter {
     Voter { key: key(id), endpoints: endpoints(id), kraft_version: VersionRange::SUPPORTED }
@@ -22,7 +21,7 @@ fn voters(ids: &[NodeId]) -> VoterSet {
 }
 
 fn dynamic_options() -> QuorumOptions {
-    QuorumOptions::new(script::CLUSTER, key(1), LISTENER, endpoints(1))
+    QuorumOptions::new(crate::script::CLUSTER, key(1), LISTENER, endpoints(1))
 }
 
 /// A formatted directory with kraft.version 1: the voters stand in the bootstrap checkpoint.

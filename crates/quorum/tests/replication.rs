@@ -1,7 +1,5 @@
 //! What is fetched, acknowledged, committed and cut off, as golden scripts.
 
-mod script;
-
 use bytes::Bytes;
 use quorum::message::{
     BeginQuorumEpochRequest, FetchResponse, FetchSnapshotRequest, FetchSnapshotResponse, FetchedRecords, Request,
@@ -10,8 +8,9 @@ use quorum::message::{
 use quorum::{
     Alarm, Endpoints, EpochEnd, EpochStart, Input, LogFacts, QuorumState, RoleName, SnapshotFacts, SnapshotId,
 };
-use script::{CLUSTER, Script, batch, endpoints, fetch, fetched, hint, key, options};
 use types::{ErrorCode, Offset, Str};
+
+use crate::script::{CLUSTER, Script, batch, endpoints, fetch, fetched, hint, key, options};
 
 /// A leader of epoch 1 with voters 1, 2, 3 and a durable log that ends at 1.
 fn leader() -> Script {

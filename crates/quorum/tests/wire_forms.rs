@@ -1,7 +1,5 @@
 //! Every message goes through the wire and back, in every version that can carry it.
 
-mod script;
-
 use bytes::Bytes;
 use quorum::message::{
     AddVoterRequest, AddVoterResponse, ApiVersionsResponse, BeginQuorumEpochRequest, BeginQuorumEpochResponse,
@@ -10,9 +8,10 @@ use quorum::message::{
     ReplicaStatus, SnapshotBytes, UpdateVoterRequest, UpdateVoterResponse, VoteRequest, VoteResponse,
 };
 use quorum::{EpochEnd, ReplicaKey, SnapshotId, VersionRange};
-use script::{CLUSTER, endpoints, fetch, fetched, hint, key};
 use types::{ErrorCode, Offset, Str};
 use wire::{Message, Records};
+
+use crate::script::{CLUSTER, endpoints, fetch, fetched, hint, key};
 
 /// What the peer reads of what was written.
 fn sent<M: Message>(message: &M, version: i16) -> M {

@@ -14,6 +14,7 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
+use crate::own_process::run_test;
 use crate::skipped;
 
 /// In the child process, this variable holds the identity of the parent's network namespace.
@@ -148,13 +149,7 @@ fn own_namespace() -> PathBuf {
 fn run_in_namespace(test: &str) {
     let mut command = tool("unshare");
     command.args(UNSHARE).arg(std::env::current_exe().expect("the test has a program"));
-    command.args([test, "--exact", "--include-ignored", "--nocapture"]).env(PARENT_NAMESPACE, own_namespace());
-    let output = command.output().expect("unshare runs");
-    let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    // `./test` counts the summary lines, so the child's is left out.
-    stdout.lines().filter(|line| !line.starts_with("test result:")).for_each(|line| println!("{line}"));
-    assert!(output.status.success(), "{stderr}");
-    assert!(stdout.contains(" 1 passed;"), "no test is named {test}");
+    run_test(command.env(PARENT_NAMESPACE, own_namespace()), test);
 }
 
 /// A command whose search path includes the directories of `ip` and `nft`, which only root has by default.

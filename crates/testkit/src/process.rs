@@ -1,10 +1,10 @@
 //! A real process of the program under test: started, killed, started again on the same files.
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::LazyLock;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use runtime::Random;
@@ -291,12 +291,24 @@ fn port_of(listeners: &[(String, u16)], name: &str) -> u16 {
 
 /// A port below those that the system gives away by itself: it must still be free when a process comes back to it.
 pub fn free_port() -> u16 {
-    // One after the other, so that none is given twice to the tests of one program.
-    static NEXT: LazyLock<AtomicU64> = LazyLock::new(|| AtomicU64::new(Random::system().next_u64()));
+    static RESERVED: Mutex<Range<u16>> = Mutex::new(0..0);
+    let mut reserved = RESERVED.lock().expect("no thread panics with the lock");
     loop {
-        let port = 10_000 + (NEXT.fetch_add(1, Ordering::Relaxed) % 20_000) as u16;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
+        match reserved.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()) {
+            Some(port) => return port,
+            None => *reserved = reserve_ports(),
+        }
+    }
+}
+
+/// Reserves a block of TCP ports among test processes, until this one exits. The lock is a UDP socket on the first port.
+fn reserve_ports() -> Range<u16> {
+    const BLOCK: u16 = 20;
+    loop {
+        let first = 10_000 + (Random::system().next_u64() % 1_000) as u16 * BLOCK;
+        if let Ok(lock) = UdpSocket::bind(("127.0.0.1", first)) {
+            std::mem::forget(lock);
+            return first..first + BLOCK;
         }
     }
 }

@@ -1,9 +1,5 @@
 //! Whatever a request names has its entry in the answer, with Kafka's code for it: what is there, what is not, and what is no name at all.
 
-#[path = "rights/question.rs"]
-mod question;
-
-use question::{Question, in_version};
 use testkit::{Client, TestBroker, eventually, produce_request};
 use types::ErrorCode::{
     self, ElectionNotNeeded, GroupIdNotFound, InvalidTopicException, NoReassignmentInProgress, OperationNotAttempted,
@@ -11,6 +7,8 @@ use types::ErrorCode::{
 };
 use types::Str;
 use wire::*;
+
+use crate::rights::question::{Question, in_version};
 
 const THERE: Str = Str::from_static("there");
 const NOWHERE: Str = Str::from_static("nowhere");

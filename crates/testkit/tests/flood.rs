@@ -58,6 +58,9 @@ async fn crowd(address: SocketAddr, first: &[u8]) -> Vec<Client> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_has_logged_in_is_served_in_the_middle_of_a_flood_and_memory_keeps_its_limit() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
     let authority = Authority::default();
     let (key, chain) = authority.issue("localhost");
     let broker = TestBroker::secured_with(&[

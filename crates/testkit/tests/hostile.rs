@@ -52,6 +52,9 @@ async fn what_is_no_request_ends_the_connection_and_nothing_else() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_who_announce_much_and_send_nothing_cost_nothing() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
     let broker = TestBroker::in_memory().await;
     let before = runtime::resident_bytes().unwrap_or(0);
     let mut crowd = Vec::new();

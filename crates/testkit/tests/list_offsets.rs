@@ -1,6 +1,5 @@
 //! Offsets by time: the timestamps that stand for a place in the log, and the versions that know them.
 
-#[path = "list_offsets/removed_records.rs"]
 mod removed_records;
 
 use batch::BatchBuilder;

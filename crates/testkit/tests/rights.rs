@@ -5,21 +5,19 @@
 //! Apache Kafka in this way.
 #![allow(clippy::disallowed_methods, reason = "the environment names the broker")]
 
-mod rights {
-    pub mod checks;
-    pub mod question;
-    pub mod requests;
-    pub mod stage;
-    pub mod table;
-    pub mod things;
-}
+mod checks;
+pub(crate) mod question;
+mod requests;
+mod stage;
+mod table;
+mod things;
 
 use std::collections::BTreeSet;
 
-use rights::checks::checks_of;
-use rights::stage::Stage;
-use rights::table::{ROWS, WITHOUT_RIGHTS};
+use checks::checks_of;
 use security::{Operation, ResourceType};
+use stage::Stage;
+use table::{ROWS, WITHOUT_RIGHTS};
 use testkit::{Client, TestBroker};
 use types::ErrorCode;
 use wire::metadata_request::Topic;
@@ -66,9 +64,9 @@ async fn every_served_api_has_a_row_or_a_reason_to_have_none() {
 }
 
 /// A request of each API that only controller listeners serve.
-fn between_nodes() -> Vec<(ApiKey, rights::question::Question)> {
-    fn newest<R: wire::Request>() -> (ApiKey, rights::question::Question) {
-        (R::API, rights::question::in_version(*R::API.stable_versions().end(), R::default()))
+fn between_nodes() -> Vec<(ApiKey, question::Question)> {
+    fn newest<R: wire::Request>() -> (ApiKey, question::Question) {
+        (R::API, question::in_version(*R::API.stable_versions().end(), R::default()))
     }
     vec![
         newest::<wire::FetchRequest>(),

@@ -17,15 +17,14 @@ const PORT_OFFSETS: [u16; 3] = [0, 100, 552];
 
 /// A first port whose whole range is free. It lies above the ports of `free_port`, which other tests take.
 fn free_range() -> u16 {
-    static NEXT: std::sync::atomic::AtomicU16 = std::sync::atomic::AtomicU16::new(0);
-    loop {
-        let slot = NEXT.fetch_add(1, std::sync::atomic::Ordering::Relaxed) + (std::process::id() % 10) as u16 * 3;
-        let first = 30_000 + slot % 30 * 3;
+    let free = (30_000..30_090).step_by(3).find(|&first| {
+        // The UDP socket reserves the range among test processes, until this one exits.
+        let Ok(lock) = std::net::UdpSocket::bind(("127.0.0.1", first)) else { return false };
+        std::mem::forget(lock);
         let mut ports = PORT_OFFSETS.iter().flat_map(|offset| (0..3).map(move |node| first + offset + node));
-        if ports.all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok()) {
-            return first;
-        }
-    }
+        ports.all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok())
+    });
+    free.expect("a free range of ports")
 }
 
 /// A running `vltava dev cluster`. Its standard error goes to the file `log`.

@@ -11,7 +11,7 @@ use vltava_client::{
     IsolationLevel, NewTopic, OffsetReset, OffsetSpec, Producer, ProducerConfig, RebalanceListener, TopicPartition,
 };
 
-use crate::{COPY, PARTITIONS, PATIENCE, TOPIC};
+use crate::histories::{COPY, PARTITIONS, PATIENCE, TOPIC};
 
 pub const COPIERS: &str = "copiers";
 pub const READERS: &str = "readers";

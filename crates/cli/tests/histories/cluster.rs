@@ -8,10 +8,10 @@ use runtime::Random;
 use testkit::{Block, Network};
 use vltava_client::ElectionType;
 
-use crate::clients::Clients;
-use crate::librdkafka;
-use crate::load::Load;
-use crate::nodes::{NODES, Nodes, Target};
+use crate::histories::clients::Clients;
+use crate::histories::librdkafka;
+use crate::histories::load::Load;
+use crate::histories::nodes::{NODES, Nodes, Target};
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -161,11 +161,11 @@ async fn survive(network: &Network, durability: &str, seed: u64, rounds: usize, 
     let seen = clients.read_everything().await;
     let findings = nodes.compare_replicas().await.into_iter().chain(nodes.forbidden_lines());
     findings.for_each(|finding| clients.recorder.complain(finding));
-    crate::assert_no_anomaly(&clients, &seen, seed);
+    crate::histories::assert_no_anomaly(&clients, &seen, seed);
 }
 
 fn on_three_hosts(test: &str, body: impl AsyncFnOnce(&Network)) {
-    Network::run(&format!("cluster::{test}"), NODES as u8, |network| {
+    Network::run(&format!("histories::cluster::{test}"), NODES as u8, |network| {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
         runtime.expect("a runtime").block_on(body(network));
     });
@@ -181,7 +181,7 @@ fn clients_see_no_anomaly_on_three_nodes() {
 #[test]
 fn librdkafka_sees_no_anomaly_on_three_nodes() {
     let Some(python) = librdkafka::python() else {
-        eprintln!("skipped: librdkafka is not installed: `interop/run histories` does that");
+        testkit::skipped("librdkafka is not installed: run `interop/run --prepare histories`");
         return;
     };
     on_three_hosts("librdkafka_sees_no_anomaly_on_three_nodes", async |network| {

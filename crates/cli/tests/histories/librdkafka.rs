@@ -12,9 +12,9 @@ use testkit::history::{Outcome, Recording};
 use tokio::runtime::Handle;
 use vltava_client::TopicPartition;
 
-use crate::clients::{COPIERS, Clients, READERS};
-use crate::load::Load;
-use crate::{COPY, PARTITIONS, TOPIC};
+use crate::histories::clients::{COPIERS, Clients, READERS};
+use crate::histories::load::Load;
+use crate::histories::{COPY, PARTITIONS, TOPIC};
 
 /// How many records a poll gives at most, and how many seconds it waits for the next.
 const MOST: usize = 200;

@@ -8,10 +8,10 @@ use std::time::Duration;
 use runtime::Random;
 use tokio::task::JoinHandle;
 
-use crate::PATIENCE;
-use crate::clients::{Clients, READERS};
-use crate::librdkafka::Work;
-use crate::state;
+use crate::histories::PATIENCE;
+use crate::histories::clients::{Clients, READERS};
+use crate::histories::librdkafka::Work;
+use crate::histories::state;
 
 /// What the clients know of the end. Clones are the same.
 #[derive(Clone, Default)]

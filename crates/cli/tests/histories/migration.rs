@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use vltava_client::{Admin, GroupProtocol, IsolationLevel, OffsetSpec, TopicPartition};
 
-use crate::clients::{Clients, everywhere};
-use crate::load::Load;
-use crate::{COPY, PATIENCE, TOPIC, librdkafka, state};
+use crate::histories::clients::{Clients, everywhere};
+use crate::histories::load::Load;
+use crate::histories::{COPY, PATIENCE, TOPIC, librdkafka, state};
 
 const SEED: u64 = 201;
 const PAUSE: Duration = Duration::from_millis(600);
@@ -40,7 +40,7 @@ async fn clients_see_no_anomaly_while_nodes_are_replaced() {
         }
     }
     load.finish().await;
-    crate::assert_no_anomaly(&clients, &clients.read_everything().await, SEED);
+    crate::histories::assert_no_anomaly(&clients, &clients.read_everything().await, SEED);
 }
 
 /// Returns when the last stable offset of every partition has passed its present log end. Every transaction that is open

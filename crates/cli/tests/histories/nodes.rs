@@ -8,8 +8,8 @@ use batch::Batches;
 use testkit::{BrokerProcess, Client, Network, eventually};
 use wire::{DescribeQuorumRequest, FindCoordinatorRequest, MetadataRequest, Request, describe_quorum_request};
 
-use crate::clients::COPIERS;
-use crate::{PATIENCE, TOPIC};
+use crate::histories::clients::COPIERS;
+use crate::histories::{PATIENCE, TOPIC};
 
 pub const NODES: usize = 3;
 /// Short enough that a fault of a few seconds causes fencing, an election and a smaller ISR.

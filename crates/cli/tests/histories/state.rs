@@ -4,8 +4,8 @@ use std::fmt::{Debug, Write};
 
 use vltava_client::{AdminError, IsolationLevel, ListedOffset, OffsetSpec};
 
-use crate::clients::{COPIERS, Clients, READERS, everywhere};
-use crate::{COPY, TOPIC};
+use crate::histories::clients::{COPIERS, Clients, READERS, everywhere};
+use crate::histories::{COPY, TOPIC};
 
 /// All of it, a line for each.
 pub async fn tell(clients: &Clients) -> String {

@@ -7,9 +7,9 @@ use runtime::Random;
 use testkit::history::{Outcome, Recording};
 use vltava_client::{CommittedOffset, Delivery, Producer, ProducerRecord, TopicPartition, TransactionError};
 
-use crate::clients::{COPIERS, Clients, POLL, everywhere, has_read, note, number};
-use crate::load::Load;
-use crate::{COPY, PARTITIONS, TOPIC};
+use crate::histories::clients::{COPIERS, Clients, POLL, everywhere, has_read, note, number};
+use crate::histories::load::Load;
+use crate::histories::{COPY, PARTITIONS, TOPIC};
 
 impl Clients {
     /// Writes without transactions, several records at a time.

@@ -12,8 +12,8 @@ use wire::{
     incremental_alter_configs_request as configs,
 };
 
-use crate::batches::bomb;
-use crate::stage::{Row, Stage, TOPIC, ask, code, row};
+use crate::hostile::batches::bomb;
+use crate::hostile::stage::{Row, Stage, TOPIC, ask, code, row};
 
 /// Kafka's number for "any" in filters of rules.
 const ANY: i8 = 1;

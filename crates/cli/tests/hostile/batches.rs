@@ -4,7 +4,7 @@ use batch::{BatchBuilder, Codec, Compression, HEADER_LENGTH, Header, LOG_OVERHEA
 use bytes::Bytes;
 use wire::{ListOffsetsRequest, list_offsets_request as offsets};
 
-use crate::stage::{COMPACTED, Row, Stage, TOPIC, row};
+use crate::hostile::stage::{COMPACTED, Row, Stage, TOPIC, row};
 
 /// Where fields of a batch's header begin.
 const BASE_OFFSET: usize = 0;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use testkit::{Client, produce_request};
 use tokio::sync::oneshot;
 
-use crate::stage::{PATIENCE, code};
+use crate::hostile::stage::{PATIENCE, code};
 
 /// The topic of those who mean no harm.
 pub const OTHERS: &str = "others";

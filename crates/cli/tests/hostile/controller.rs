@@ -13,9 +13,9 @@ use wire::{
     broker_registration_request,
 };
 
-use crate::peers::id_of;
-use crate::quorum::{self, NODE, UNKNOWN_ID, UNKNOWN_NODE, distinct, send};
-use crate::stage::{Row, Stage, TOPIC, code, row};
+use crate::hostile::peers::id_of;
+use crate::hostile::quorum::{self, NODE, UNKNOWN_ID, UNKNOWN_NODE, distinct, send};
+use crate::hostile::stage::{Row, Stage, TOPIC, code, row};
 
 /// The id with which `BrokerProcess` formats a node.
 const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";

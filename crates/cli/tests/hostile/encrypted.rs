@@ -7,8 +7,8 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 
-use crate::logins::metadata;
-use crate::stage::{Row, Stage, frame, reaction, row};
+use crate::hostile::logins::metadata;
+use crate::hostile::stage::{Row, Stage, frame, reaction, row};
 
 /// 2020, in seconds since 1970.
 const PAST: u64 = 1_577_836_800;

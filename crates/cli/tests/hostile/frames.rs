@@ -13,7 +13,7 @@ use wire::{
     OffsetCommitRequest, OffsetFetchRequest, ProduceRequest, Request, SyncGroupRequest, WriteTxnMarkersRequest, probes,
 };
 
-use crate::stage::{Row, Stage, crowd_size, frame, reaction, row};
+use crate::hostile::stage::{Row, Stage, crowd_size, frame, reaction, row};
 
 /// `socket.request.max.bytes`.
 const LARGEST: i32 = 100 * 1024 * 1024;

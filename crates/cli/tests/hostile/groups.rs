@@ -9,7 +9,7 @@ use wire::{
     offset_commit_request as commits, share_acknowledge_request as acknowledged, sync_group_request::Assignment,
 };
 
-use crate::stage::{Row, Stage, TOPIC, ask, code, row};
+use crate::hostile::stage::{Row, Stage, TOPIC, ask, code, row};
 
 /// The id of a member that chooses its own.
 const MEMBER: &str = "AAAAAAAAAAAAAAAAAAAAAA";

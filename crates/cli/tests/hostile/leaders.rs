@@ -8,8 +8,8 @@ use bytes::Bytes;
 use testkit::{BrokerProcess, Client, eventually};
 use wire::{Message, MetadataRequest, SnapshotFooterRecord, SnapshotHeaderRecord};
 
-use crate::batches::seal;
-use crate::mock_leader::{
+use crate::hostile::batches::seal;
+use crate::hostile::mock_leader::{
     EPOCH, FOLLOWER, LEADER, Log, MockLeader, REPLICATED, SNAPSHOT_END, State, batch, encode, topic,
 };
 

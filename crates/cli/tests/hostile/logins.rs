@@ -10,7 +10,7 @@ use wire::{
     SaslHandshakeRequest,
 };
 
-use crate::stage::{Row, Stage, ask, code, crowd_size, reaction, row};
+use crate::hostile::stage::{Row, Stage, ask, code, crowd_size, reaction, row};
 
 const NONCE: &str = "a-nonce-of-a-test";
 const SALT: &[u8] = b"0123456789abcdef";

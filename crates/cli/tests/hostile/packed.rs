@@ -3,8 +3,8 @@
 use batch::{BatchBuilder, Codec, Compression, HEADER_LENGTH};
 use bytes::Bytes;
 
-use crate::batches::{batch_of, good, packed, seal};
-use crate::stage::{Row, Stage, UNPACKED, row};
+use crate::hostile::batches::{batch_of, good, packed, seal};
+use crate::hostile::stage::{Row, Stage, UNPACKED, row};
 
 /// A record with nothing in it.
 const RECORD: [u8; 7] = [12, 0, 0, 0, 1, 1, 0];

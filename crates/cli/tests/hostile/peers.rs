@@ -10,9 +10,9 @@ use wire::{
     delete_records_request as records, metadata_request as metadata, offset_for_leader_epoch_request as epochs,
 };
 
-use crate::batches::good;
-use crate::quorum::{self, NODE, distinct, send};
-use crate::stage::{Row, Stage, TOPIC, UNPACKED, ask, frame, reaction, row};
+use crate::hostile::batches::good;
+use crate::hostile::quorum::{self, NODE, distinct, send};
+use crate::hostile::stage::{Row, Stage, TOPIC, UNPACKED, ask, frame, reaction, row};
 
 /// Who says that he is this replica may read what is not committed yet, as far as his rights go.
 const DEBUGGING: i32 = -2;

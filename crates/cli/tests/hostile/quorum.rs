@@ -8,7 +8,7 @@ use wire::{
     begin_quorum_epoch_request, end_quorum_epoch_request, fetch_request, fetch_snapshot_request, vote_request,
 };
 
-use crate::stage::{Row, Stage, ask, code, row};
+use crate::hostile::stage::{Row, Stage, ask, code, row};
 
 /// The node under test.
 pub const NODE: i32 = 1;

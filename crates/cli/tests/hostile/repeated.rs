@@ -8,7 +8,7 @@ use wire::{
     metadata_request as metadata, offset_commit_request as commits, offset_fetch_request as offsets,
 };
 
-use crate::stage::{Row, Stage, TOPIC, code, row};
+use crate::hostile::stage::{Row, Stage, TOPIC, code, row};
 
 /// So often it is named.
 const TIMES: usize = 1_000;

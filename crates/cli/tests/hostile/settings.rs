@@ -12,7 +12,7 @@ use wire::{
     metadata_request::Topic,
 };
 
-use crate::stage::{Row, SECRET, Stage, code, row};
+use crate::hostile::stage::{Row, SECRET, Stage, code, row};
 
 const BROKERS: i8 = 4;
 const NODE: &str = "1";

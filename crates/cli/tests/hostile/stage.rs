@@ -16,8 +16,8 @@ use wire::{
     list_offsets_request as offsets,
 };
 
-use crate::bystander::{self, OTHERS};
-use crate::written::Written;
+use crate::hostile::bystander::{self, OTHERS};
+use crate::hostile::written::Written;
 
 /// A topic with one partition, for whatever is sent.
 pub const TOPIC: &str = "t";
@@ -78,12 +78,12 @@ macro_rules! row {
         row!(@ $name, $seen, None, "", $steps)
     };
     (@ $name:literal, $seen:literal, $kafka:expr, $writes:literal, $steps:expr) => {
-        $crate::stage::Row {
+        $crate::hostile::stage::Row {
             name: $name,
             seen: $seen,
             by_kafka: $kafka,
             writes: $writes,
-            play: |stage| Box::pin(async move { $crate::stage::seen($steps(stage).await) }),
+            play: |stage| Box::pin(async move { $crate::hostile::stage::seen($steps(stage).await) }),
         }
     };
 }

@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use testkit::{AUDIENCE, Client, ISSUER, IdentityProvider, SigningKey, eventually};
 use wire::SaslAuthenticateRequest;
 
-use crate::logins::{handshake, metadata, say};
-use crate::stage::{Row, Stage, ask, row};
+use crate::hostile::logins::{handshake, metadata, say};
+use crate::hostile::stage::{Row, Stage, ask, row};
 
 /// Longer than clocks may differ, in seconds.
 const LONG: i64 = 3_600;

@@ -7,8 +7,8 @@ use wire::{
     list_offsets_request as offsets, metadata_request as metadata,
 };
 
-use crate::batches::good;
-use crate::stage::{Row, Stage, TOPIC, code, reaction, row};
+use crate::hostile::batches::good;
+use crate::hostile::stage::{Row, Stage, TOPIC, code, reaction, row};
 
 const FETCH: i16 = 1;
 const METADATA: i16 = 3;
@@ -175,7 +175,11 @@ pub const ROWS: &[Row] = &[
     .await),
     row!("a request that asks for 100,000 topics that are not there", "answered", async |it: &Stage| {
         let body = [&100_000i32.to_be_bytes()[..], &[0, 1, b'x'].repeat(100_000)].concat();
-        reaction(&mut it.connect().await, &crate::stage::frame(METADATA, 1, &[&[0xff, 0xff], &body[..]].concat())).await
+        reaction(
+            &mut it.connect().await,
+            &crate::hostile::stage::frame(METADATA, 1, &[&[0xff, 0xff], &body[..]].concat()),
+        )
+        .await
     }),
 ];
 

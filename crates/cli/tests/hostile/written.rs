@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use crate::bystander::OTHERS;
+use crate::hostile::bystander::OTHERS;
 
 /// Every folder and file below a directory, with the length of each log. What a node derives from its logs, whenever it likes, is left out.
 pub struct Written(BTreeMap<PathBuf, u64>);

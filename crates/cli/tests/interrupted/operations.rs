@@ -13,7 +13,7 @@ use vltava_client::{
     NewTopic, OffsetSpec, Producer, ProducerConfig, ProducerRecord, TopicPartition,
 };
 
-use crate::VLTAVA;
+use crate::interrupted::VLTAVA;
 
 const TOPIC: &str = "orders";
 const RATE: &str = "leader.replication.throttled.rate";

@@ -7,7 +7,7 @@ use wire::{
     elect_leaders_request, incremental_alter_configs_request, metadata_request, update_features_request,
 };
 
-use crate::{REPACKED, creation};
+use crate::memory::{REPACKED, creation};
 
 const TIMES: usize = 20_000;
 

@@ -14,8 +14,8 @@ use wire::{
     ProduceRequest, Request, describe_configs_request, describe_producers_request, fetch_request, offset_fetch_request,
 };
 
-use crate::remembered::COMMITTER;
-use crate::{PARTITIONS, REPACKED, REPACKED_PARTITIONS, TOPIC, creation};
+use crate::memory::remembered::COMMITTER;
+use crate::memory::{PARTITIONS, REPACKED, REPACKED_PARTITIONS, TOPIC, creation};
 
 pub const MOST_CONNECTIONS: usize = 5_000;
 /// A node that has not taken the bytes after so long does not want them.

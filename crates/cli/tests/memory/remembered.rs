@@ -10,8 +10,8 @@ use wire::{
     AlterClientQuotasRequest, InitProducerIdRequest, JoinGroupRequest, OffsetCommitRequest, offset_commit_request,
 };
 
-use crate::floods::produce;
-use crate::{PARTITIONS, TOPIC, creation};
+use crate::memory::floods::produce;
+use crate::memory::{PARTITIONS, TOPIC, creation};
 
 /// Groups with offsets have this name, and a number.
 pub const COMMITTER: &str = "committer";

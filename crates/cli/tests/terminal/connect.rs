@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use serde_json::Value;
 use testkit::{BrokerProcess, ClosedPort, eventually, free_port};
 
-use crate::user::{Outcome, User};
+use crate::terminal::user::{Outcome, User};
 
 const VLTAVA: &str = env!("CARGO_BIN_EXE_vltava");
 const SOURCE: &str = r#"{"name": "lines", "config": {

@@ -2,7 +2,7 @@
 
 use testkit::TestBroker;
 
-use crate::user::{Outcome, User};
+use crate::terminal::user::{Outcome, User};
 
 fn utf16(text: &str) -> Vec<u8> {
     format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()

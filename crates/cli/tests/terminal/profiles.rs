@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use testkit::TestBroker;
 
-use crate::user::{Outcome, User};
+use crate::terminal::user::{Outcome, User};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_profile_keeps_its_secret_and_applies_to_its_own_cluster_only() {

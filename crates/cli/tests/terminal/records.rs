@@ -3,7 +3,7 @@
 use testkit::on_terminal;
 use vltava_client::{Producer, ProducerConfig, ProducerRecord};
 
-use crate::user::User;
+use crate::terminal::user::User;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_last_records_are_counted_without_transaction_markers() {

@@ -8,7 +8,7 @@ use records::StreamsGroupTopologyValue;
 use records::streams_group_topology_value::{StateChangelogTopic, Subtopology};
 use types::{ErrorCode, Uuid};
 
-use crate::coordinator::Coordinated;
+use crate::consumer::coordinator::Coordinated;
 
 fn options() -> GroupOptions {
     let streams = StreamsOptions { assignment_interval_ms: 0, initial_rebalance_delay_ms: 0, ..Default::default() };

@@ -2,7 +2,6 @@
 //!
 //! Each output is one short line, so that a test reads like a log. Answers are sent to the request that the replica last sent
 //! to a node. Time is virtual.
-#![allow(dead_code, reason = "every test binary uses its own part")]
 
 use std::collections::BTreeMap;
 

@@ -6,7 +6,7 @@ use quorum::message::{LeaderHint, Request, Response};
 use quorum::{Alarm, Output, QuorumState, VoterSet};
 use types::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
-use crate::disk::{Batch, Disk};
+use crate::simulation::disk::{Batch, Disk};
 
 /// What is known of the whole cluster.
 #[derive(Default)]

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorum::{BatchFacts, Batches, ControlRecord, EpochStart, LogFacts, QuorumState, VoterSet};
 use types::{LeaderEpoch, Offset};
 
-use crate::chance::Chance;
+use crate::simulation::chance::Chance;
 
 /// One batch of the log: control records, or the numbers of client records.
 #[derive(Clone, Debug, PartialEq)]

@@ -3,8 +3,8 @@
 use quorum::{Input, Quorum, RoleName};
 use types::{LeaderEpoch, NodeId};
 
-use crate::calm;
-use crate::world::{Plan, World};
+use crate::simulation::calm;
+use crate::simulation::world::{Plan, World};
 
 const SEEDS: u64 = 30;
 

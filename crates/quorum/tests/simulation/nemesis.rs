@@ -4,8 +4,8 @@ use quorum::message::{AddVoterRequest, RemoveVoterRequest, Request};
 use quorum::{Input, Quorum};
 use types::NodeId;
 
-use crate::disk::Batch;
-use crate::world::{ADMINISTRATOR, Event, Plan, World, endpoints, key};
+use crate::simulation::disk::Batch;
+use crate::simulation::world::{ADMINISTRATOR, Event, Plan, World, endpoints, key};
 
 impl World {
     /// Somebody who says it leads gets new records.

@@ -13,9 +13,9 @@ use quorum::{
 };
 use types::{ErrorCode, LeaderEpoch, NodeId, Offset, Str, Uuid};
 
-use crate::chance::Chance;
-use crate::checker::Checker;
-use crate::disk::{Batch, Disk, described, undescribed};
+use crate::simulation::chance::Chance;
+use crate::simulation::checker::Checker;
+use crate::simulation::disk::{Batch, Disk, described, undescribed};
 
 const LISTENER: &str = "CONTROLLER";
 const FIRST_PORT: u16 = 9_000;

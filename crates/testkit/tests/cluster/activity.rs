@@ -10,7 +10,7 @@ use wire::{
     create_acls_request, create_topics_request, offset_commit_request,
 };
 
-use crate::support::*;
+use crate::cluster::support::*;
 
 async fn activity(cluster: &TestCluster, broker: NodeId, request: &Request) -> DescribeActivityResponse {
     let mut responses = admin(cluster).describe_activity(&[broker], request).await;

@@ -9,9 +9,9 @@ use testkit::{Authority, FIRST_CONTROLLER, Role, TestCluster, eventually};
 use types::NodeId;
 use vltava_client::{Admin, AdminConfig};
 
-use crate::logs;
-use crate::secured::{node_login, secured};
-use crate::support::*;
+use crate::cluster::logs;
+use crate::cluster::secured::{node_login, secured};
+use crate::cluster::support::*;
 
 /// Every file below a directory that has content.
 fn files(disk: &Disk, directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {

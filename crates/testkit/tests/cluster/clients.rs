@@ -11,7 +11,7 @@ use vltava_client::{
 };
 use wire::{FetchRequest, fetch_request};
 
-use crate::support::*;
+use crate::cluster::support::*;
 
 /// The first version of Fetch with `NodeEndpoints`.
 const FETCH: i16 = 16;

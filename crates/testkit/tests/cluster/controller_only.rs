@@ -6,8 +6,8 @@ use bytes::{BufMut, Bytes};
 use testkit::{Client, FIRST_CONTROLLER, eventually};
 use wire::{ApiKey, ApiVersionsRequest, Probe, Sampler};
 
-use crate::logs;
-use crate::support::*;
+use crate::cluster::logs;
+use crate::cluster::support::*;
 
 /// Random requests for each version, besides the default one.
 const SAMPLES: u64 = 2;

@@ -10,7 +10,7 @@ use vltava_client::{
 };
 use wire::FindCoordinatorRequest;
 
-use crate::support::*;
+use crate::cluster::support::*;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;

@@ -8,7 +8,7 @@ use testkit::{Client, TestCluster, eventually};
 use types::{ErrorCode, NodeId};
 use wire::{FetchRequest, fetch_request};
 
-use crate::support::*;
+use crate::cluster::support::*;
 
 const VALUES: [&str; 3] = ["a", "b", "c"];
 /// The position of a batch's magic byte.

@@ -3,7 +3,7 @@
 use testkit::eventually;
 use vltava_client::ElectionType;
 
-use crate::support::*;
+use crate::cluster::support::*;
 
 #[tokio::test]
 async fn every_leader_in_turn_is_killed_and_nothing_is_lost() {

@@ -11,7 +11,7 @@ use wire::{
     metadata_request,
 };
 
-use crate::support::*;
+use crate::cluster::support::*;
 
 /// The resource type of topics in configuration requests.
 const TOPIC: i8 = 2;

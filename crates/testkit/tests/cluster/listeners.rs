@@ -8,7 +8,7 @@ use testkit::{Network, skipped};
 
 #[test]
 fn wildcard_listener_accepts_ipv4_with_bindv6only() {
-    Network::run("listeners::wildcard_listener_accepts_ipv4_with_bindv6only", 0, |_| {
+    Network::run("cluster::listeners::wildcard_listener_accepts_ipv4_with_bindv6only", 0, |_| {
         if let Err(error) = std::fs::write("/proc/sys/net/ipv6/bindv6only", "1") {
             return skipped(&format!("it needs IPv6 and a writable /proc/sys: {error}"));
         }

@@ -5,7 +5,7 @@ use types::{ErrorCode, NodeId};
 use wire::ListOffsetsRequest;
 use wire::list_offsets_request::{Partition, Topic};
 
-use crate::support::*;
+use crate::cluster::support::*;
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;

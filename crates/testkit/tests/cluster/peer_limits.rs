@@ -6,7 +6,7 @@ use testkit::{Client, eventually, produce_request};
 use vltava_client::{Execution, NewTopic};
 use wire::ApiVersionsRequest;
 
-use crate::support::*;
+use crate::cluster::support::*;
 
 #[tokio::test]
 async fn follower_connects_while_clients_have_all_connections() {

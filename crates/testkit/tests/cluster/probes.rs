@@ -5,7 +5,7 @@ use std::time::Duration;
 use testkit::{Authority, FIRST_CONTROLLER, eventually, free_port};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::support::*;
+use crate::cluster::support::*;
 
 /// The whole response; empty if the port is closed.
 async fn get(port: u16, path: &str) -> String {

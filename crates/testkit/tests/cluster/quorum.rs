@@ -4,7 +4,7 @@ use testkit::{ClusterBuilder, FIRST_CONTROLLER, Role, TestCluster, eventually};
 use types::{CLUSTER_METADATA, NodeId};
 use vltava_client::{Admin, AdminConfig, ConfigChange, ConfigResource, Execution, QuorumDescription, VoterEndpoint};
 
-use crate::support::*;
+use crate::cluster::support::*;
 
 async fn describe(cluster: &TestCluster) -> QuorumDescription {
     admin(cluster).describe_quorum().await.expect("the quorum is described")

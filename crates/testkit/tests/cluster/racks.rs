@@ -2,7 +2,7 @@
 
 use vltava_client::Consumer;
 
-use crate::support::*;
+use crate::cluster::support::*;
 
 const BYTES_OUT: &str = "kafka_server_brokertopicmetrics_bytesout_total";
 

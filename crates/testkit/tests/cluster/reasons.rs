@@ -7,8 +7,8 @@ use wire::{
     ConsumerGroupHeartbeatRequest, CreateTopicsRequest, FindCoordinatorRequest, JoinGroupRequest, LeaveGroupRequest,
 };
 
-use crate::logs::{count_lines, has_line};
-use crate::support::*;
+use crate::cluster::logs::{count_lines, has_line};
+use crate::cluster::support::*;
 
 async fn wait_for_line(parts: &[&str]) {
     eventually(&format!("a log line has {parts:?}"), async || has_line(parts)).await;
@@ -16,6 +16,9 @@ async fn wait_for_line(parts: &[&str]) {
 
 #[tokio::test]
 async fn rebalances_of_both_protocols_are_logged() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
     let cluster = combined(1).set("group.initial.rebalance.delay.ms", "0").start().await;
     let mut client = Client::connect(cluster.address(1)).await;
     let find = FindCoordinatorRequest { key: "any".into(), ..Default::default() };
@@ -50,6 +53,9 @@ async fn rebalances_of_both_protocols_are_logged() {
 
 #[tokio::test]
 async fn quorum_role_changes_are_logged() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
     let mut cluster = separate(3, 0).start().await;
     let first = active_controller(&cluster).await;
     cluster.stop(first).await;
@@ -59,6 +65,9 @@ async fn quorum_role_changes_are_logged() {
 
 #[tokio::test]
 async fn failover_of_many_partitions_is_logged_in_few_lines() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
     let mut cluster = brokers(2).start().await;
     let topic = Topic { name: "many".into(), num_partitions: 400, replication_factor: 2, ..Default::default() };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };

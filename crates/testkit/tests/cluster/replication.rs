@@ -5,7 +5,7 @@ use types::{ErrorCode, NodeId};
 use vltava_client::Execution;
 use wire::{DeleteRecordsRequest, ProduceRequest, delete_records_request};
 
-use crate::support::*;
+use crate::cluster::support::*;
 
 const MIN_ISR_2: [(&str, &str); 1] = [("min.insync.replicas", "2")];
 

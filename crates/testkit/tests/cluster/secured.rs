@@ -8,8 +8,8 @@ use wire::{
     AllocateProducerIdsRequest, BrokerHeartbeatRequest, CreateAclsRequest, EnvelopeRequest, create_acls_request,
 };
 
-use crate::forwarding::create_topic;
-use crate::support::*;
+use crate::cluster::forwarding::create_topic;
+use crate::cluster::support::*;
 
 /// The JAAS line of a node that authenticates as `node` with this password.
 pub(crate) fn node_login(password: &str) -> String {

@@ -13,7 +13,7 @@ use vltava_client::{
 use wire::produce_response::PartitionResponse;
 use wire::{DescribeTopicPartitionsRequest, ProduceRequest, describe_topic_partitions_request};
 
-use crate::logs;
+use crate::cluster::logs;
 
 /// The last version of Produce with topic names. It has leader hints.
 pub(crate) const PRODUCE: i16 = 12;

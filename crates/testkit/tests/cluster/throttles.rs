@@ -6,7 +6,7 @@ use testkit::{TestCluster, eventually, produce_request};
 use types::{ErrorCode, NodeId};
 use vltava_client::{ConfigChange, ConfigResource, Execution, NewTopic};
 
-use crate::support::*;
+use crate::cluster::support::*;
 
 const VALUES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 

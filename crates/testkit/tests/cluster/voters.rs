@@ -6,7 +6,7 @@ use testkit::{FIRST_CONTROLLER, Role, TestCluster, eventually};
 use types::{NodeId, Uuid};
 use vltava_client::{Execution, FeatureUpdate, QuorumReplica, UpgradeType};
 
-use crate::support::*;
+use crate::cluster::support::*;
 
 /// Voters describe themselves, and observers ask to join, after twice this time.
 const FETCH_TIMEOUT: (&str, &str) = ("controller.quorum.fetch.timeout.ms", "1000");

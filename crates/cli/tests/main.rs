@@ -1,0 +1,25 @@
+//! The crate's integration tests. They are one binary, so that they compile and link once.
+
+mod audit;
+mod bad_input;
+mod calls;
+#[cfg(feature = "canaries")]
+mod canaries;
+mod certificates;
+mod deploy;
+mod disk_full;
+mod first_lines;
+mod first_start;
+mod hanging;
+mod histories;
+mod hostile;
+mod interrupted;
+mod kill;
+mod kill_transactions;
+mod log_files;
+mod measuring;
+mod memory;
+mod open_files;
+mod restart;
+mod terminal;
+mod transcripts;

@@ -1,0 +1,14 @@
+//! The crate's integration tests. They are one binary, so that they compile and link once.
+
+mod acls;
+mod brokers;
+mod client_quotas;
+mod configs;
+mod delegation_tokens;
+mod image;
+mod memory;
+mod partitions;
+mod replay;
+mod single_node;
+mod support;
+mod topics;

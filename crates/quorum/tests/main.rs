@@ -1,0 +1,8 @@
+//! The crate's integration tests. They are one binary, so that they compile and link once.
+
+mod elections;
+mod membership;
+mod replication;
+mod script;
+mod simulation;
+mod wire_forms;

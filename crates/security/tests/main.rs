@@ -1,0 +1,6 @@
+//! The crate's integration tests. They are one binary, so that they compile and link once.
+
+mod authorizer;
+mod bearer;
+mod constant_time;
+mod scram;

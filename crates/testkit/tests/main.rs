@@ -1,0 +1,30 @@
+//! The crate's integration tests. They are one binary, so that they compile and link once.
+
+mod acls;
+mod authentication;
+mod authorization;
+mod bearer_tokens;
+mod cluster;
+mod compaction;
+mod consumer_groups;
+mod damage;
+mod delegation_tokens;
+mod encryption;
+mod every_api;
+mod every_entry;
+mod flood;
+mod hostile;
+mod kafka_beans;
+mod levels;
+mod list_offsets;
+mod live_configuration;
+mod log_levels;
+mod memory;
+mod metrics;
+mod moves;
+mod power_cuts;
+mod quotas;
+mod records;
+mod rights;
+mod stored_format;
+mod transactions;

@@ -1,0 +1,4 @@
+//! The crate's integration tests. They are one binary, so that they compile and link once.
+
+mod handshake;
+mod stores;
