@@ -11,6 +11,7 @@ use runtime::Space;
 use storage::{Log, LogDirectories, LogDirectory, LogOptions, Removal, StorageError};
 use types::{CLUSTER_METADATA, NodeId, TimestampMs, TopicPartition, Uuid};
 
+use crate::log_reports::LogReports;
 use crate::partition::Partition;
 use crate::tasks;
 
@@ -30,6 +31,7 @@ pub(crate) struct Directories {
     removals: Arc<Mutex<Removals>>,
     /// The metadata has said which of the loaded logs are in use.
     are_claimed: AtomicBool,
+    pub(crate) log_reports: LogReports,
 }
 
 /// Where the log of a replica should be.
@@ -113,7 +115,16 @@ impl Directories {
     ) -> Directories {
         let (damaged, loaded, removals) = (Mutex::new(damaged), Mutex::new(loaded), Arc::default());
         let deleted_topics = Mutex::default();
-        Directories { all, metadata, damaged, loaded, deleted_topics, removals, are_claimed: AtomicBool::new(false) }
+        Directories {
+            all,
+            metadata,
+            damaged,
+            loaded,
+            deleted_topics,
+            removals,
+            are_claimed: AtomicBool::new(false),
+            log_reports: LogReports::default(),
+        }
     }
 
     /// These topics were deleted, perhaps a moment before an earlier process ended: what is left of them goes.

@@ -62,6 +62,8 @@ const CANARIES: &[Canary] = &[
     ("assignment-before-revocation", "groups", "groups", "consumer::"),
     ("stale-commit-taken", "groups", "groups", "coordinator::"),
     ("epoch-not-bumped", "transactions", "coordinator", ""),
+    // Elections.
+    ("elects-without-comparing", "broker", "lib", "simulation::scenarios::best_log::no_mix_of_outages"),
     // The whole node in a simulation, with its clients.
     ("dedup-window-of-four", "broker", "lib", "simulation::scenarios::new_leader_recognizes"),
     ("fence-skipped", "broker", "lib", SIMULATION),

@@ -147,6 +147,9 @@ fn replication(snapshot: &Snapshot) -> Vec<Finding> {
 
 fn explain_absence(snapshot: &Snapshot, damage: Damage, absent: &BTreeSet<NodeId>) -> (String, String) {
     let (running, down): (Vec<NodeId>, Vec<NodeId>) = absent.iter().partition(|id| snapshot.is_alive(**id));
+    if damage == Damage::Offline && !running.is_empty() {
+        return explain_waiting_election(&running, &down);
+    }
     let (mut causes, mut remedies) = (Vec::new(), Vec::new());
     if !down.is_empty() {
         causes.push(format!("{} down", named_are("broker", &down)));
@@ -154,14 +157,28 @@ fn explain_absence(snapshot: &Snapshot, damage: Damage, absent: &BTreeSet<NodeId
     }
     if !running.is_empty() {
         causes.push(format!("{} running but not in sync", named_are("broker", &running)));
-        remedies.push(match damage {
-            Damage::Offline => "as a last resort, `vltava partitions elect --unclean` elects one, and may lose records",
-            _ => {
-                "wait if they have just started; otherwise check their disks, their logs and the replication throttles"
-            }
-        });
+        remedies.push(
+            "wait if they have just started; otherwise check their disks, their logs and the replication throttles",
+        );
     }
     (causes.join("; "), remedies.join("; "))
+}
+
+/// Why the controller elects none of the replicas that run.
+fn explain_waiting_election(running: &[NodeId], down: &[NodeId]) -> (String, String) {
+    let (awaited, remedy) = match down {
+        [] => (
+            "a replica that is corrupt or on a failed disk".to_owned(),
+            "read the brokers' logs, repair the replica, and restart its broker".to_owned(),
+        ),
+        _ => (named("broker", down), format!("start {}", named("broker", down))),
+    };
+    let cause = format!(
+        "the election waits for {awaited}, which may hold more records; {} running but not known to have all",
+        named_are("broker", running)
+    );
+    let command = "`vltava partitions elect --unclean --all` elects the best running replica, and may lose records";
+    (cause, format!("{remedy}; as a last resort, {command}"))
 }
 
 /// Partitions that are interrupted by every restart of one of their brokers.
@@ -232,6 +249,8 @@ mod tests {
         assert_eq!(checks(&snapshot), ["broker-down", "offline", "under-min-isr", "under-replicated"]);
         let found = findings(&snapshot);
         assert!(found[1..].iter().all(|it| it.partitions.len() == 1));
+        assert!(found[1].cause.starts_with("the election waits for broker 3, which may hold more records"));
+        assert!(found[1].remedy.contains("vltava partitions elect --unclean"));
         assert_eq!(found[2].cause, "broker 3 is down; broker 2 is running but not in sync");
     }
 

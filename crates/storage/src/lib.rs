@@ -6,6 +6,7 @@
 //! .lock                               held by the process that uses the directory
 //! meta.properties                     which cluster, node and directory this is
 //! .kafka_cleanshutdown                everything was synced when the last process stopped
+//! vltava-run                          the running broker process, and how far its logs reach at least
 //! recovery-point-offset-checkpoint    per partition: synced up to here
 //! replication-offset-checkpoint       per partition: high watermark
 //! log-start-offset-checkpoint         per partition: records before this offset are deleted
@@ -39,7 +40,7 @@ mod producers;
 mod segment;
 
 pub use directory::{
-    FailedLog, Leftovers, LoadedLogs, LogDirectories, LogDirectory, RoomMarks, load_all, settle_duplicates,
+    FailedLog, Leftovers, LoadedLogs, LogDirectories, LogDirectory, RoomMarks, Run, load_all, settle_duplicates,
 };
 pub use epochs::{EpochEnd, EpochStart};
 pub use error::{DirectoryError, StorageError};

@@ -12,6 +12,7 @@ use types::ErrorCode;
 use wire::{ApiKey, alter_partition_request, assign_replicas_to_dirs_request};
 use wire::{broker_registration_request, controller_registration_request};
 
+use crate::log_reports;
 use crate::peers::{Address, Connection, PeerError, Pool, VLTAVA_TAG};
 
 /// Sends a command. `None` means that the node is not the active controller.
@@ -25,9 +26,10 @@ pub(super) async fn call(pool: &Pool, address: &Address, command: &Command) -> R
 /// The response's top-level error code, and the answer.
 async fn exchange(peer: &mut Connection, command: &Command) -> Result<(i16, Answer), PeerError> {
     Ok(match command {
-        Command::ReplaceBroker(it, known_epoch) => {
+        Command::ReplaceBroker(it, known_epoch) | Command::ReplaceIntactBroker(it, known_epoch) => {
             let mut request = broker_registration(it);
-            request.unknown_tags.push(VLTAVA_TAG, Bytes::copy_from_slice(&known_epoch.to_be_bytes()));
+            let is_intact = u8::from(matches!(command, Command::ReplaceIntactBroker(..)));
+            request.unknown_tags.push(VLTAVA_TAG, Bytes::from([&known_epoch.to_be_bytes()[..], &[is_intact]].concat()));
             let response = peer.ask(&request).await?;
             (response.error_code, Answer::RegisterBroker(result(response.error_code, response.broker_epoch)))
         }
@@ -35,9 +37,13 @@ async fn exchange(peer: &mut Connection, command: &Command) -> Result<(i16, Answ
             let code = peer.ask(&controller_registration(it)).await?.error_code;
             (code, Answer::RegisterController(result(code, ())))
         }
-        Command::BrokerHeartbeat(it) => {
+        Command::BrokerHeartbeat(it) | Command::HeartbeatWithLogs(it, _) => {
+            let mut request = heartbeat(it);
+            if let Command::HeartbeatWithLogs(_, report) = command {
+                log_reports::tag::attach(report, &mut request);
+            }
             let wire::BrokerHeartbeatResponse { error_code, is_caught_up, is_fenced, should_shut_down, .. } =
-                peer.ask(&heartbeat(it)).await?;
+                peer.ask(&request).await?;
             let reply = HeartbeatReply { is_caught_up, is_fenced, should_shut_down };
             (error_code, Answer::BrokerHeartbeat(result(error_code, reply)))
         }

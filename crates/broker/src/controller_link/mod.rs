@@ -83,7 +83,8 @@ impl ControllerLink {
     /// The same with another timeout.
     pub(crate) async fn ask_within(&self, timeout: Duration, command: Command) -> Result<Answer, ErrorCode> {
         let pool = match command {
-            Command::ReplaceBroker(..) | Command::BrokerHeartbeat(_) => &self.heartbeats,
+            Command::ReplaceBroker(..) | Command::ReplaceIntactBroker(..) => &self.heartbeats,
+            Command::BrokerHeartbeat(_) | Command::HeartbeatWithLogs(..) => &self.heartbeats,
             Command::AlterPartition(_) => &self.alter_partition,
             _ => &self.forwarding,
         };

@@ -62,10 +62,12 @@ impl Active {
     ) {
         let next_offset = log_end + self.drafted_records as Offset;
         match &mut command {
-            Command::RegisterBroker(register) | Command::ReplaceBroker(register, _) => {
-                register.next_offset = next_offset
+            Command::RegisterBroker(register)
+            | Command::ReplaceBroker(register, _)
+            | Command::ReplaceIntactBroker(register, _) => register.next_offset = next_offset,
+            Command::BrokerHeartbeat(heartbeat) | Command::HeartbeatWithLogs(heartbeat, _) => {
+                heartbeat.next_offset = next_offset
             }
-            Command::BrokerHeartbeat(heartbeat) => heartbeat.next_offset = next_offset,
             _ => {}
         }
         let cause = Cause::of(&command);

@@ -448,7 +448,7 @@ impl Driver {
         let Some(active) = &mut self.active else { return };
         status.commands.add(1);
         status.waits.record(now.monotonic.saturating_sub(queued.queued_at).as_micros() as u64);
-        if let Command::BrokerHeartbeat(heartbeat) = &*queued.command
+        if let Command::BrokerHeartbeat(heartbeat) | Command::HeartbeatWithLogs(heartbeat, _) = &*queued.command
             && active.image().broker(heartbeat.broker_id).is_some()
         {
             status.heard(heartbeat.broker_id, now.monotonic);

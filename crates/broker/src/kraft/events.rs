@@ -36,9 +36,11 @@ pub(super) enum Cause {
 impl Cause {
     pub(super) fn of(command: &Command) -> Cause {
         match command {
-            Command::RegisterBroker(it) | Command::ReplaceBroker(it, _) => Cause::Registration(it.broker_id),
+            Command::RegisterBroker(it) | Command::ReplaceBroker(it, _) | Command::ReplaceIntactBroker(it, _) => {
+                Cause::Registration(it.broker_id)
+            }
             Command::BrokerHeartbeat(it) if it.want_shut_down => Cause::Shutdown(it.broker_id),
-            Command::BrokerHeartbeat(it) => Cause::Heartbeat(it.broker_id),
+            Command::BrokerHeartbeat(it) | Command::HeartbeatWithLogs(it, _) => Cause::Heartbeat(it.broker_id),
             Command::FenceBroker(it) => Cause::Disconnect(it.broker_id),
             Command::AlterPartition(it) => Cause::AlterPartition(it.broker_id),
             _ => Cause::Request,

@@ -198,7 +198,7 @@ impl Kraft {
         if inbox.is_closed {
             return Err(ErrorCode::NotController);
         }
-        let is_heartbeat = matches!(*queued.command, Command::BrokerHeartbeat(_));
+        let is_heartbeat = matches!(*queued.command, Command::BrokerHeartbeat(_) | Command::HeartbeatWithLogs(..));
         let is_urgent = is_heartbeat || matches!(*queued.command, Command::FenceBroker(_) | Command::AlterPartition(_));
         let queue = if is_urgent { &mut inbox.urgent } else { &mut inbox.ordinary };
         if queue.len() >= MAX_QUEUED {

@@ -4,7 +4,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use metadata::controller::{BrokerHeartbeat, HeartbeatReply, RegisterBroker, RegisterController};
+use metadata::controller::{
+    BrokerHeartbeat, Completeness, HeartbeatReply, LogReport, RegisterBroker, RegisterController,
+};
 use metadata::image::Endpoint;
 use metadata::{Answer, ClusterImage, Command, Refusal};
 use observe::Seldom;
@@ -14,6 +16,7 @@ use super::advertised::advertised;
 use crate::directories::is_electable;
 use crate::format::controller_endpoints;
 use crate::kraft::ActiveController;
+use crate::log_reports;
 use crate::node::Node;
 use crate::tasks;
 
@@ -76,7 +79,7 @@ pub(super) fn registration(
         cluster_id: node.cluster_id.clone(),
         incarnation_id: node.incarnation_id,
         endpoints: endpoints.collect(),
-        features: node.cluster.supported_features().cloned().collect(),
+        features: node.cluster.supported_features().cloned().chain([LogReport::feature()]).collect(),
         rack: node.settings.get_optional_str("broker.rack").map(Into::into),
         log_dirs: node.directories.ids_where(false),
         previous_broker_epoch: if lacks_replicas(node) { -1 } else { previous_broker_epoch },
@@ -96,12 +99,23 @@ fn lacks_replicas(node: &Node) -> bool {
 /// Registers the broker, and stores its epoch.
 pub(super) async fn register_broker(node: &Node, registration: &RegisterBroker) -> Result<(), String> {
     let (mut duplicate_until, mut controller) = (None, node.kraft.active().get());
+    let mut predecessor = None;
     loop {
-        let known_epoch = node.cluster.image().broker(node.id).map_or(-1, |it| it.epoch);
-        match submit(node, &Command::ReplaceBroker(registration.clone(), known_epoch)).await? {
+        // After a lost response, the image can hold this process's own registration.
+        let known = node.cluster.image().broker(node.id).cloned();
+        predecessor = known.filter(|it| it.incarnation_id != node.incarnation_id).or(predecessor);
+        let known_epoch = predecessor.as_ref().map_or(-1, |it| it.epoch);
+        let trusted = predecessor.as_deref().filter(|_| !lacks_replicas(node));
+        let inherited = log_reports::run::inherited(node, registration, trusted);
+        let command = match inherited.completeness {
+            Completeness::Intact => Command::ReplaceIntactBroker(registration.clone(), known_epoch),
+            _ => Command::ReplaceBroker(registration.clone(), known_epoch),
+        };
+        match submit(node, &command).await? {
             // This node has not read the last registration of its predecessor yet.
             Answer::RegisterBroker(Err(refusal)) if refusal.code == ErrorCode::StaleBrokerEpoch => {}
             Answer::RegisterBroker(Ok(epoch)) => {
+                node.directories.log_reports.set_inherited(inherited);
                 node.cluster.set_broker_epoch(epoch);
                 return Ok(());
             }
@@ -188,6 +202,7 @@ pub(super) async fn send_heartbeats(node: Arc<Node>, registration: RegisterBroke
             biased;
             () = tasks::sleep(pause) => {}
             () = node.cluster.wait_for(is_awaited) => {}
+            () = node.cluster.wait_for(|_| node.directories.log_reports.is_due(offset, node.cluster.published_offset())) => {}
             _ = node.kraft.active().wait_for(|now| *now != controller && *now != ActiveController::Unknown) => {}
         }
     }
@@ -271,7 +286,8 @@ async fn heartbeat(node: &Node, want_shut_down: bool, timeout: Duration) -> Resu
         cordoned_log_dirs: None,
         next_offset: 0,
     };
-    match node.controller.ask_within(timeout, Command::BrokerHeartbeat(heartbeat)).await? {
+    let report = if want_shut_down { None } else { log_reports::report(node) };
+    match node.controller.ask_within(timeout, Command::heartbeat(heartbeat, report)).await? {
         Answer::BrokerHeartbeat(result) => result.map_err(|refusal| refusal.code),
         _ => Err(ErrorCode::UnknownServerError),
     }

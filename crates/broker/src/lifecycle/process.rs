@@ -9,6 +9,7 @@ use tokio::sync::oneshot;
 
 use super::assemble::Assembled;
 use super::{StartError, background, membership, quorum_wait, voter_list};
+use crate::log_reports;
 use crate::moves;
 use crate::node::{Broker, Node};
 use crate::peers::Role;
@@ -90,6 +91,7 @@ impl Process {
         if node.broker.is_some() {
             let registration = membership::registration(node, addresses, self.clean_broker_epoch);
             membership::register_broker(node, &registration).await?;
+            self.background.spawn(log_reports::run::keep_recorded(node.clone(), self.background.clone()));
             self.heartbeats.spawn(membership::send_heartbeats(node.clone(), registration));
             let epoch = node.cluster.broker_epoch();
             node.cluster
@@ -115,6 +117,7 @@ impl Process {
         // A broker that never registered has changed no log, so its last clean shutdown still counts.
         let epoch =
             Some(self.node.cluster.broker_epoch()).filter(|&epoch| epoch >= 0).unwrap_or(self.clean_broker_epoch);
+        let epoch = if self.node.directories.log_reports.has_doubtful_replica() { -1 } else { epoch };
         let node = self.node;
         tasks::blocking(move || close_logs(&node, epoch)).await.unwrap_or_else(|error| Err(error.to_string()))
     }

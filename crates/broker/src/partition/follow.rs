@@ -127,7 +127,9 @@ impl Partition {
             if !follows && !canary::planted("fetched-batch-ignores-role") {
                 return Err(AppendError::NotLeader);
             }
-            Ok(write()?)
+            let written = write();
+            self.log.record_end();
+            Ok(written?)
         })
     }
 }

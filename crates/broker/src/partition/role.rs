@@ -156,6 +156,7 @@ impl Partition {
 
     /// The leader's log has grown, so followers can fetch and the high watermark may move.
     pub(super) fn log_has_grown(&self, readers: &Precedence) {
+        self.log.record_end();
         let has_moved = match &mut *self.role.lock() {
             Role::Leader(_, leader) => {
                 leader.local_end(self.log.log_end_offset(), || self.context.clock.monotonic());

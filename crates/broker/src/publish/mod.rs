@@ -77,6 +77,9 @@ impl Publisher {
         self.quotas.follow(&changes, &image);
         self.update_listeners(&changes, &before, &image);
         let is_registered = image.broker(self.node).is_some_and(|it| it.incarnation_id == self.incarnation_id);
+        if let Some(replicas) = self.replicas.as_ref().filter(|_| is_registered) {
+            replicas.directories.log_reports.follow(self.node, &changes, &image, offset);
+        }
         let show = || self.cluster.show(image.clone(), kraft_version);
         match &mut self.replicas {
             Some(replicas) if replicas.is_started() => replicas.publish(&changes, &before, &image, show),

@@ -1,6 +1,8 @@
 //! Directed runs on a simulated cluster, for situations that random scripts seldom reach. The invariants are checked
 //! throughout.
 
+mod best_log;
+
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,6 +4,7 @@ use machine::Now;
 use security::Acl;
 use types::{NodeId, TimestampMs};
 
+use super::elections::Departure;
 use super::*;
 use crate::Refusal;
 
@@ -17,6 +18,10 @@ pub enum Command {
     /// A broker registers in place of the registration with this epoch, which is the last one that it has read; -1 if
     /// it has read none. The answer is `RegisterBroker`.
     ReplaceBroker(RegisterBroker, i64),
+    /// The same for a broker whose logs are intact although that process did not shut down cleanly.
+    ReplaceIntactBroker(RegisterBroker, i64),
+    /// A heartbeat with the broker's logs that have no leader. The answer is `BrokerHeartbeat`.
+    HeartbeatWithLogs(BrokerHeartbeat, LogReport),
     /// A broker says that it is alive, and what it wants.
     BrokerHeartbeat(BrokerHeartbeat),
     /// A hint that a broker is down before its session expires.
@@ -63,6 +68,16 @@ pub enum Command {
     ExpireDelegationToken(ChangeDelegationToken),
     /// The log shall move on, so that readers see that it lives.
     NoOp,
+}
+
+impl Command {
+    /// A heartbeat, with a report of logs if there is one.
+    pub fn heartbeat(heartbeat: BrokerHeartbeat, report: Option<LogReport>) -> Command {
+        match report {
+            Some(report) => Command::HeartbeatWithLogs(heartbeat, report),
+            None => Command::BrokerHeartbeat(heartbeat),
+        }
+    }
 }
 
 /// What the controller answers, command by command.
@@ -123,9 +138,18 @@ pub enum Answer {
 pub(super) fn carry_out(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, command: Command) -> Answer {
     match command {
         Command::Activate(it) => Answer::Activate(Ok(bootstrap::activate(draft, soft, now, it))),
-        Command::RegisterBroker(it) => Answer::RegisterBroker(register_broker::register(draft, soft, now, it)),
+        Command::RegisterBroker(it) => {
+            Answer::RegisterBroker(register_broker::register(draft, soft, now, it, Departure::Unclean))
+        }
         Command::ReplaceBroker(it, known_epoch) => {
-            Answer::RegisterBroker(register_broker::replace(draft, soft, now, it, known_epoch))
+            Answer::RegisterBroker(register_broker::replace(draft, soft, now, it, known_epoch, Departure::Unclean))
+        }
+        Command::ReplaceIntactBroker(it, known_epoch) => {
+            Answer::RegisterBroker(register_broker::replace(draft, soft, now, it, known_epoch, Departure::Intact))
+        }
+        Command::HeartbeatWithLogs(it, report) => {
+            best_log::receive(draft, soft, it.broker_id, it.broker_epoch, report);
+            carry_out(draft, soft, now, Command::BrokerHeartbeat(it))
         }
         Command::BrokerHeartbeat(it) => Answer::BrokerHeartbeat(broker_heartbeat::heartbeat(draft, soft, now, it)),
         Command::FenceBroker(it) => Answer::FenceBroker(Ok(hints::fence_on_hint(draft, soft, now, it))),

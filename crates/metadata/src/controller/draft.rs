@@ -3,6 +3,7 @@
 use records::{ConfigRecord, MetadataRecord, PartitionChangeRecord};
 use types::{ErrorCode, NodeId, Offset, Str, Uuid};
 
+use super::best_log::Reports;
 use super::hints::best_replicas;
 use super::options::ControllerOptions;
 use super::partition_change::PartitionChange;
@@ -20,6 +21,10 @@ pub(super) struct Draft<'c> {
     options: &'c ControllerOptions,
     /// Brokers that may be alive although they are fenced (`hints.rs`).
     suspects: Vec<NodeId>,
+    /// The logs of the partitions without a leader (`best_log.rs`).
+    pub reports: Reports,
+    /// Unfenced brokers that are probably down. No ISR shrinks to these alone.
+    pub silent: Vec<NodeId>,
 }
 
 /// A point to which a draft can be taken back.
@@ -30,7 +35,14 @@ pub(super) struct Mark {
 
 impl<'c> Draft<'c> {
     pub fn new(image: &ClusterImage, options: &'c ControllerOptions, suspects: Vec<NodeId>) -> Draft<'c> {
-        Draft { image: image.clone(), records: Vec::new(), options, suspects }
+        Draft {
+            image: image.clone(),
+            records: Vec::new(),
+            options,
+            suspects,
+            reports: Reports::default(),
+            silent: Vec::new(),
+        }
     }
 
     pub fn set_suspects(&mut self, suspects: Vec<NodeId>) {

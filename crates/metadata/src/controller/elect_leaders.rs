@@ -110,7 +110,7 @@ fn elect_one(draft: &mut Draft<'_>, election_type: ElectionType, name: &str, num
     let mut change = draft.change(topic, number, partition);
     change.election = match election_type {
         ElectionType::Preferred => Election::Preferred,
-        ElectionType::Unclean => Election::Unclean,
+        ElectionType::Unclean => Election::Forced,
     };
     let record = change.into_record();
     if draft.push_partition_change(record) {

@@ -15,10 +15,13 @@
 //! are empty, and exactly one is known.
 //!
 //! Unclean choices wait while a broker that only a hint has fenced could do better (`hints.rs`).
+//!
+//! Where all replicas report their logs, `best_log.rs` replaces every choice outside the live ISR.
 
 use machine::Now;
 use types::{NO_NODE, NodeId};
 
+use super::best_log::are_compared;
 use super::draft::Draft;
 use super::soft::Soft;
 use crate::image::{ClusterImage, Partition};
@@ -35,6 +38,8 @@ pub(super) enum Election {
     Online,
     /// As `Online`, otherwise the first that can.
     Unclean,
+    /// An unclean election that an operator has requested. It waits for no replica.
+    Forced,
 }
 
 /// Among whom a leader is chosen.
@@ -56,7 +61,7 @@ pub(super) struct Elected {
 }
 
 impl Candidates<'_> {
-    fn can(&self, replica: NodeId) -> bool {
+    pub fn can(&self, replica: NodeId) -> bool {
         if self.never.contains(&Some(replica)) {
             return false;
         }
@@ -88,15 +93,16 @@ impl Candidates<'_> {
 pub(super) fn elect(election: Election, candidates: &Candidates<'_>) -> Elected {
     let preferred = match election {
         Election::Preferred => candidates.replicas.first(),
-        Election::Online | Election::Unclean => None,
+        Election::Online | Election::Unclean | Election::Forced => None,
     };
     let clean = preferred.into_iter().chain(std::iter::once(&candidates.partition.leader)).chain(candidates.replicas);
     if let Some(leader) = clean.copied().find(|replica| candidates.can_and_may(replica)) {
         return Elected { leader, unclean: false };
     }
     let last_resort = || candidates.replicas.iter().copied().find(|replica| candidates.can(*replica));
-    let unclean =
-        candidates.last_known_leader().or_else(|| (election == Election::Unclean).then(last_resort).flatten());
+    let unclean = candidates
+        .last_known_leader()
+        .or_else(|| matches!(election, Election::Unclean | Election::Forced).then(last_resort).flatten());
     match unclean {
         Some(leader) => Elected { leader, unclean: true },
         None => Elected { leader: NO_NODE, unclean: false },
@@ -108,6 +114,8 @@ pub(super) fn elect(election: Election, candidates: &Candidates<'_>) -> Elected 
 pub(super) enum Departure {
     /// It may come back with everything it has.
     Clean,
+    /// It did not shut down cleanly, but its files pass their checks. That counts only where logs are compared.
+    Intact,
     /// It may have lost what it had not written to disk.
     Unclean,
 }
@@ -115,7 +123,7 @@ pub(super) enum Departure {
 /// Takes a broker out of every in-sync set (and, if it may have lost data, out of the eligible replicas) and elects leaders
 /// where it led.
 pub(super) fn remove_from_in_sync_sets(draft: &mut Draft<'_>, broker: NodeId, departure: Departure) {
-    let unclean = departure == Departure::Unclean;
+    let unclean = departure != Departure::Clean;
     let concerned = draft.partitions_where(|partition| {
         partition.isr.contains(&broker) || (unclean && partition.eligible_leader_replicas.contains(&broker))
     });
@@ -135,7 +143,14 @@ pub(super) fn remove_from_partitions(
         let mut change = draft.change(&topic, *number, partition);
         change.isr.retain(|replica| *replica != broker);
         change.never = Some(broker);
-        change.unclean_shutdown = (departure == Departure::Unclean).then_some(broker);
+        let is_compared = || are_compared(draft.image(), &partition.replicas);
+        let is_trusted = departure == Departure::Clean || departure == Departure::Intact && is_compared();
+        change.unclean_shutdown = (!is_trusted).then_some(broker);
+        // If the brokers failed together, all of them are complete. A smaller ISR would leave only the last eligible.
+        let are_silent = partition.isr.contains(&broker) && change.isr.iter().all(|id| draft.silent.contains(id));
+        if are_silent && draft.keeps_eligible_replicas() && is_compared() {
+            change.isr.clear();
+        }
         let record = change.into_record();
         draft.push_partition_change(record);
     }

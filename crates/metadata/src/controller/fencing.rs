@@ -24,6 +24,7 @@ pub struct FenceBroker {
 /// Fences the broker that was silent longest, if that was too long.
 pub(super) fn fence_one_stale_broker(draft: &mut Draft<'_>, soft: &mut Soft, now: Now) {
     if let Some(stale) = soft.stale_broker(draft.image(), draft.options(), now) {
+        draft.silent = soft.silent_brokers(draft.options(), now);
         fence(draft, stale);
         soft.forget(stale);
     }

@@ -20,6 +20,7 @@ mod alter_configs;
 mod alter_partition;
 mod alter_partition_reassignments;
 mod assign_replicas_to_dirs;
+mod best_log;
 mod bootstrap;
 mod broker_heartbeat;
 mod client_quotas;
@@ -67,6 +68,7 @@ pub use alter_partition_reassignments::{
 pub use assign_replicas_to_dirs::{
     AssignReplicasToDirs, AssignedDirectory, AssignedTopic, DirectoryAssignment, MAX_ASSIGNMENTS, TopicAssignment,
 };
+pub use best_log::{Completeness, LogReport, ReportedLog};
 pub use bootstrap::{Activate, Activated, Bootstrap};
 pub use broker_heartbeat::{BrokerHeartbeat, HeartbeatReply};
 pub use client_quotas::{AlterClientQuotas, AlteredQuotas, MAX_QUOTA_CHANGES_PER_REQUEST, QuotaChanges};
@@ -137,6 +139,7 @@ impl Ledger for Controller {
 
     fn decide(&self, soft: &mut Soft, now: Now, ticket: Ticket, command: Command) -> Decision<MetadataRecord, Answer> {
         let mut draft = Draft::new(&self.image, &self.options, soft.hints.suspects());
+        draft.reports = soft.reports.clone();
         let answer = command::carry_out(&mut draft, soft, now, command);
         // A cluster begins with what it was formatted with.
         if !matches!(answer, Answer::Activate(_))
@@ -159,6 +162,7 @@ impl Ledger for Controller {
 
     fn expire(&self, soft: &mut Soft, now: Now) -> Decision<MetadataRecord, Answer> {
         let mut draft = Draft::new(&self.image, &self.options, soft.hints.suspects());
+        draft.reports = soft.reports.clone();
         hints::release_expired_suspects(&mut draft, soft, now);
         fencing::fence_one_stale_broker(&mut draft, soft, now);
         elections::elect_from_time_to_time(&mut draft, soft, now);

@@ -11,6 +11,7 @@
 use records::PartitionChangeRecord;
 use types::{NO_NODE, NodeId, Uuid};
 
+use super::best_log::{Comparison, Reports, are_compared};
 use super::draft::Draft;
 use super::elections::{self, Candidates, Election};
 use super::reassignment;
@@ -19,6 +20,7 @@ use crate::image::{ClusterImage, LeaderRecoveryState, NO_LEADER_CHANGE, Partitio
 /// A partition's next state, to be filled in and then turned into a record.
 pub(super) struct PartitionChange<'d> {
     image: &'d ClusterImage,
+    reports: &'d Reports,
     topic: &'d Topic,
     number: i32,
     partition: &'d Partition,
@@ -46,6 +48,7 @@ impl<'d> PartitionChange<'d> {
         let unclean = !awaits_suspect && draft.allows_unclean_election(&topic.name);
         PartitionChange {
             image: draft.image(),
+            reports: &draft.reports,
             topic,
             number,
             partition,
@@ -127,9 +130,18 @@ impl<'d> PartitionChange<'d> {
             eligible: &self.eligible,
             never: [self.never, self.unclean_shutdown],
             may_elect_last_known_leader: self.keeps_eligible_replicas
-                && (!self.awaits_suspect || self.election == Election::Unclean),
+                && (!self.awaits_suspect || self.election == Election::Forced),
         };
-        let elected = elections::elect(self.election, &candidates);
+        let has_live_isr = self.partition.has_leader() && !self.isr.is_empty();
+        let elected = if !has_live_isr && are_compared(self.image, &self.replicas) {
+            let comparison = Comparison::new(&candidates, self.reports, (self.topic.id, self.number));
+            let elected = comparison.elect(self.election);
+            let behind = comparison.behind(elected.leader);
+            self.eligible.retain(|id| !behind.contains(id));
+            elected
+        } else {
+            elections::elect(self.election, &candidates)
+        };
         if elected.leader == self.partition.leader {
             return false;
         }

@@ -55,6 +55,7 @@ pub(super) fn replace(
     now: Now,
     command: RegisterBroker,
     known_epoch: i64,
+    departure: Departure,
 ) -> Result<i64, Refusal> {
     check_cluster(draft, &command)?;
     let other = draft.image().broker(command.broker_id).filter(|it| it.incarnation_id != command.incarnation_id);
@@ -63,14 +64,16 @@ pub(super) fn replace(
             format!("Broker {} has epoch {epoch}, but the request replaces epoch {known_epoch}.", command.broker_id);
         return Err(Refusal::new(ErrorCode::StaleBrokerEpoch, message));
     }
-    register(draft, soft, now, command)
+    register(draft, soft, now, command, departure)
 }
 
+/// `departure` applies to the earlier process unless it shut down cleanly.
 pub(super) fn register(
     draft: &mut Draft<'_>,
     soft: &mut Soft,
     now: Now,
     command: RegisterBroker,
+    departure: Departure,
 ) -> Result<i64, Refusal> {
     check_cluster(draft, &command)?;
     let earlier = draft.image().broker(command.broker_id).cloned();
@@ -103,7 +106,9 @@ pub(super) fn register(
         }
         None => {
             let clean = earlier.as_ref().is_some_and(|earlier| earlier.epoch == command.previous_broker_epoch);
-            let departure = if clean { Departure::Clean } else { Departure::Unclean };
+            let departure = if clean { Departure::Clean } else { departure };
+            draft.silent = soft.silent_brokers(draft.options(), now);
+            soft.reports.remove(&command.broker_id);
             remove_from_in_sync_sets(draft, command.broker_id, departure);
         }
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use machine::Now;
 use types::{NodeId, Offset};
 
+use super::best_log::Reports;
 use super::hints::Hints;
 use super::options::ControllerOptions;
 use crate::image::{Broker, ClusterImage};
@@ -18,6 +19,7 @@ use crate::image::{Broker, ClusterImage};
 pub struct Soft {
     sessions: BTreeMap<NodeId, Session>,
     pub(super) hints: Hints,
+    pub(super) reports: Reports,
     next_elections: Option<Duration>,
     next_token_check: Option<Duration>,
 }
@@ -87,6 +89,14 @@ impl Soft {
     /// A broker is not registered any more.
     pub(super) fn forget(&mut self, broker: NodeId) {
         self.sessions.remove(&broker);
+        self.reports.remove(&broker);
+    }
+
+    /// The brokers that have sent this controller no heartbeat, or none for half a session.
+    pub(super) fn silent_brokers(&self, options: &ControllerOptions, now: Now) -> Vec<NodeId> {
+        let limit = Duration::from_millis(options.session_timeout_ms.max(0) as u64) / 2;
+        let silent = self.sessions.iter().filter(|(_, it)| !it.is_running || now.monotonic > it.last_heard + limit);
+        silent.map(|(id, _)| *id).collect()
     }
 
     /// When the broker's session expires unless a heartbeat arrives.

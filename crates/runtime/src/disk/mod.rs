@@ -1,5 +1,6 @@
 //! Files and directories: the operating system's, a disk in memory, or one that simulates power cuts and failures.
 
+mod identity;
 mod lock;
 mod memory;
 mod os;

@@ -99,6 +99,7 @@ impl LogDirectory {
     /// These partitions are gone: another log of their name must not find what was said about them. Comes after [`Log::delete`] and
     /// before [`LogDirectory::create_log`].
     pub fn forget(&self, partitions: &[TopicPartition]) -> Result<(), StorageError> {
+        self.record_removal(partitions);
         for name in [names::RECOVERY_POINTS, names::LOG_STARTS, names::HIGH_WATERMARKS, names::CLEANED_TO] {
             self.edit(name, |offsets| {
                 let before = offsets.len();
@@ -127,6 +128,7 @@ impl LogDirectory {
                 before.unwrap_or(0) != offset
             })
         };
+        self.health.run.append(|| log.end_line());
         line(names::RECOVERY_POINTS, log.log_end_offset())?;
         line(names::LOG_STARTS, log.log_start_offset())?;
         line(names::HIGH_WATERMARKS, log.high_watermark())?;

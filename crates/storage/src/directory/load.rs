@@ -120,13 +120,17 @@ impl LogDirectory {
         options: &(dyn Fn(&TopicPartition) -> Arc<LogOptions> + Sync),
         threads: usize,
     ) -> Result<LoadedLogs, DirectoryError> {
-        let last = self.last_run()?;
+        let (last, run) = (self.last_run()?, self.read_run());
         let partitions = self.partitions()?;
         let sources = on_threads(threads, &partitions, |partition| self.source_of(partition, &last));
         self.remove_stale_lines(&partitions, &sources, &last)?;
         // From here on the directory is not clean, whatever happens.
         self.remove(names::CLEAN_SHUTDOWN)?;
         self.remove(names::LOGS)?;
+        // Recovery removes the signs of a loss, so the file must not outlive an interrupted start.
+        if run.is_some() {
+            self.remove(names::RUN)?;
+        }
         self.disk.sync_dir(&self.path).map_err(|error| DirectoryError::io("sync", &self.path, error))?;
         let high_watermarks = self.offsets(names::HIGH_WATERMARKS)?;
         let mut loaded = self.load_partitions(&partitions, &sources, &last, options, threads);
@@ -138,6 +142,9 @@ impl LogDirectory {
         let is_complete = loaded.failed.is_empty() && loaded.missing.is_empty() && loaded.shortened.is_empty();
         loaded.clean_broker_epoch =
             last.mark.filter(|_| is_complete || types::canary::planted("lost-log-counts-as-clean"));
+        if let Some(run) = run.filter(|_| is_complete && last.mark.is_none_or(|epoch| epoch < 0)) {
+            self.check_run(run, &loaded, &last.recovery_points, &high_watermarks);
+        }
         Ok(loaded)
     }
 

@@ -8,12 +8,13 @@ mod many;
 mod moves;
 mod progress;
 mod room;
+mod run;
 
 use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -24,6 +25,7 @@ pub use load::{FailedLog, Leftovers, LoadedLogs, load_all};
 pub use many::LogDirectories;
 pub use moves::settle_duplicates;
 pub use room::RoomMarks;
+pub use run::Run;
 
 use crate::error::DirectoryError;
 use crate::format::properties::{self, MetaProperties};
@@ -41,6 +43,7 @@ pub struct LogDirectory {
     id: Uuid,
     clock: Clock,
     health: Arc<Health>,
+    previous_run: OnceLock<Run>,
     /// What the checkpoint files hold, so that nothing is written twice.
     written: Mutex<Written>,
     kept: Mutex<Kept>,
@@ -90,6 +93,7 @@ impl LogDirectory {
             id,
             clock,
             health: Arc::default(),
+            previous_run: OnceLock::new(),
             written: Mutex::default(),
             kept: Mutex::default(),
             futures: Mutex::default(),
@@ -108,6 +112,7 @@ impl LogDirectory {
             id: Uuid::DIRECTORY_LOST,
             clock,
             health: Arc::default(),
+            previous_run: OnceLock::new(),
             written: Mutex::default(),
             kept: Mutex::default(),
             futures: Mutex::default(),

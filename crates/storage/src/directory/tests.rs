@@ -2,6 +2,7 @@
 
 mod changed_files;
 mod room;
+mod run;
 
 use std::path::Path;
 use std::sync::Arc;

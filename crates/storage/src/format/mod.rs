@@ -10,6 +10,7 @@ pub(crate) mod padding;
 pub(crate) mod partition_metadata;
 pub(crate) mod producer_snapshot;
 pub(crate) mod properties;
+pub(crate) mod run_file;
 pub(crate) mod txn_index;
 
 /// The lines of a checkpoint file: a version, a count, then so many lines. Kafka creates these files empty, and reads

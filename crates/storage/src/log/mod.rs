@@ -20,6 +20,7 @@ mod leader_epochs;
 mod memory;
 mod read;
 mod recall;
+mod recorded_end;
 mod recovery;
 mod relocate;
 mod replay;
@@ -151,6 +152,8 @@ pub struct Log {
     /// Segments that were begun before everything in front of them was synced.
     seams: Mutex<seams::Seams>,
     last_sync_ms: AtomicI64,
+    /// The end offset that `vltava-run` has for this log.
+    recorded_end: AtomicI64,
     /// Blocks are put aside for the active segment.
     has_reserve: AtomicBool,
     /// It may end in zeros.
@@ -238,6 +241,7 @@ impl Log {
             truncations: AtomicU64::new(0),
             seams: Mutex::default(),
             last_sync_ms: AtomicI64::new(now),
+            recorded_end: AtomicI64::new(0),
             has_reserve: AtomicBool::new(false),
             is_padded: AtomicBool::new(false),
             is_followed: AtomicBool::new(false),

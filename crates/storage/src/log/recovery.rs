@@ -354,6 +354,9 @@ impl Recovery<'_> {
         }
         let partition = &self.home.partition;
         tracing::warn!(%partition, segment = segment.base_offset, position, reason, log_end = self.end, "truncating an incomplete or corrupt batch at the end of the log");
+        if *partition.topic != *CLUSTER_METADATA {
+            self.home.health().run.note_torn_log();
+        }
         // The latest first: whenever this is interrupted, what is left is a log.
         for later in self.segments.drain(index + 1..).rev() {
             for kind in [names::LOG, names::OFFSET_INDEX, names::TIME_INDEX, names::TXN_INDEX] {

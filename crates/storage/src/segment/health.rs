@@ -16,6 +16,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use runtime::Disk;
 
+use super::run_journal::RunJournal;
 use crate::error::StorageError;
 
 /// How much room a log directory has, in steps that the configuration sets.
@@ -48,6 +49,7 @@ impl Room {
 /// knows what the disk holds, and a second try may succeed without the data.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
+    pub(crate) run: RunJournal,
     has_padding: AtomicBool,
     failed: AtomicBool,
     /// A [`Room`].
@@ -127,6 +129,9 @@ impl Health {
             *reason = Some(error.to_string().into());
         }
         self.failed.store(true, Ordering::Release);
+        drop(reason);
+        // After a failed write, the page cache may have dropped records.
+        self.run.discard();
     }
 
     /// How much room there was at the last look.

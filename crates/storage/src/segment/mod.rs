@@ -9,6 +9,7 @@ mod health;
 mod home;
 mod lookup;
 mod memory_index;
+mod run_journal;
 mod scan;
 
 use std::sync::Arc;

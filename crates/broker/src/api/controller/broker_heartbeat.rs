@@ -6,6 +6,7 @@ use metadata::controller::BrokerHeartbeat;
 use metadata::{Answer, Command};
 use wire::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 
+use crate::log_reports;
 use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: BrokerHeartbeatRequest) -> BrokerHeartbeatResponse {
@@ -13,6 +14,7 @@ pub(crate) async fn handle(context: Context, request: BrokerHeartbeatRequest) ->
         return BrokerHeartbeatResponse { error_code: code.code(), ..Default::default() };
     }
     context.session.peer().shows_presence(|| context.node.liveness.attach(request.broker_id));
+    let report = log_reports::tag::read(&request);
     let command = BrokerHeartbeat {
         broker_id: request.broker_id,
         broker_epoch: request.broker_epoch,
@@ -24,7 +26,7 @@ pub(crate) async fn handle(context: Context, request: BrokerHeartbeatRequest) ->
         next_offset: 0,
     };
     let pick = |answer| if let Answer::BrokerHeartbeat(result) = answer { Some(result) } else { None };
-    match super::submit(&context, Command::BrokerHeartbeat(command), pick).await {
+    match super::submit(&context, Command::heartbeat(command, report), pick).await {
         Ok(reply) => BrokerHeartbeatResponse {
             is_caught_up: reply.is_caught_up,
             is_fenced: reply.is_fenced,

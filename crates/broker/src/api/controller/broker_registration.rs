@@ -49,8 +49,9 @@ pub(crate) async fn handle(context: Context, request: BrokerRegistrationRequest)
         next_offset: 0,
     };
     let tagged = request.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == VLTAVA_TAG);
-    let command = match tagged.and_then(|(_, value)| value.first_chunk()) {
-        Some(known_epoch) => Command::ReplaceBroker(command, i64::from_be_bytes(*known_epoch)),
+    let command = match tagged.and_then(|(_, value)| value.split_first_chunk()) {
+        Some((known_epoch, [1, ..])) => Command::ReplaceIntactBroker(command, i64::from_be_bytes(*known_epoch)),
+        Some((known_epoch, _)) => Command::ReplaceBroker(command, i64::from_be_bytes(*known_epoch)),
         None => Command::RegisterBroker(command),
     };
     let pick = |answer| if let Answer::RegisterBroker(result) = answer { Some(result) } else { None };

@@ -387,6 +387,10 @@ impl SimulatedDisk {
         )
     }
 
+    pub(super) fn starts(&self) -> u64 {
+        self.0.lock().start
+    }
+
     pub(super) fn exists(&self, path: &Path) -> bool {
         self.read_state(|state| state.names.find(path)).is_ok()
     }

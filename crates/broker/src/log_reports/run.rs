@@ -1,0 +1,104 @@
+//! Keeps `vltava-run` current in each log directory, and reads from it what the previous process left.
+//!
+//! When another broker has been fenced for a session timeout, this one fsyncs its logs and lists that broker as
+//! *covered*. After a power failure, an election then need not wait for a broker that was down before.
+
+use std::sync::Arc;
+
+use metadata::ClusterImage;
+use metadata::controller::{Completeness, RegisterBroker};
+use metadata::image::Broker;
+use storage::{LogDirectory, Run};
+use types::NodeId;
+
+use super::Inherited;
+use crate::node::Node;
+use crate::partition::Durability;
+use crate::tasks::{self, Group};
+
+fn log_directories(node: &Node) -> impl Iterator<Item = &Arc<LogDirectory>> {
+    (0..).map_while(|index| node.directories.at(index))
+}
+
+/// What the logs are worth if this process replaces `predecessor`. The files of any older process are a restored copy.
+pub(crate) fn inherited(node: &Node, registration: &RegisterBroker, predecessor: Option<&Broker>) -> Inherited {
+    let mut inherited =
+        Inherited { completeness: Completeness::Doubtful, covered: Vec::new(), registered_at: node.clock.monotonic() };
+    let Some(predecessor) = predecessor else { return inherited };
+    // A directory that failed is no longer in the registration, and may have lost its page cache.
+    let (before, now) = (&predecessor.log_dirs, &registration.log_dirs);
+    let has_same_directories =
+        before.is_empty() || before.len() == now.len() && now.iter().all(|id| before.contains(id));
+    let runs = log_directories(node).map(|it| it.previous_run().filter(|run| run.broker_epoch == predecessor.epoch));
+    if registration.previous_broker_epoch == predecessor.epoch {
+        inherited.completeness = Completeness::Complete;
+    } else if let Some(runs) = runs.collect::<Option<Vec<_>>>().filter(|_| has_same_directories) {
+        if runs.iter().all(|run| run.is_intact) {
+            inherited.completeness = Completeness::Intact;
+        }
+        inherited.covered = runs.first().map(|run| run.covered.clone()).unwrap_or_default();
+        inherited.covered.retain(|broker| runs.iter().all(|run| run.covered.contains(broker)));
+    }
+    inherited
+}
+
+/// Runs from the broker's registration on. The only broker of a cluster writes nothing.
+pub(crate) async fn keep_recorded(node: Arc<Node>, group: Group) {
+    let (cluster, interval) = (&node.cluster, tasks::millis(node.settings.get_int("broker.session.timeout.ms").max(1)));
+    let is_ready = || node.directories.are_claimed() && !node.directories.log_reports.has_doubtful_replica();
+    cluster.wait_for(|image| image.brokers().len() > 1 && is_ready()).await;
+    let (mut recorded, mut absent) = (None, Vec::new());
+    loop {
+        let fenced = fenced_brokers(&cluster.image(), node.id);
+        let worker = node.clone();
+        recorded = group.blocking(move || record(&worker, recorded, absent)).await.ok();
+        let has_returned = |image: &ClusterImage| fenced.iter().any(|broker| !is_fenced(image, *broker));
+        absent = match tasks::timeout(interval, cluster.wait_for(has_returned)).await {
+            None => fenced,
+            Some(()) => Vec::new(),
+        };
+    }
+}
+
+fn fenced_brokers(image: &ClusterImage, node: NodeId) -> Vec<(NodeId, i64)> {
+    image.brokers().values().filter(|it| it.fenced && it.id != node).map(|it| (it.id, it.epoch)).collect()
+}
+
+fn is_fenced(image: &ClusterImage, (id, epoch): (NodeId, i64)) -> bool {
+    image.broker(id).is_some_and(|it| it.fenced && it.epoch == epoch)
+}
+
+/// Covers the `absent` brokers where possible, and writes the files that are out of date.
+fn record(node: &Node, before: Option<Run>, mut absent: Vec<(NodeId, i64)>) -> Run {
+    let image = Arc::clone(&node.cluster.image());
+    let mut run = before.clone().unwrap_or_else(|| Run::new(node.cluster.broker_epoch(), false, Vec::new()));
+    run.covered.retain(|broker| is_fenced(&image, *broker));
+    absent.retain(|broker| !run.covered.contains(broker) && has_committed_records_of(&image, node.id, broker.0));
+    if !absent.is_empty() && checkpoint(node) {
+        run.covered.extend(absent);
+    }
+    if !run.is_synced && Durability::named(node.settings.get_str("vltava.durability")) == Durability::Synced {
+        // An earlier process with another mode may have left records in the page cache.
+        run.is_synced =
+            log_directories(node).all(|it| it.previous_run().is_none_or(|it| it.is_synced)) || checkpoint(node);
+    }
+    let logs = || node.all_partitions().iter().map(|partition| partition.log().clone()).collect();
+    for directory in log_directories(node).filter(|it| before.as_ref() != Some(&run) || it.needs_run_record()) {
+        if let Err(error) = directory.record_run(&run, &logs) {
+            tracing::debug!(directory = %directory.path().display(), %error, "cannot write vltava-run; retrying");
+        }
+    }
+    run
+}
+
+/// Is `node` in the ISR of every partition that it shares with `other`?
+fn has_committed_records_of(image: &ClusterImage, node: NodeId, other: NodeId) -> bool {
+    let partitions = image.topics().flat_map(|topic| topic.partitions.values());
+    let mut shared = partitions.filter(|it| it.replicas.contains(&node) && it.replicas.contains(&other));
+    shared.all(|it| it.has_leader() && it.isr.contains(&node))
+}
+
+fn checkpoint(node: &Node) -> bool {
+    let grouped = node.directories.grouped(&node.all_partitions());
+    grouped.iter().all(|(directory, logs)| directory.checkpoint(logs).is_ok())
+}

@@ -1,0 +1,42 @@
+//! A log report as a tagged field of BrokerHeartbeat. Apache Kafka's controller skips it.
+
+use metadata::controller::{Completeness, LogReport, ReportedLog};
+use wire::log_report_data::{CoveredBroker, Log};
+use wire::{BrokerHeartbeatRequest, LogReportData, Message};
+
+const TAG: u32 = 10_010;
+/// In the order of their codes.
+const COMPLETENESS: [Completeness; 4] =
+    [Completeness::Unreadable, Completeness::Doubtful, Completeness::Intact, Completeness::Complete];
+
+pub(crate) fn attach(report: &LogReport, request: &mut BrokerHeartbeatRequest) {
+    let logs = report.logs.iter().map(|(&(topic_id, partition), log)| Log {
+        topic_id,
+        partition,
+        leader_epoch: log.leader_epoch,
+        last_epoch: log.last_epoch,
+        start_offset: log.start_offset,
+        end_offset: log.end_offset,
+        completeness: COMPLETENESS.iter().position(|it| *it == log.completeness).unwrap_or(0) as i8,
+        ..Default::default()
+    });
+    let covered = report.covered.iter().map(|&(id, epoch)| CoveredBroker { id, epoch, ..Default::default() });
+    let data = LogReportData { logs: logs.collect(), covered_brokers: covered.collect(), ..Default::default() };
+    if let Ok(bytes) = data.to_bytes(0) {
+        request.unknown_tags.push(TAG, bytes);
+    }
+}
+
+/// `None` if the request has no valid report.
+pub(crate) fn read(request: &BrokerHeartbeatRequest) -> Option<LogReport> {
+    let (_, bytes) = request.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == TAG)?;
+    let (data, mut report) = (LogReportData::from_bytes(bytes.clone(), 0).ok()?, LogReport::default());
+    let covered = data.covered_brokers.iter().take(metadata::controller::MAX_BROKERS);
+    report.covered = covered.map(|it| (it.id, it.epoch)).collect();
+    for Log { topic_id, partition, leader_epoch, last_epoch, start_offset, end_offset, completeness, .. } in data.logs {
+        let completeness = *COMPLETENESS.get(usize::try_from(completeness).ok()?)?;
+        let log = ReportedLog { leader_epoch, last_epoch, start_offset, end_offset, completeness };
+        report.logs.insert((topic_id, partition), log);
+    }
+    Some(report)
+}

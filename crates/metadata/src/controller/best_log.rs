@@ -1,0 +1,201 @@
+//! Elects the replica with the best log when no live ISR member is left (unclean recovery in KIP-966).
+//!
+//! The metadata alone cannot tell what a power failure or an operator has left on the disks. So the partition stays
+//! without a leader, which freezes its logs, and each replica reports its last epoch and end offset with its broker's
+//! heartbeats. The highest epoch wins, then the longest log. The reports decide how long the election waits:
+//!
+//! | An eligible replica reports | The election waits for |
+//! |---|---|
+//! | [`Completeness::Complete`] | no other replica |
+//! | [`Completeness::Intact`] | the replicas on unfenced brokers |
+//! | neither | every replica that could hold more |
+//!
+//! A broker that reports says so in its registration. Kafka's rules apply to a partition with a replica on any other.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use machine::SharedMap;
+use types::{LeaderEpoch, NO_EPOCH, NO_NODE, NodeId, Offset, Str, Uuid};
+
+use super::draft::Draft;
+use super::elections::{Candidates, Elected, Election, elect_where_leaderless};
+use super::soft::Soft;
+use crate::image::{Broker, ClusterImage, FeatureRange};
+
+/// The feature with which a broker registers that it reports its logs. It is never finalized, and Kafka's controller
+/// accepts any feature whose range includes 0.
+const FEATURE: &str = "vltava.log.reports";
+
+/// What a replica knows about the records that it held when it was last in the ISR.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Completeness {
+    /// The log is corrupt or its disk has failed, so its end is unknown.
+    Unreadable,
+    /// It may have lost some.
+    Doubtful,
+    /// Its process was killed, and the files pass their checks.
+    Intact,
+    /// Its process has run ever since, or was shut down cleanly.
+    Complete,
+}
+
+/// The log of one replica of a partition without a leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReportedLog {
+    /// The partition's leader epoch. The log does not change in it.
+    pub leader_epoch: LeaderEpoch,
+    /// The leader epoch of the last batch, or -1.
+    pub last_epoch: LeaderEpoch,
+    /// The log start offset.
+    pub start_offset: Offset,
+    /// The log end offset.
+    pub end_offset: Offset,
+    /// Whether it has lost records.
+    pub completeness: Completeness,
+}
+
+/// A broker's replicas that have no leader. Each report replaces the one before.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LogReport {
+    /// The logs, by topic id and partition.
+    pub logs: BTreeMap<(Uuid, i32), ReportedLog>,
+    /// Fenced brokers, with their epochs, whose committed records this broker has fsynced.
+    pub covered: Vec<(NodeId, i64)>,
+}
+
+impl LogReport {
+    /// The entry for the registration of a broker that sends reports.
+    pub fn feature() -> FeatureRange {
+        FeatureRange { name: Str::from_static(FEATURE), minimum: 0, maximum: 1 }
+    }
+}
+
+/// The latest report of each broker, with the broker's epoch.
+pub(super) type Reports = SharedMap<NodeId, (i64, Arc<LogReport>)>;
+
+/// Do elections among these replicas compare their logs?
+pub(super) fn are_compared(image: &ClusterImage, replicas: &[NodeId]) -> bool {
+    let reports = |id: &NodeId| image.broker(*id).is_none_or(|it| it.features.iter().any(|it| it.name == FEATURE));
+    replicas.len() > 1 && replicas.iter().all(reports) && !types::canary::planted("elects-without-comparing")
+}
+
+/// Stores the report of a heartbeat, and holds the elections that it completes.
+pub(super) fn receive(draft: &mut Draft<'_>, soft: &mut Soft, broker: NodeId, epoch: i64, mut report: LogReport) {
+    if draft.broker_with_epoch(broker, epoch).is_err() {
+        return;
+    }
+    report.logs.retain(|(topic_id, number), _| {
+        let partition = draft.image().topic_by_id(*topic_id).and_then(|topic| topic.partitions.get(number));
+        partition.is_some_and(|it| !it.has_leader() && it.replicas.contains(&broker))
+    });
+    let concerned: Vec<_> = report.logs.keys().copied().collect();
+    soft.reports.insert(broker, (epoch, Arc::new(report)));
+    draft.reports = soft.reports.clone();
+    elect_where_leaderless(draft, &concerned);
+}
+
+/// A replica whose current log is known.
+struct Known<'c> {
+    id: NodeId,
+    log: ReportedLog,
+    covered: &'c [(NodeId, i64)],
+    is_eligible: bool,
+}
+
+impl Known<'_> {
+    fn position(&self) -> (LeaderEpoch, Offset) {
+        (self.log.last_epoch, self.log.end_offset)
+    }
+
+    fn has_committed_records(&self) -> bool {
+        self.is_eligible && matches!(self.log.completeness, Completeness::Intact | Completeness::Complete)
+    }
+}
+
+/// The replicas of one partition. An unregistered broker never returns, so it is not among them.
+pub(super) struct Comparison<'c> {
+    candidates: &'c Candidates<'c>,
+    known: Vec<Known<'c>>,
+    /// Brokers that have not reported, or cannot read their logs.
+    unknown: Vec<&'c Broker>,
+    /// An unfenced broker has not reported yet.
+    is_report_due: bool,
+}
+
+impl<'c> Comparison<'c> {
+    pub fn new(candidates: &'c Candidates<'c>, reports: &'c Reports, key: (Uuid, i32)) -> Comparison<'c> {
+        let mut comparison = Comparison { candidates, known: Vec::new(), unknown: Vec::new(), is_report_due: false };
+        let partition = candidates.partition;
+        for broker in candidates.replicas.iter().filter_map(|id| candidates.image.broker(*id)) {
+            // A broker that departs in this change may be registering a new process.
+            let report = reports.get(&broker.id).filter(|(epoch, _)| {
+                *epoch == broker.epoch && !partition.has_leader() && !candidates.never.contains(&Some(broker.id))
+            });
+            let reported = report.and_then(|(_, report)| Some((*report.logs.get(&key)?, &report.covered[..])));
+            match reported.filter(|(log, _)| log.leader_epoch == partition.leader_epoch) {
+                Some((log, covered)) if log.completeness != Completeness::Unreadable => {
+                    let is_eligible = comparison.is_eligible(broker.id);
+                    comparison.known.push(Known { id: broker.id, log, covered, is_eligible });
+                }
+                reported => {
+                    comparison.is_report_due |= reported.is_none() && broker.is_active();
+                    comparison.unknown.push(broker);
+                }
+            }
+        }
+        comparison
+    }
+
+    fn is_eligible(&self, id: NodeId) -> bool {
+        self.candidates.partition.isr.contains(&id) || self.candidates.eligible.contains(&id)
+    }
+
+    /// Chooses the leader, or none if the election must wait.
+    pub fn elect(&self, election: Election) -> Elected {
+        let can_lead = |it: &Known<'_>| self.candidates.can(it.id);
+        let is_complete = |it: &Known<'_>| it.is_eligible && it.log.completeness == Completeness::Complete;
+        let accepts_loss = election == Election::Forced || election == Election::Unclean && !self.is_report_due;
+        let winner = self
+            .best(&|it| can_lead(it) && is_complete(it))
+            .or_else(|| self.best(&|_| true).filter(|best| can_lead(best) && !self.may_be_exceeded(best)))
+            .or_else(|| self.best(&can_lead).filter(|_| accepts_loss));
+        winner.map_or(Elected { leader: NO_NODE, unclean: false }, |it| Elected {
+            leader: it.id,
+            unclean: !it.is_eligible,
+        })
+    }
+
+    /// Could a replica whose log is unknown hold committed records that this one lacks?
+    fn may_be_exceeded(&self, best: &Known<'_>) -> bool {
+        let is_covered = |broker: &&Broker| {
+            let mut equals = self.known.iter().filter(|it| it.position() == best.position());
+            broker.fenced
+                && !self.is_eligible(broker.id)
+                && equals.any(|it| it.covered.contains(&(broker.id, broker.epoch)))
+        };
+        self.is_report_due
+            || !self.known.iter().any(Known::has_committed_records) && !self.unknown.iter().all(is_covered)
+    }
+
+    /// Among equal logs, the first replica of the assignment wins.
+    fn best(&self, is_wanted: &dyn Fn(&Known<'_>) -> bool) -> Option<&Known<'c>> {
+        // A log that restarted at its leader's log start offset has no epoch. A log that ends before it is older.
+        let without_epoch = self.known.iter().filter(|it| it.log.last_epoch == NO_EPOCH);
+        let min_end = without_epoch.map(|it| it.log.end_offset).max().unwrap_or(0);
+        self.known.iter().rev().filter(|it| is_wanted(it)).max_by_key(|it| {
+            let preference = (self.candidates.can(it.id), it.has_committed_records(), Reverse(it.log.start_offset));
+            (it.log.end_offset >= min_end, it.position(), preference)
+        })
+    }
+
+    /// The replicas that cannot stay eligible beside this leader, because what they lack may have been committed.
+    pub fn behind(&self, leader: NodeId) -> Vec<NodeId> {
+        let Some(leader) = self.known.iter().find(|it| it.id == leader) else { return Vec::new() };
+        let uncertain = self.known.iter().filter(|it| it.log.completeness != Completeness::Complete);
+        uncertain.filter(|it| it.position() < leader.position()).map(|it| it.id).collect()
+    }
+}

@@ -1,0 +1,146 @@
+//! Decides whether the logs survived an unclean shutdown.
+//!
+//! They did if the page cache survived (the boot id is the same), or if the process fsynced before it acknowledged.
+//! Files can still have been removed, cut or restored from a copy, so each log must also reach its recovery point, its
+//! checkpointed high watermark and its line in `vltava-run`, and its identity file must be the original.
+
+use std::io;
+use std::sync::Arc;
+
+use types::{CLUSTER_METADATA, NodeId, TopicPartition};
+
+use super::{LoadedLogs, LogDirectory};
+use crate::format::offset_checkpoint::Offsets;
+use crate::format::run_file::{self, Header};
+use crate::log::Log;
+use crate::names;
+
+/// A broker process that uses, or used, a log directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Run {
+    /// The epoch of its registration.
+    pub broker_epoch: i64,
+    /// The logs have all records that it acknowledged. Otherwise they only have those up to their recovery points.
+    pub is_intact: bool,
+    /// Every record that it acknowledged was fsynced.
+    pub is_synced: bool,
+    /// Fenced brokers, with their epochs, that hold no committed record above this directory's recovery points.
+    pub covered: Vec<(NodeId, i64)>,
+}
+
+impl Run {
+    /// A process that is running.
+    pub fn new(broker_epoch: i64, is_synced: bool, covered: Vec<(NodeId, i64)>) -> Run {
+        Run { broker_epoch, is_intact: true, is_synced, covered }
+    }
+}
+
+/// The file as the last process left it.
+pub(super) struct RunFile {
+    header: Header,
+    ends: Offsets,
+    changed_ns: i64,
+}
+
+impl LogDirectory {
+    /// The last process, if [`LogDirectory::load`] found at least the records that it had flushed.
+    pub fn previous_run(&self) -> Option<&Run> {
+        self.previous_run.get()
+    }
+
+    /// Is `vltava-run` absent, or has it grown too large?
+    pub fn needs_run_record(&self) -> bool {
+        self.health.run.needs_rewrite()
+    }
+
+    /// Writes `vltava-run`. `logs` lists at least this directory's logs; later ones add themselves.
+    pub fn record_run(&self, run: &Run, logs: &dyn Fn() -> Vec<Arc<Log>>) -> io::Result<()> {
+        self.health.check().map_err(|error| io::Error::other(error.to_string()))?;
+        let header = Header {
+            broker_epoch: run.broker_epoch,
+            boot_id: self.disk.boot_id().filter(|_| run.is_intact),
+            is_synced: run.is_synced && run.is_intact,
+            meta_changed_ns: self.disk.changed_ns(&self.path.join(names::META))?,
+            covered: run.covered.clone(),
+        };
+        self.health.run.replace(&self.disk, self.path.join(names::RUN), || {
+            let is_listed = |log: &Arc<Log>| log.is_in(&self.health) && !log.is_deleted() && log.log_end_offset() > 0;
+            let lines: String = logs().into_iter().filter(is_listed).map(|log| log.end_line()).collect();
+            run_file::encode_header(&header) + &lines
+        })?;
+        self.health.run.sync();
+        self.disk.sync_dir(&self.path).inspect_err(|error| drop(self.failed("sync", &self.path, error.kind().into())))
+    }
+
+    /// These logs were deleted or moved to another directory.
+    pub(super) fn record_removal(&self, partitions: &[TopicPartition]) {
+        self.health.run.append(|| partitions.iter().map(|partition| run_file::encode_end(partition, 0)).collect());
+        self.health.run.sync();
+    }
+
+    pub(super) fn read_run(&self) -> Option<RunFile> {
+        let path = self.path.join(names::RUN);
+        let (header, ends) = run_file::decode(&self.disk.read(&path).ok()?)?;
+        Some(RunFile { header, ends, changed_ns: self.disk.changed_ns(&path).ok()? })
+    }
+
+    /// Checks the logs that were loaded after an unclean shutdown. The result is written back, so that it survives a
+    /// process that ends before it registers.
+    pub(super) fn check_run(&self, file: RunFile, loaded: &LoadedLogs, recovery_points: &Offsets, committed: &Offsets) {
+        let directory = self.path.display();
+        if self.is_restored(&file, loaded) {
+            tracing::warn!(%directory, "files were replaced after an unclean shutdown; the logs may lack records");
+            return;
+        }
+        if let Some(partition) = first_short_log(loaded, recovery_points) {
+            tracing::error!(%partition, %directory, "the log lacks records that were flushed to disk");
+            return;
+        }
+        let Header { broker_epoch, boot_id, is_synced, covered, .. } = file.header;
+        let is_same_boot = boot_id.is_some() && boot_id == self.disk.boot_id();
+        let short = first_short_log(loaded, committed).or_else(|| first_short_log(loaded, &file.ends));
+        let doubt = match short {
+            Some(partition) => Some(format!("{partition} is shorter than before")),
+            // A power failure tears unacknowledged writes. A killed process seldom does.
+            None if is_same_boot => self.health.run.has_torn_log().then(|| "a log ends inside a batch".to_owned()),
+            None => (!is_synced).then(|| "the machine has restarted".to_owned()),
+        };
+        match &doubt {
+            Some(reason) => tracing::warn!(%directory, reason, "the logs may lack records that were not flushed"),
+            None => tracing::info!(%directory, "the logs are intact after an unclean shutdown"),
+        }
+        let run =
+            self.previous_run.get_or_init(|| Run { broker_epoch, is_intact: doubt.is_none(), is_synced, covered });
+        if let Err(error) = self.record_run(run, &|| loaded.logs.clone()) {
+            tracing::warn!(%directory, %error, "cannot write vltava-run");
+        }
+    }
+
+    /// Was the directory, or a partition in it, replaced by a copy?
+    fn is_restored(&self, file: &RunFile, loaded: &LoadedLogs) -> bool {
+        let is_newer = |log: &Arc<Log>| {
+            is_topic(log.partition())
+                && log.size() > 0
+                && self
+                    .disk
+                    .changed_ns(&log.path().join(names::PARTITION_METADATA))
+                    .is_ok_and(|at| at > file.changed_ns)
+        };
+        self.disk.changed_ns(&self.path.join(names::META)).ok() != Some(file.header.meta_changed_ns)
+            || loaded.logs.iter().any(is_newer)
+    }
+}
+
+fn is_topic(partition: &TopicPartition) -> bool {
+    *partition.topic != *CLUSTER_METADATA
+}
+
+/// A partition whose log is absent or ends before its expected offset.
+fn first_short_log<'e>(loaded: &LoadedLogs, expected: &'e Offsets) -> Option<&'e TopicPartition> {
+    let end_of = |partition: &TopicPartition| {
+        let found = loaded.logs.binary_search_by(|log| log.partition().cmp(partition));
+        found.map_or(0, |index| loaded.logs[index].log_end_offset())
+    };
+    expected.iter().find(|(partition, end)| is_topic(partition) && end_of(partition) < **end).map(|(name, _)| name)
+}

@@ -1,0 +1,62 @@
+//! What a start concludes from `vltava-run` after a kill, on the operating system's files.
+
+use runtime::Open;
+
+use super::*;
+
+const LAST_SEGMENT: &str = "t-0/00000000000000000003.log";
+
+/// Writes two segments and deletes another log, ends without closing, applies `change`, and starts twice.
+fn is_intact_after(change: impl FnOnce(&Disk, &Path)) -> bool {
+    let (disk, temporary) = (Disk::os(), tempfile::tempdir().unwrap());
+    let path = temporary.path();
+    LogDirectory::format(&disk, path, "c", 1).unwrap();
+    let open = || LogDirectory::open(&disk, path, "c", 1, Clock::manual(0)).unwrap();
+    let directory = open();
+    directory.record_run(&Run::new(7, false, Vec::new()), &Vec::new).unwrap();
+    for topic in ["t", "deleted"] {
+        let log = directory.create_log(TopicPartition::new(topic, 0), Uuid::from_bytes([1; 16]), Arc::default());
+        for batch in 0..3 {
+            append(&log, 3);
+            log.record_end();
+            if batch == 0 {
+                log.roll().unwrap();
+            }
+        }
+        if topic == "deleted" {
+            drop(log.delete().unwrap());
+            directory.forget(&[log.partition().clone()]).unwrap();
+        }
+    }
+    drop(directory);
+    change(&disk, path);
+    let [first, second] = [(); 2].map(|()| {
+        let directory = open();
+        directory.load(&|_| Arc::default(), 1).unwrap();
+        directory.previous_run().is_some_and(|run| run.is_intact && run.broker_epoch == 7)
+    });
+    assert_eq!(first, second, "a start that does not register changes nothing");
+    first
+}
+
+/// Replaces a file with a copy. Change times have the resolution of a kernel tick.
+fn restore(disk: &Disk, directory: &Path, name: &str) {
+    let (path, run) = (directory.join(name), directory.join(names::RUN));
+    while disk.changed_ns(&path).unwrap() <= disk.changed_ns(&run).unwrap() {
+        disk.write_replacing(&path, &disk.read(&path).unwrap()).unwrap();
+    }
+}
+
+#[test]
+fn logs_are_intact_after_a_kill_unless_files_were_removed_cut_or_restored() {
+    assert_eq!(is_intact_after(|_, _| {}), Disk::os().boot_id().is_some());
+    assert!(!is_intact_after(|disk, path| disk.remove_dir_all(&path.join("t-0")).unwrap()));
+    assert!(!is_intact_after(|disk, path| disk.remove_file(&path.join(LAST_SEGMENT)).unwrap()));
+    assert!(!is_intact_after(|disk, path| disk.remove_file(&path.join(names::RUN)).unwrap()));
+    assert!(!is_intact_after(|disk, path| restore(disk, path, names::META)));
+    assert!(!is_intact_after(|disk, path| restore(disk, path, "t-0/partition.metadata")));
+    assert!(!is_intact_after(|disk, path| {
+        let file = disk.open(&path.join(LAST_SEGMENT), Open::ReadWrite).unwrap();
+        file.set_len(file.len().unwrap() - 1).unwrap();
+    }));
+}

@@ -1,0 +1,95 @@
+//! `vltava-run`: which broker process uses a log directory, and how far its logs reach at least. A start after an
+//! unclean shutdown checks the logs against it (`directory/run.rs`). Kafka ignores it.
+//!
+//! ```text
+//! 1
+//! <broker epoch> <boot id or -> <synced: true or false> <ctime of meta.properties> [<broker id>:<broker epoch> …]
+//! <topic> <partition> <end offset>
+//! ```
+//!
+//! Lines of the last kind are appended. The last one of a partition counts, and 0 means that its log is gone.
+
+use std::fmt::Write;
+
+use types::{NodeId, Offset, TopicPartition};
+
+use super::offset_checkpoint::Offsets;
+
+const VERSION: &str = "1";
+const NO_BOOT_ID: &str = "-";
+
+/// The second line.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Header {
+    pub broker_epoch: i64,
+    pub boot_id: Option<String>,
+    pub is_synced: bool,
+    pub meta_changed_ns: i64,
+    pub covered: Vec<(NodeId, i64)>,
+}
+
+pub(crate) fn encode_header(header: &Header) -> String {
+    let Header { broker_epoch, is_synced, meta_changed_ns, .. } = header;
+    let boot_id = header.boot_id.as_deref().unwrap_or(NO_BOOT_ID);
+    let mut text = format!("{VERSION}\n{broker_epoch} {boot_id} {is_synced} {meta_changed_ns}");
+    for (broker, epoch) in &header.covered {
+        let _ = write!(text, " {broker}:{epoch}");
+    }
+    text + "\n"
+}
+
+pub(crate) fn encode_end(partition: &TopicPartition, end: Offset) -> String {
+    format!("{} {} {end}\n", partition.topic, partition.partition)
+}
+
+/// `None` if the header is invalid. Lines that a power failure tore are skipped.
+pub(crate) fn decode(content: &[u8]) -> Option<(Header, Offsets)> {
+    let text = String::from_utf8_lossy(content);
+    let mut lines = text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
+    lines.next().filter(|version| *version == VERSION)?;
+    let mut words = lines.next()?.split(' ');
+    let broker = |word: &str| word.split_once(':').and_then(|(id, epoch)| id.parse().ok().zip(epoch.parse().ok()));
+    let header = Header {
+        broker_epoch: words.next()?.parse().ok()?,
+        boot_id: Some(words.next()?).filter(|id| *id != NO_BOOT_ID).map(str::to_owned),
+        is_synced: words.next()?.parse().ok()?,
+        meta_changed_ns: words.next()?.parse().ok()?,
+        covered: words.map(broker).collect::<Option<_>>()?,
+    };
+    let mut ends = Offsets::new();
+    ends.extend(lines.filter_map(decode_end));
+    Some((header, ends))
+}
+
+fn decode_end(line: &str) -> Option<(TopicPartition, Offset)> {
+    let mut words = line.split(' ');
+    let topic = words.next().filter(|topic| topic.bytes().all(|byte| byte.is_ascii_graphic()))?;
+    Some((TopicPartition::new(topic, words.next()?.parse().ok()?), words.next()?.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_that_is_cut_anywhere_keeps_its_complete_lines() {
+        let header = Header {
+            broker_epoch: 17,
+            boot_id: Some("boot".to_owned()),
+            is_synced: true,
+            meta_changed_ns: 99,
+            covered: vec![(3, 12)],
+        };
+        let partition = TopicPartition::new("t", 0);
+        let parts = [encode_header(&header), encode_end(&partition, 120), encode_end(&partition, 0)];
+        let content = parts.concat();
+        assert_eq!(content, "1\n17 boot true 99 3:12\nt 0 120\nt 0 0\n");
+        for length in 0..=content.len() {
+            let complete = (1..=3).filter(|&count| parts[..count].concat().len() <= length).count();
+            let expected = [None, Some(None), Some(Some(120)), Some(Some(0))][complete];
+            let decoded = decode(&content.as_bytes()[..length]);
+            assert!(decoded.iter().all(|(found, _)| *found == header));
+            assert_eq!(decoded.map(|(_, ends)| ends.get(&partition).copied()), expected, "cut at {length}");
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! The open `vltava-run` file of a log directory, to which its logs append their end offsets.
+
+use std::io::{self, IoSlice};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+use runtime::{Disk, File, Open};
+
+/// The file is rewritten when this many bytes have been appended.
+const MAX_APPENDED_BYTES: u64 = 1 << 20;
+
+/// Appends to the file, if the directory has one. A file that cannot be written is removed, so the next start does not
+/// trust the logs.
+#[derive(Debug, Default)]
+pub(crate) struct RunJournal {
+    open: Mutex<Option<OpenJournal>>,
+    has_torn_log: AtomicBool,
+}
+
+#[derive(Debug)]
+struct OpenJournal {
+    disk: Disk,
+    path: PathBuf,
+    file: File,
+    length: u64,
+    max_length: u64,
+}
+
+impl RunJournal {
+    /// Replaces the file. No line is appended between the call of `content` and the replacement.
+    pub(crate) fn replace(&self, disk: &Disk, path: PathBuf, content: impl FnOnce() -> String) -> io::Result<()> {
+        let replaced = {
+            let mut open = self.open.lock();
+            let content = content();
+            let (length, max_length) = (content.len() as u64, content.len() as u64 + MAX_APPENDED_BYTES);
+            let file = disk.write_replacing(&path, content.as_bytes()).and_then(|()| disk.open(&path, Open::ReadWrite));
+            file.map(|file| *open = Some(OpenJournal { disk: disk.clone(), path, file, length, max_length }))
+        };
+        replaced.inspect_err(|_| self.discard())
+    }
+
+    pub(crate) fn append(&self, lines: impl FnOnce() -> String) {
+        let written = self.open.lock().as_mut().map(|open| {
+            let (lines, position) = (lines(), open.length);
+            open.length += lines.len() as u64;
+            open.file.write_all_at(&[IoSlice::new(lines.as_bytes())], position)
+        });
+        if let Some(Err(_)) = written {
+            self.discard();
+        }
+    }
+
+    /// Fsyncs the file without delaying appends.
+    pub(crate) fn sync(&self) {
+        let file = self.open.lock().as_ref().map(|open| open.file.clone());
+        if file.is_some_and(|file| file.sync_data().is_err()) {
+            self.discard();
+        }
+    }
+
+    pub(crate) fn discard(&self) {
+        if let Some(open) = self.open.lock().take() {
+            // A failed disk may reject this too. The controller still compares the logs.
+            let _ = open.disk.remove_file(&open.path);
+        }
+    }
+
+    pub(crate) fn needs_rewrite(&self) -> bool {
+        self.open.lock().as_ref().is_none_or(|open| open.length > open.max_length)
+    }
+
+    /// Recovery has truncated an incomplete batch of a topic's log.
+    pub(crate) fn note_torn_log(&self) {
+        self.has_torn_log.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_torn_log(&self) -> bool {
+        self.has_torn_log.load(Ordering::Relaxed)
+    }
+}
