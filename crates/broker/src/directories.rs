@@ -9,7 +9,7 @@ use metadata::image::Partition as Registration;
 use parking_lot::Mutex;
 use runtime::Space;
 use storage::{Log, LogDirectories, LogDirectory, LogOptions, Removal, StorageError};
-use types::{CLUSTER_METADATA, NodeId, TimestampMs, TopicPartition, Uuid};
+use types::{CLUSTER_METADATA, NodeId, Offset, TimestampMs, TopicPartition, Uuid};
 
 use crate::log_reports::LogReports;
 use crate::partition::Partition;
@@ -23,6 +23,8 @@ pub(crate) struct Directories {
     metadata: (Arc<LogDirectory>, Arc<Log>),
     /// Logs that are damaged below what was synced, and in which directory: they stay as they are, and out of use.
     damaged: Mutex<HashMap<TopicPartition, usize>>,
+    /// Logs among `loaded` that lack a closed segment, with its base offset.
+    incomplete: BTreeMap<TopicPartition, Offset>,
     /// Logs that were found at the start and that nobody has asked for yet.
     loaded: Mutex<HashMap<TopicPartition, (Arc<Log>, usize)>>,
     /// Topics of which the metadata log says that they were deleted, as far as the start has read it.
@@ -43,6 +45,7 @@ pub(crate) struct Place {
     pub(crate) is_new: bool,
     /// Another broker leads and this replica is outside the ISR and the ELR, so an empty log loses nothing.
     pub(crate) can_be_fetched: bool,
+    pub(crate) has_other_replicas: bool,
 }
 
 impl Place {
@@ -52,6 +55,7 @@ impl Place {
             assigned: registration.directory_of(node).unwrap_or(Uuid::DIRECTORY_UNASSIGNED),
             is_new: false,
             can_be_fetched: registration.has_leader() && !is_electable(registration, node),
+            has_other_replicas: registration.replicas.len() > 1,
         }
     }
 }
@@ -115,10 +119,18 @@ impl Directories {
     ) -> Directories {
         let (damaged, loaded, removals) = (Mutex::new(damaged), Mutex::new(loaded), Arc::default());
         let deleted_topics = Mutex::default();
+        let incomplete = all
+            .all()
+            .iter()
+            .filter(|it| it.failure().is_none())
+            .flat_map(|it| it.missing_segments())
+            .flatten()
+            .collect();
         Directories {
             all,
             metadata,
             damaged,
+            incomplete,
             loaded,
             deleted_topics,
             removals,
@@ -201,6 +213,7 @@ impl Directories {
         place: Place,
         options: Arc<LogOptions>,
     ) -> Result<(Arc<Log>, usize), StorageError> {
+        self.check_segments(name, place)?;
         if self.is_damaged(&name.topic, name.partition) {
             if !place.is_new && !place.can_be_fetched {
                 return Err(StorageError::Offline {
@@ -221,6 +234,30 @@ impl Directories {
         let directory = self.directory_for(place).map_err(|reason| StorageError::Offline { reason })?;
         let index = self.all.all().iter().position(|other| Arc::ptr_eq(other, directory)).unwrap_or(0);
         Ok((directory.create_log(name.clone(), topic_id, options), index))
+    }
+
+    /// The partitions whose logs lacked a closed segment at the start.
+    pub(crate) fn incomplete(&self) -> impl Iterator<Item = &TopicPartition> {
+        self.incomplete.keys()
+    }
+
+    /// A loaded log that lacks a closed segment counts as corrupt if other replicas may have the records.
+    fn check_segments(&self, name: &TopicPartition, place: Place) -> Result<(), StorageError> {
+        let Some(segment) = self.incomplete.get(name) else { return Ok(()) };
+        let Some((log, index)) = self.loaded.lock().get(name).cloned() else { return Ok(()) };
+        let directory = &self.all.all()[index];
+        if !place.has_other_replicas {
+            return directory.accept_missing_segments(name);
+        }
+        tracing::error!(
+            partition = %name, segment, directory = %directory.path().display(),
+            "a segment was removed, so the replica is fetched again when another one leads; to use the log as it is, \
+             delete vltava-missing-segments in the directory and restart"
+        );
+        directory.keep_offline(&log);
+        self.loaded.lock().remove(name);
+        self.damaged.lock().insert(name.clone(), index);
+        Ok(())
     }
 
     /// Renames a corrupt log, because a new topic has its name or the replica is fetched again.
@@ -345,6 +382,9 @@ impl Directories {
             Ok(Some(removal)) => self.later(removal),
             Ok(None) => {}
             Err(error) => tracing::warn!(partition = %log.partition(), %error, "cannot delete old segments"),
+        }
+        if *log.partition().topic != *CLUSTER_METADATA {
+            log.record_end();
         }
     }
 

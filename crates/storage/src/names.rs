@@ -27,6 +27,7 @@ pub(crate) const PARTITION_METADATA: &str = "partition.metadata";
 pub(crate) const LOCK: &str = ".lock";
 pub(crate) const META: &str = "meta.properties";
 pub(crate) const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
+pub(crate) const MISSING_SEGMENTS: &str = "vltava-missing-segments";
 pub(crate) const RUN: &str = "vltava-run";
 pub(crate) const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 pub(crate) const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";

@@ -82,6 +82,8 @@ fn record(node: &Node, before: Option<Run>, mut absent: Vec<(NodeId, i64)>) -> R
         run.is_synced =
             log_directories(node).all(|it| it.previous_run().is_none_or(|it| it.is_synced)) || checkpoint(node);
     }
+    // Compaction may have replaced the segments of a log that gets no writes.
+    node.all_partitions().iter().for_each(|partition| partition.log().record_end());
     let logs = || node.all_partitions().iter().map(|partition| partition.log().clone()).collect();
     for directory in log_directories(node).filter(|it| before.as_ref() != Some(&run) || it.needs_run_record()) {
         if let Err(error) = directory.record_run(&run, &logs) {

@@ -19,7 +19,7 @@ use crate::names;
 pub(super) struct Listing {
     pub(super) fingerprint: u64,
     /// Base offset and length of each segment, in order.
-    segments: Vec<(Offset, u64)>,
+    pub(super) segments: Vec<(Offset, u64)>,
 }
 
 impl Listing {

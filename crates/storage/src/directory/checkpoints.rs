@@ -100,6 +100,7 @@ impl LogDirectory {
     /// before [`LogDirectory::create_log`].
     pub fn forget(&self, partitions: &[TopicPartition]) -> Result<(), StorageError> {
         self.record_removal(partitions);
+        self.remove_lines(names::MISSING_SEGMENTS, partitions)?;
         for name in [names::RECOVERY_POINTS, names::LOG_STARTS, names::HIGH_WATERMARKS, names::CLEANED_TO] {
             self.edit(name, |offsets| {
                 let before = offsets.len();
@@ -173,7 +174,11 @@ impl LogDirectory {
     }
 
     /// Changes lines of a file, and writes it where `change` says that it has.
-    fn edit(&self, name: &'static str, change: impl FnOnce(&mut Offsets) -> bool) -> Result<(), StorageError> {
+    pub(super) fn edit(
+        &self,
+        name: &'static str,
+        change: impl FnOnce(&mut Offsets) -> bool,
+    ) -> Result<(), StorageError> {
         self.health.check()?;
         let mut written = self.written.lock();
         let mut offsets = self.read_offsets(name)?;
@@ -185,7 +190,7 @@ impl LogDirectory {
         Ok(())
     }
 
-    fn read_offsets(&self, name: &str) -> Result<Offsets, StorageError> {
+    pub(super) fn read_offsets(&self, name: &str) -> Result<Offsets, StorageError> {
         let path = self.path.join(name);
         let content = match self.disk.read(&path) {
             Ok(content) => content,
@@ -226,6 +231,9 @@ impl LogDirectory {
         self.write_recovery_points(logs)?;
         self.write_log_starts(logs)?;
         self.write_high_watermarks(logs)?;
+        if broker_epoch >= 0 {
+            self.health.run.discard();
+        }
         self.write_file(names::LOGS, &logs_checkpoint::encode(broker_epoch, &closed))?;
         self.write_file(names::CLEAN_SHUTDOWN, &clean_shutdown::encode(broker_epoch))
     }

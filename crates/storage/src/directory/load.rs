@@ -120,15 +120,26 @@ impl LogDirectory {
         options: &(dyn Fn(&TopicPartition) -> Arc<LogOptions> + Sync),
         threads: usize,
     ) -> Result<LoadedLogs, DirectoryError> {
-        let (last, run) = (self.last_run()?, self.read_run());
+        let last = self.last_run()?;
+        let run = self.read_run().filter(|_| last.mark.is_none_or(|epoch| epoch < 0));
         let partitions = self.partitions()?;
         let sources = on_threads(threads, &partitions, |partition| self.source_of(partition, &last));
         self.remove_stale_lines(&partitions, &sources, &last)?;
+        let missing = partitions.iter().zip(&sources).filter_map(|(partition, source)| {
+            let Source::Files(hints) = source else { return None };
+            let expected = match last.closed(partition) {
+                Some(closed) => closed.summary.segments.clone(),
+                None => run.as_ref()?.segments(partition, hints.recovery_point),
+            };
+            Some((partition.clone(), self.find_missing_segment(partition, &expected, hints.log_start)?))
+        });
+        self.add_missing_segments(missing.collect())
+            .map_err(|error| self.unwritten(names::MISSING_SEGMENTS, &error))?;
         // From here on the directory is not clean, whatever happens.
         self.remove(names::CLEAN_SHUTDOWN)?;
         self.remove(names::LOGS)?;
         // Recovery removes the signs of a loss, so the file must not outlive an interrupted start.
-        if run.is_some() {
+        if self.disk.exists(&self.path.join(names::RUN)) {
             self.remove(names::RUN)?;
         }
         self.disk.sync_dir(&self.path).map_err(|error| DirectoryError::io("sync", &self.path, error))?;
@@ -142,7 +153,7 @@ impl LogDirectory {
         let is_complete = loaded.failed.is_empty() && loaded.missing.is_empty() && loaded.shortened.is_empty();
         loaded.clean_broker_epoch =
             last.mark.filter(|_| is_complete || types::canary::planted("lost-log-counts-as-clean"));
-        if let Some(run) = run.filter(|_| is_complete && last.mark.is_none_or(|epoch| epoch < 0)) {
+        if let Some(run) = run.filter(|_| is_complete) {
             self.check_run(run, &loaded, &last.recovery_points, &high_watermarks);
         }
         Ok(loaded)

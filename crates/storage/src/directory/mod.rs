@@ -5,6 +5,7 @@ mod checkpoints;
 mod identity;
 mod load;
 mod many;
+mod missing;
 mod moves;
 mod progress;
 mod room;

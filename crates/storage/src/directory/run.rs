@@ -7,11 +7,11 @@
 use std::io;
 use std::sync::Arc;
 
-use types::{CLUSTER_METADATA, NodeId, TopicPartition};
+use types::{CLUSTER_METADATA, NodeId, Offset, TopicPartition};
 
 use super::{LoadedLogs, LogDirectory};
 use crate::format::offset_checkpoint::Offsets;
-use crate::format::run_file::{self, Header};
+use crate::format::run_file::{self, Header, Logs};
 use crate::log::Log;
 use crate::names;
 
@@ -39,8 +39,19 @@ impl Run {
 /// The file as the last process left it.
 pub(super) struct RunFile {
     header: Header,
-    ends: Offsets,
+    logs: Logs,
     changed_ns: i64,
+    is_same_boot: bool,
+}
+
+impl RunFile {
+    /// The segments that a log had, with 0 for their unknown lengths. After a restart of the machine, those above the
+    /// recovery point may be gone, which recovery handles.
+    pub(super) fn segments(&self, partition: &TopicPartition, recovery_point: Offset) -> Vec<(Offset, u64)> {
+        let bases = self.logs.segments.get(partition).map_or(&[][..], Vec::as_slice);
+        let durable = bases.partition_point(|base| self.is_same_boot || *base < recovery_point);
+        bases.iter().take(durable + 1).map(|base| (*base, 0)).collect()
+    }
 }
 
 impl LogDirectory {
@@ -65,7 +76,9 @@ impl LogDirectory {
             covered: run.covered.clone(),
         };
         self.health.run.replace(&self.disk, self.path.join(names::RUN), || {
-            let is_listed = |log: &Arc<Log>| log.is_in(&self.health) && !log.is_deleted() && log.log_end_offset() > 0;
+            let is_listed = |log: &Arc<Log>| {
+                is_topic(log.partition()) && log.is_in(&self.health) && !log.is_deleted() && log.log_end_offset() > 0
+            };
             let lines: String = logs().into_iter().filter(is_listed).map(|log| log.end_line()).collect();
             run_file::encode_header(&header) + &lines
         })?;
@@ -75,14 +88,15 @@ impl LogDirectory {
 
     /// These logs were deleted or moved to another directory.
     pub(super) fn record_removal(&self, partitions: &[TopicPartition]) {
-        self.health.run.append(|| partitions.iter().map(|partition| run_file::encode_end(partition, 0)).collect());
+        self.health.run.append(|| partitions.iter().map(|partition| run_file::encode_log(partition, 0, [])).collect());
         self.health.run.sync();
     }
 
     pub(super) fn read_run(&self) -> Option<RunFile> {
         let path = self.path.join(names::RUN);
-        let (header, ends) = run_file::decode(&self.disk.read(&path).ok()?)?;
-        Some(RunFile { header, ends, changed_ns: self.disk.changed_ns(&path).ok()? })
+        let (header, logs) = run_file::decode(&self.disk.read(&path).ok()?)?;
+        let is_same_boot = header.boot_id.is_some() && header.boot_id == self.disk.boot_id();
+        Some(RunFile { header, is_same_boot, logs, changed_ns: self.disk.changed_ns(&path).ok()? })
     }
 
     /// Checks the logs that were loaded after an unclean shutdown. The result is written back, so that it survives a
@@ -97,13 +111,12 @@ impl LogDirectory {
             tracing::error!(%partition, %directory, "the log lacks records that were flushed to disk");
             return;
         }
-        let Header { broker_epoch, boot_id, is_synced, covered, .. } = file.header;
-        let is_same_boot = boot_id.is_some() && boot_id == self.disk.boot_id();
-        let short = first_short_log(loaded, committed).or_else(|| first_short_log(loaded, &file.ends));
+        let Header { broker_epoch, is_synced, covered, .. } = file.header;
+        let short = first_short_log(loaded, committed).or_else(|| first_short_log(loaded, &file.logs.ends));
         let doubt = match short {
             Some(partition) => Some(format!("{partition} is shorter than before")),
             // A power failure tears unacknowledged writes. A killed process seldom does.
-            None if is_same_boot => self.health.run.has_torn_log().then(|| "a log ends inside a batch".to_owned()),
+            None if file.is_same_boot => self.health.run.has_torn_log().then(|| "a log ends inside a batch".to_owned()),
             None => (!is_synced).then(|| "the machine has restarted".to_owned()),
         };
         match &doubt {

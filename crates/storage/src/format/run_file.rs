@@ -4,11 +4,13 @@
 //! ```text
 //! 1
 //! <broker epoch> <boot id or -> <synced: true or false> <ctime of meta.properties> [<broker id>:<broker epoch> …]
-//! <topic> <partition> <end offset>
+//! <topic> <partition> [<end offset> <base offset of each segment> …]
 //! ```
 //!
-//! Lines of the last kind are appended. The last one of a partition counts, and 0 means that its log is gone.
+//! Lines of the last kind are appended. The last one of a partition counts, and 0 means that its log is gone. A line
+//! without offsets precedes the removal of a segment: the end offset stays, and the segments are unknown.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use types::{NodeId, Offset, TopicPartition};
@@ -28,6 +30,13 @@ pub(crate) struct Header {
     pub covered: Vec<(NodeId, i64)>,
 }
 
+/// What the other lines amount to.
+#[derive(Debug, Default)]
+pub(crate) struct Logs {
+    pub ends: Offsets,
+    pub segments: BTreeMap<TopicPartition, Vec<Offset>>,
+}
+
 pub(crate) fn encode_header(header: &Header) -> String {
     let Header { broker_epoch, is_synced, meta_changed_ns, .. } = header;
     let boot_id = header.boot_id.as_deref().unwrap_or(NO_BOOT_ID);
@@ -38,12 +47,24 @@ pub(crate) fn encode_header(header: &Header) -> String {
     text + "\n"
 }
 
-pub(crate) fn encode_end(partition: &TopicPartition, end: Offset) -> String {
-    format!("{} {} {end}\n", partition.topic, partition.partition)
+pub(crate) fn encode_log(
+    partition: &TopicPartition,
+    end: Offset,
+    segments: impl IntoIterator<Item = Offset>,
+) -> String {
+    let mut line = format!("{} {} {end}", partition.topic, partition.partition);
+    for base_offset in segments {
+        let _ = write!(line, " {base_offset}");
+    }
+    line + "\n"
+}
+
+pub(crate) fn encode_changing_segments(partition: &TopicPartition) -> String {
+    format!("{} {}\n", partition.topic, partition.partition)
 }
 
 /// `None` if the header is invalid. Lines that a power failure tore are skipped.
-pub(crate) fn decode(content: &[u8]) -> Option<(Header, Offsets)> {
+pub(crate) fn decode(content: &[u8]) -> Option<(Header, Logs)> {
     let text = String::from_utf8_lossy(content);
     let mut lines = text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
     lines.next().filter(|version| *version == VERSION)?;
@@ -56,15 +77,21 @@ pub(crate) fn decode(content: &[u8]) -> Option<(Header, Offsets)> {
         meta_changed_ns: words.next()?.parse().ok()?,
         covered: words.map(broker).collect::<Option<_>>()?,
     };
-    let mut ends = Offsets::new();
-    ends.extend(lines.filter_map(decode_end));
-    Some((header, ends))
+    let mut logs = Logs::default();
+    for line in lines {
+        apply_line(line, &mut logs);
+    }
+    Some((header, logs))
 }
 
-fn decode_end(line: &str) -> Option<(TopicPartition, Offset)> {
+fn apply_line(line: &str, logs: &mut Logs) -> Option<()> {
     let mut words = line.split(' ');
     let topic = words.next().filter(|topic| topic.bytes().all(|byte| byte.is_ascii_graphic()))?;
-    Some((TopicPartition::new(topic, words.next()?.parse().ok()?), words.next()?.parse().ok()?))
+    let partition = TopicPartition::new(topic, words.next()?.parse().ok()?);
+    let numbers: Vec<Offset> = words.map(|word| word.parse().ok()).collect::<Option<_>>()?;
+    logs.ends.extend(numbers.first().map(|end| (partition.clone(), *end)));
+    logs.segments.insert(partition, numbers.into_iter().skip(1).collect());
+    Some(())
 }
 
 #[cfg(test)]
@@ -81,15 +108,15 @@ mod tests {
             covered: vec![(3, 12)],
         };
         let partition = TopicPartition::new("t", 0);
-        let parts = [encode_header(&header), encode_end(&partition, 120), encode_end(&partition, 0)];
+        let parts = [encode_header(&header), encode_log(&partition, 120, [0, 80]), encode_log(&partition, 0, [])];
         let content = parts.concat();
-        assert_eq!(content, "1\n17 boot true 99 3:12\nt 0 120\nt 0 0\n");
+        assert_eq!(content, "1\n17 boot true 99 3:12\nt 0 120 0 80\nt 0 0\n");
         for length in 0..=content.len() {
             let complete = (1..=3).filter(|&count| parts[..count].concat().len() <= length).count();
             let expected = [None, Some(None), Some(Some(120)), Some(Some(0))][complete];
             let decoded = decode(&content.as_bytes()[..length]);
             assert!(decoded.iter().all(|(found, _)| *found == header));
-            assert_eq!(decoded.map(|(_, ends)| ends.get(&partition).copied()), expected, "cut at {length}");
+            assert_eq!(decoded.map(|(_, logs)| logs.ends.get(&partition).copied()), expected, "cut at {length}");
         }
     }
 }

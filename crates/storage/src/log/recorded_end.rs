@@ -1,5 +1,5 @@
-//! A log's line in `vltava-run`. It always points into the last segment that has records, so a start notices if that
-//! segment or the whole partition was removed. This costs one small write for each segment.
+//! A log's line in `vltava-run`. It lists the segments and points into the last one that has records, so a start
+//! notices if a segment or the whole partition was removed. This costs two small writes for each segment.
 
 use std::sync::atomic::Ordering;
 
@@ -7,24 +7,30 @@ use super::Log;
 use crate::format::run_file;
 
 impl Log {
-    /// Updates the line if the log was truncated, or if a new segment has its first records. Call it after a write.
+    /// Updates the line if the log was truncated, if its segments have changed, or if a new segment has its first
+    /// records. Call it after a write.
     #[inline]
     pub fn record_end(&self) {
         let recorded = self.recorded_end.load(Ordering::Relaxed);
-        let is_due = self.state.peek(|state| {
-            let is_in_older_segment = || state.segments.last().is_some_and(|last| recorded <= last.base_offset);
-            state.end.offset < recorded || state.end.offset > recorded && is_in_older_segment()
+        let (end, segments, last_base) = self.state.peek(|state| {
+            (state.end.offset, state.segments.len(), state.segments.last().map_or(0, |last| last.base_offset))
         });
+        let is_due = end < recorded
+            || end > recorded && recorded <= last_base
+            || segments != self.home.recorded_segments.load(Ordering::Relaxed);
         if is_due && !self.is_deleted() {
-            self.recorded_end.store(self.log_end_offset(), Ordering::Relaxed);
+            // A directory without the file does not call `end_line`.
+            self.recorded_end.store(end, Ordering::Relaxed);
+            self.home.recorded_segments.store(segments, Ordering::Relaxed);
             self.home.health().run.append(|| self.end_line());
         }
     }
 
-    /// The line for the current end offset, which the caller must write.
+    /// The line for the current state, which the caller must write.
     pub(crate) fn end_line(&self) -> String {
-        let end = self.log_end_offset();
-        self.recorded_end.store(end, Ordering::Relaxed);
-        run_file::encode_end(self.partition(), end)
+        let state = self.state.load();
+        self.recorded_end.store(state.end.offset, Ordering::Relaxed);
+        self.home.recorded_segments.store(state.segments.len(), Ordering::Relaxed);
+        run_file::encode_log(self.partition(), state.end.offset, state.segments.iter().map(|it| it.base_offset))
     }
 }

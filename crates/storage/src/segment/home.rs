@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use runtime::{Descriptors, Disk, Entry, File, Open};
@@ -11,7 +11,7 @@ use types::{TopicPartition, Uuid};
 
 use super::{Health, Room};
 use crate::error::{StorageError, is_full};
-use crate::format::partition_metadata;
+use crate::format::{partition_metadata, run_file};
 use crate::names;
 
 /// The directory of one partition. Whoever opens, replaces or removes a file by its name does so within one look at where the directory
@@ -20,6 +20,8 @@ use crate::names;
 pub(crate) struct Home {
     pub(crate) disk: Disk,
     pub(crate) partition: TopicPartition,
+    /// The number of segments that `vltava-run` lists for the log.
+    pub(crate) recorded_segments: AtomicUsize,
     place: RwLock<Place>,
     /// Held while names are synced: who finds none left to sync must know that the sync that took them is over.
     names_turn: Mutex<()>,
@@ -43,6 +45,7 @@ impl Home {
         Home {
             disk,
             partition,
+            recorded_segments: AtomicUsize::new(0),
             place: RwLock::new(Place { path, health }),
             names_turn: Mutex::new(()),
             // An earlier process may have made what it did not live to sync.
@@ -169,8 +172,19 @@ impl Home {
         Ok(())
     }
 
+    /// Takes the list of segments out of `vltava-run`, so that the next start does not miss this one.
+    fn announce_removal(&self, name: &str) {
+        let is_segment = matches!(names::parse_file_name(name), Some((_, names::LOG)));
+        if is_segment && self.recorded_segments.swap(0, Ordering::Relaxed) > 0 {
+            let health = self.health();
+            health.run.append(|| run_file::encode_changing_segments(&self.partition));
+            health.run.sync();
+        }
+    }
+
     /// Removes a file that need not exist.
     pub(crate) fn remove(&self, name: &str) -> Result<(), StorageError> {
+        self.announce_removal(name);
         if self.with_file("remove", name, |disk, path| if_there(disk.remove_file(path)))?.is_some() {
             self.names_changed.store(true, Ordering::Release);
         }
@@ -179,6 +193,7 @@ impl Home {
 
     /// Renames a file that need not exist. True where it did.
     pub(crate) fn rename(&self, from: &str, to: &str) -> Result<bool, StorageError> {
+        self.announce_removal(from);
         let renamed =
             self.with_file("rename", from, |disk, path| if_there(disk.rename(path, &path.with_file_name(to))))?;
         if renamed.is_some() {

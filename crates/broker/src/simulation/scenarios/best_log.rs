@@ -183,3 +183,28 @@ fn election_does_not_wait_for_a_broker_that_was_down_before_the_power_cut() {
     world.wait_for("P11: two replicas do not resume", WAIT_MS, |world| world.registration().isr.len() == 2);
     assert_all_records(&mut world);
 }
+
+#[test]
+fn replica_that_lacks_a_closed_segment_is_fetched_again() {
+    for (base_offset, is_killed) in [(0, false), (1, false), (0, true), (1, true)] {
+        let mut world = cluster(&shape(2), &ALL, &[]);
+        for value in ["one", "two", "three"] {
+            world.write(A, value);
+            world.replica(A).unwrap().log().roll().unwrap();
+        }
+        if is_killed {
+            kill_all(&mut world)
+        } else {
+            [C, B, A].into_iter().for_each(|broker| world.stop(broker))
+        }
+        let segment = Path::new(LOG_DIR).join(format!("t-0/{base_offset:020}.log"));
+        world.machine(A).simulated.disk().remove_file(&segment).unwrap();
+        world.restart(A);
+        world.stop(A);
+        ALL.into_iter().for_each(|broker| world.restart(broker));
+        world.settle();
+        [B, C].into_iter().for_each(|broker| world.stop(broker));
+        assert_all_records(&mut world);
+        assert!(world.machine(A).node().unwrap().directories.at(0).unwrap().missing_segments().unwrap().is_empty());
+    }
+}

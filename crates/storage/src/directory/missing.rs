@@ -1,0 +1,64 @@
+//! Logs that lost a closed segment while no process ran. Their end offsets do not show the loss, and as leaders they
+//! would hide records that other replicas have. `vltava-missing-segments` lists them until they are replaced.
+
+use types::{CLUSTER_METADATA, Offset, TopicPartition};
+
+use super::LogDirectory;
+use super::changes::Listing;
+use crate::error::StorageError;
+use crate::format::offset_checkpoint::Offsets;
+use crate::log::Log;
+use crate::names;
+
+impl LogDirectory {
+    /// The partitions that lack a closed segment, each with that segment's base offset.
+    pub fn missing_segments(&self) -> Result<Offsets, StorageError> {
+        self.read_offsets(names::MISSING_SEGMENTS)
+    }
+
+    /// Uses such a log as it is from now on.
+    pub fn accept_missing_segments(&self, partition: &TopicPartition) -> Result<(), StorageError> {
+        self.remove_lines(names::MISSING_SEGMENTS, std::slice::from_ref(partition))
+    }
+
+    /// Keeps the checkpointed offsets of a loaded log that stays out of use.
+    pub fn keep_offline(&self, log: &Log) {
+        let mut kept = self.kept.lock();
+        for (name, offset) in [
+            (names::RECOVERY_POINTS, log.recovery_point()),
+            (names::LOG_STARTS, log.log_start_offset()),
+            (names::HIGH_WATERMARKS, log.high_watermark()),
+        ] {
+            kept.entry(name).or_default().insert(log.partition().clone(), offset);
+        }
+    }
+
+    /// The first of the `expected` segments that is absent or shorter than expected, although a later one exists.
+    pub(super) fn find_missing_segment(
+        &self,
+        partition: &TopicPartition,
+        expected: &[(Offset, u64)],
+        log_start: Offset,
+    ) -> Option<Offset> {
+        if expected.len() < 2 || *partition.topic == *CLUSTER_METADATA {
+            return None;
+        }
+        let found = Listing::of(&self.disk, &self.path.join(names::partition_directory(partition))).ok()?.segments;
+        let last = found.last()?.0;
+        let closed = expected.windows(2).filter(|pair| pair[0].0 < last && pair[1].0 > log_start);
+        let is_missing = |(base, length): &(Offset, u64)| {
+            found.binary_search_by_key(base, |it| it.0).map_or(true, |index| found[index].1 < *length)
+        };
+        closed.map(|pair| pair[0]).find(is_missing).map(|(base, _)| base)
+    }
+
+    pub(super) fn add_missing_segments(&self, missing: Offsets) -> Result<(), StorageError> {
+        if missing.is_empty() {
+            return Ok(());
+        }
+        self.edit(names::MISSING_SEGMENTS, |known| {
+            known.extend(missing);
+            true
+        })
+    }
+}
