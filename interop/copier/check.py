@@ -28,7 +28,8 @@ TRANSACTIONS_BETWEEN_KILLS = 25
 def start(node):
     logging = f"-Dlog4j2.configurationFile={HERE.parent / 'tools/log4j2.xml'}"
     program = [str(HERE / "Copier.java"), node.settings["bootstrap.servers"]]
-    return subprocess.Popen(["java", "-Xmx256m", logging, "-cp", f"{LIBS}/*", *program], stdout=subprocess.PIPE, text=True)
+    java = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
+    return subprocess.Popen([*java, logging, "-cp", f"{LIBS}/*", *program], stdout=subprocess.PIPE, text=True)
 
 
 def follow(copier, transactions):

@@ -63,6 +63,7 @@
         <artifactId>maven-surefire-plugin</artifactId>
         <version>3.5.3</version>
         <configuration>
+          <argLine>-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UsePerfData</argLine>
           <trimStackTrace>true</trimStackTrace>
           <useFile>false</useFile>
         </configuration>
