@@ -41,6 +41,7 @@ mod publish;
 mod quotas;
 mod request;
 mod router;
+mod scrub;
 #[cfg(test)]
 mod simulation;
 mod tasks;

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use config::Settings;
+use metadata::image::Partition as Registration;
 use runtime::Clock;
 use types::NodeId;
 
 use crate::cluster::Cluster;
 use crate::directories::Directories;
 use crate::live_config::LiveConfig;
-use crate::partition::{Durability, Partitions};
+use crate::partition::{Durability, Partition, Partitions};
 
 /// What compaction and the moves between directories work with. Clones share all parts.
 #[derive(Clone, Debug)]
@@ -24,6 +25,11 @@ pub(crate) struct LogManager {
 }
 
 impl LogManager {
+    /// A replica's partition in the current metadata.
+    pub(crate) fn registration(&self, replica: &Partition) -> Option<Arc<Registration>> {
+        self.cluster.image().topic_by_id(replica.topic_id())?.partitions.get(&replica.number()).cloned()
+    }
+
     /// The settings with the dynamic ones on top.
     pub(crate) fn live_settings(&self) -> Arc<Settings> {
         LiveConfig::of(&self.cluster.image(), self.node).settings(&self.settings)

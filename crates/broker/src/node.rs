@@ -31,6 +31,7 @@ use crate::partition::{Partition, Partitions};
 use crate::peers::{BrokerClient, LostBrokers, Peers};
 use crate::producer_ids::ProducerIds;
 use crate::quotas::{Connections, Quotas, Throttles};
+use crate::scrub::Scrubber;
 use crate::tasks::{self, Watched};
 
 /// A request may wait so long at the most, whatever it says.
@@ -95,6 +96,7 @@ pub(crate) struct Broker {
     /// Asks the transaction coordinators of other brokers to verify or add partitions.
     pub(crate) coordinators: BrokerClient,
     pub(crate) compaction: Arc<Compaction>,
+    pub(crate) scrubber: Arc<Scrubber>,
     pub(crate) moves: Arc<Moves>,
     pub(crate) fetch_sessions: FetchSessions,
     pub(crate) producer_ids: ProducerIds,

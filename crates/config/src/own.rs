@@ -95,6 +95,14 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "vltava.max.segments" Int = Is("1000000"), AtLeast(1), Medium, ReadOnly, Yes;
         "The limit on the total number of segments in all logs open for writing. At the limit, a log with four or \
          more segments rolls only at 512 MiB, regardless of its topic configuration."
+    "vltava.log.scan.bytes.per.second" Long = Is("4194304"), AtLeast(0), Medium, ReadOnly, Yes;
+        "The rate at which a broker checks its closed segments for corruption in the background. 0 disables the scan."
+    "vltava.log.scan.max.pause.ms" Long = Is("604800000"), AtLeast(100), Low, ReadOnly, Yes;
+        "The longest pause between two passes of the background scan. Below this limit, the pause is 100 times the \
+         duration of the last pass, and at least 30 seconds."
+    "vltava.log.truncated.max.bytes" Long = Is("4294967296"), AtLeast(0), Medium, ReadOnly, Yes;
+        "The size limit for the copies of truncated records in each log directory. Half of it is reserved for records \
+         that are known to have been committed."
     "vltava.disk.warn.bytes" Long = Is("4294967296"), AtLeast(0), Medium, ReadOnly, Yes;
         "The free disk space of a log directory below which the node logs a warning and reports it in the metrics. \
          Capped at a tenth of the disk."

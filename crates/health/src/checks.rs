@@ -19,8 +19,9 @@ pub async fn examine(admin: &Admin, style: Style) -> Result<(Vec<Finding>, Snaps
     let voters = voters::read_or_finding(admin, style).await?;
     let parts = Parts { disks: true, reassignments: voters.is_ok(), ..Parts::default() };
     let snapshot = Snapshot::read(admin, parts, style).await?;
+    let alerts = crate::alerts::read(admin, &snapshot.alive()).await;
     let quorum = voters.map_or_else(|finding| vec![finding], |voters| voter_findings(&voters));
-    Ok((quorum.into_iter().chain(findings(&snapshot, style)).collect(), snapshot))
+    Ok((quorum.into_iter().chain(findings(&snapshot, style)).chain(alerts).collect(), snapshot))
 }
 
 fn findings(snapshot: &Snapshot, style: Style) -> Vec<Finding> {

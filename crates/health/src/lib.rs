@@ -3,6 +3,7 @@
 //! The checks use only the admin client, so they also work against Apache Kafka. `snapshot` and `voters` read the cluster,
 //! and `checks` and `safe_to_stop` turn what was read into findings.
 
+pub mod alerts;
 pub mod checks;
 pub mod finding;
 pub mod safe_to_stop;

@@ -12,7 +12,10 @@
 //! log-start-offset-checkpoint         per partition: records before this offset are deleted
 //! cleaner-offset-checkpoint           per partition: compaction has come so far
 //! vltava-logs-checkpoint              what is in the partitions' directories, so that a clean start only lists them
+//! vltava-scan-checkpoint              where the background scan continues
+//! vltava-corrupt-checkpoint           per partition: a corrupt segment that is not repaired yet
 //! <topic>-<partition>/
+//!     vltava-purged-offset            tombstones and markers below this offset may have been removed
 //!     partition.metadata              topic id
 //!     leader-epoch-checkpoint         epoch and first offset, line by line
 //!     00000000000000000000.log        record batches, one behind the other; the name is the first offset
@@ -40,13 +43,15 @@ mod producers;
 mod segment;
 
 pub use directory::{
-    FailedLog, Leftovers, LoadedLogs, LogDirectories, LogDirectory, RoomMarks, Run, load_all, settle_duplicates,
+    FailedLog, Leftovers, LoadedLogs, LogDirectories, LogDirectory, RoomMarks, Run, ScanFile, Stray, Truncation,
+    load_all, settle_duplicates,
 };
 pub use epochs::{EpochEnd, EpochStart};
 pub use error::{DirectoryError, StorageError};
 pub use log::{
-    Append, AppendInfo, Checkpoint, CleanStats, Cleanable, Cleaned, CleanerOptions, Isolation, Log, LogMemory, Move,
-    MoveProgress, OffsetAndTimestamp, Origin, Pace, Queued, ReadResult, Removal, Truncated,
+    Append, AppendInfo, Checkpoint, CleanStats, Cleanable, Cleaned, CleanerOptions, Gaps, Isolation, Log, LogMemory,
+    Move, MoveProgress, OffsetAndTimestamp, Origin, Pace, Patches, Purged, Queued, ReadResult, Removal, Truncated,
+    Verified,
 };
 pub use options::LogOptions;
 pub use producers::{ActiveProducer, VerificationGuard};

@@ -22,6 +22,7 @@ pub(crate) const TEMPORARY: &str = ".tmp";
 pub(crate) const DELETED_CHECKPOINT: &str = ".checkpoint.deleted";
 
 pub(crate) const EPOCHS: &str = "leader-epoch-checkpoint";
+pub(crate) const PURGED: &str = "vltava-purged-offset";
 pub(crate) const PARTITION_METADATA: &str = "partition.metadata";
 
 pub(crate) const LOCK: &str = ".lock";
@@ -119,7 +120,7 @@ pub(crate) fn parse_directory(name: &str) -> DirectoryName {
     parse_partition(name).map_or(DirectoryName::Other, DirectoryName::Partition)
 }
 
-fn parse_partition(name: &str) -> Option<TopicPartition> {
+pub(crate) fn parse_partition(name: &str) -> Option<TopicPartition> {
     let (topic, number) = name.rsplit_once('-')?;
     let canonical = !number.is_empty()
         && number.bytes().all(|byte| byte.is_ascii_digit())

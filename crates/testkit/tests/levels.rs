@@ -89,7 +89,7 @@ const BROKER_LAYERS: &[&[&str]] = &[
     &["kraft", "log_manager"],
     &["controller_link", "format"],
     &["coordinator", "fetchers", "isr", "moves", "producer_ids"],
-    &["compaction", "publish"],
+    &["compaction", "publish", "scrub"],
     &["node"],
     &["request", "gauges", "http"],
     &["api"],

@@ -10,6 +10,9 @@ use bytes::Bytes;
 )]
 pub struct UnknownTags(Option<Box<Vec<(u32, Bytes)>>>);
 
+/// In a DescribeActivity request, this empty field asks for [`crate::LogAlerts`]. The status has them under the same tag.
+pub const LOG_ALERTS_TAG: u32 = 10041;
+
 impl UnknownTags {
     /// None at all?
     pub fn is_empty(&self) -> bool {

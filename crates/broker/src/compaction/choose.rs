@@ -7,6 +7,7 @@ use storage::{Cleanable, Log, LogDirectory};
 use types::TopicPartition;
 
 use super::Compaction;
+use crate::partition::Partition;
 
 /// Logs that are not looked at.
 #[derive(Debug, Default)]
@@ -29,6 +30,7 @@ impl Taken {
 
 /// A log to compact.
 pub(super) struct Choice {
+    pub(super) partition: Arc<Partition>,
     pub(super) log: Arc<Log>,
     pub(super) directory: Arc<LogDirectory>,
     pub(super) cleanable: Cleanable,
@@ -42,14 +44,22 @@ pub(super) fn dirtiest(compaction: &Compaction) -> Option<Choice> {
         longest = longest.max(cleanable.overdue_ms);
         let due = cleanable.is_due(log.options().min_cleanable_dirty_ratio);
         let better = best.as_ref().is_none_or(|best| best.cleanable.dirty_ratio() < cleanable.dirty_ratio());
-        if due && better {
-            best = Some(Choice { log, directory, cleanable });
+        if due
+            && better
+            && let Some(partition) = replica_of(compaction, &log)
+            && !partition.is_damaged()
+        {
+            best = Some(Choice { partition, log, directory, cleanable });
         }
     }
     compaction.stats.looked(compaction.logs.clock.now_ms(), dirtiest, longest);
     let choice = best?;
     compaction.taken.lock().running.insert(choice.log.partition().clone());
     Some(choice)
+}
+
+fn replica_of(compaction: &Compaction, log: &Log) -> Option<Arc<Partition>> {
+    compaction.logs.partitions.topic(&log.partition().topic)?.partition(log.partition().partition)
 }
 
 /// The logs that may be compacted, and what there is to do.
@@ -103,8 +113,10 @@ fn is_taken(compaction: &Compaction, partition: &TopicPartition) -> bool {
 pub(crate) fn uncleanable(compaction: &Compaction) -> Vec<(Arc<LogDirectory>, usize, u64)> {
     let names = compaction.taken.lock().uncleanable.clone();
     let grouped = compaction.logs.directories.grouped(&compaction.logs.partitions.all());
+    let is_corrupt = |log: &Log| log.options().compact && replica_of(compaction, log).is_some_and(|it| it.is_damaged());
     let of_directory = |(directory, logs): (Arc<LogDirectory>, Vec<Arc<Log>>)| {
-        let uncleanable: Vec<_> = logs.iter().filter(|log| names.contains(log.partition())).collect();
+        let uncleanable: Vec<_> =
+            logs.iter().filter(|log| names.contains(log.partition()) || is_corrupt(log)).collect();
         if uncleanable.is_empty() {
             return (directory, 0, 0);
         }

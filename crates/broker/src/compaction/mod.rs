@@ -5,26 +5,32 @@
 //! ```
 //!
 //! What a run does is `storage`'s business. Here are the choice of the log, the pace, and what is told of it. A log whose batches cannot
-//! be read is not tried again before the next start; one whose disk was full is.
+//! be read waits for its repair; one whose disk was full is tried again.
 
 mod choose;
 mod options;
+mod replicas;
 mod stats;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use metadata::ClusterImage;
 use parking_lot::Mutex;
 use storage::{Cleaned, StorageError};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
+use types::NodeId;
 
 use crate::log_manager::LogManager;
 use crate::moves::Moves;
 use crate::pace::Pace;
+use crate::partition::Partition;
+use crate::peers::BrokerClient;
 use crate::tasks::{self, Group};
 use choose::{Choice, Taken};
 use options::Options;
+use replicas::Replicated;
 pub(crate) use stats::Stats;
 
 /// The shortest pause between two looks for work.
@@ -37,15 +43,27 @@ const RETRY_AFTER: Duration = Duration::from_secs(5);
 pub(crate) struct Compaction {
     logs: LogManager,
     moves: Arc<Moves>,
+    brokers: BrokerClient,
     taken: Mutex<Taken>,
     pace: Pace,
     pub(crate) stats: Stats,
 }
 
 impl Compaction {
-    pub(crate) fn new(logs: LogManager, moves: Arc<Moves>) -> Compaction {
-        Compaction { logs, moves, taken: Mutex::default(), pace: Pace::default(), stats: Stats::default() }
+    pub(crate) fn new(logs: LogManager, moves: Arc<Moves>, brokers: BrokerClient) -> Compaction {
+        Compaction { logs, moves, brokers, taken: Mutex::default(), pace: Pace::default(), stats: Stats::default() }
     }
+}
+
+/// The brokers for which a replica keeps expired tombstones or transaction markers.
+pub(crate) fn awaited(image: &ClusterImage, partition: &Partition) -> Vec<NodeId> {
+    let still_behind = partition.awaited().into_iter().filter(|awaited| {
+        let registration = image.partition(partition.topic_name(), partition.number());
+        registration.is_some_and(|it| {
+            it.replicas.contains(&awaited.node) && (awaited.is_silent || !it.isr.contains(&awaited.node))
+        })
+    });
+    still_behind.map(|awaited| awaited.node).collect()
 }
 
 /// Compacts logs until the group stops.
@@ -76,7 +94,11 @@ async fn run_one(
     ended: mpsc::UnboundedSender<()>,
 ) {
     let (name, cleaning, stop) = (choice.log.partition().clone(), compaction.clone(), group.token().clone());
-    let done = group.blocking(move || clean(&cleaning, &choice, &options, &stop)).await.unwrap_or(Done::Uncleanable);
+    let replicated = replicas::query(&compaction, &choice.partition).await;
+    let done = group
+        .blocking(move || clean(&cleaning, &choice, replicated, &options, &stop))
+        .await
+        .unwrap_or(Done::Uncleanable);
     let give_back = || compaction.taken.lock().give_back(&name, done != Done::Uncleanable);
     if done != Done::Nothing {
         give_back();
@@ -94,7 +116,10 @@ async fn run_one(
 #[cfg(test)]
 pub(crate) fn compact_one(compaction: &Compaction) -> bool {
     let Some(choice) = choose::dirtiest(compaction) else { return false };
-    let done = clean(compaction, &choice, &Options::of(compaction), &CancellationToken::new());
+    // This thread cannot wait for other replicas.
+    let is_alone = compaction.logs.registration(&choice.partition).is_some_and(|it| it.replicas.len() == 1);
+    let replicated = Replicated { offset: (!is_alone).then_some(0), behind: Vec::new() };
+    let done = clean(compaction, &choice, replicated, &Options::of(compaction), &CancellationToken::new());
     compaction.taken.lock().give_back(choice.log.partition(), done != Done::Uncleanable);
     done == Done::Further
 }
@@ -111,7 +136,13 @@ enum Done {
 }
 
 /// One run.
-fn clean(compaction: &Compaction, choice: &Choice, options: &Options, stop: &CancellationToken) -> Done {
+fn clean(
+    compaction: &Compaction,
+    choice: &Choice,
+    replicated: Replicated,
+    options: &Options,
+    stop: &CancellationToken,
+) -> Done {
     let partition = choice.log.partition();
     let started = compaction.logs.clock.monotonic();
     let pace = |bytes| {
@@ -119,8 +150,20 @@ fn clean(compaction: &Compaction, choice: &Choice, options: &Options, stop: &Can
         compaction.pace.take(bytes, options.bytes_per_second, &compaction.logs.clock, stop)
     };
     let replaced = |removal| compaction.logs.directories.later(removal);
-    match choice.log.clean(&choice.cleanable, &options.cleaner(), compaction.logs.clock.now_ms(), &pace, &replaced) {
+    match choice.log.clean_replica(
+        &choice.cleanable,
+        replicated.offset,
+        &options.cleaner(),
+        compaction.logs.clock.now_ms(),
+        &pace,
+        &replaced,
+    ) {
         Ok(Some(cleaned)) => {
+            let awaited = if cleaned.awaits_replicas { replicated.behind } else { Vec::new() };
+            if let Some(first) = awaited.first().filter(|_| choice.partition.awaited().is_empty()) {
+                tracing::warn!(%partition, broker = first.node, "keeping expired tombstones and transaction markers for a replica; start its broker or reassign it");
+            }
+            choice.partition.set_awaited(awaited);
             if let Err(error) = choice.directory.set_cleaned_to(&choice.log, cleaned.end) {
                 tracing::error!(%partition, %error, "cannot write cleaner-offset-checkpoint");
             }
@@ -129,6 +172,10 @@ fn clean(compaction: &Compaction, choice: &Choice, options: &Options, stop: &Can
             done
         }
         Ok(None) => Done::Further,
+        Err(error @ StorageError::Damaged { .. }) => {
+            choice.partition.note_damage(&error);
+            Done::Nothing
+        }
         // Room, descriptors or a healthy disk are all that is missing; a deleted log needs nothing.
         Err(
             error @ (StorageError::DiskFull { .. }

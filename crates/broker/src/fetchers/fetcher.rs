@@ -235,6 +235,7 @@ impl Fetcher {
 
     async fn apply(&mut self, response: FetchResponse) -> Result<(), PeerError> {
         let (mut bytes, mut max_lag, mut to_throttle) = (0, 0, Vec::new());
+        let mut truncated = Vec::new();
         for topic in response.responses {
             for fetched in topic.partitions {
                 let key = (topic.topic_id, fetched.partition_index);
@@ -244,6 +245,7 @@ impl Fetcher {
                     ErrorCode::OffsetOutOfRange => self.move_into_range(&key, &followed).await?.map(|()| 0),
                     code => Err(PartitionError::Leader(code)),
                 };
+                truncated.extend(followed.0.has_pending_truncation().then(|| followed.0.clone()));
                 let lag = fetched.high_watermark.saturating_sub(followed.0.log_end());
                 if let Ok(&appended) = result.as_ref() {
                     bytes += appended;
@@ -253,6 +255,7 @@ impl Fetcher {
                 self.note_result(key, &followed, result.map(drop));
             }
         }
+        truncated.iter().for_each(|partition| partition.finish_truncation());
         self.throttle(to_throttle);
         self.parts.metrics.bytes_in.add(bytes as u64);
         self.parts.metrics.fetches.add(1);
@@ -295,7 +298,7 @@ impl Fetcher {
             let common = (diverging.epoch, diverging.end_offset);
             tasks::block_in_place(|| partition.truncate_diverging(*epoch, directory, common))?;
         } else {
-            partition.append_fetched(*epoch, directory, records, (fetched.log_start_offset, fetched.high_watermark))?;
+            partition.append_fetched(*epoch, directory, records, fetched)?;
         }
         let must_move = diverging.epoch >= 0 || !records.is_empty();
         if must_move && partition.position(*epoch) == before {

@@ -4,6 +4,7 @@ mod budgets;
 mod controller;
 mod coordinators;
 mod directories;
+mod integrity;
 mod partitions;
 mod process;
 mod rates;
@@ -59,6 +60,7 @@ impl Printer {
             coordinators::groups(node, &self.rates, now, page);
             coordinators::transactions(node, page);
             directories::print(node, &all, page);
+            integrity::print(node, &all, page);
             broker.compaction.stats.print(&broker.compaction, page);
             broker.fetch_sessions.print(page);
             self.rates.print(

@@ -43,6 +43,7 @@ use crate::peers::{BrokerClient, LostBrokers, Peers, Transport};
 use crate::producer_ids::ProducerIds;
 use crate::publish::{Publisher, ReplicaPublisher};
 use crate::quotas::{Connections, Quotas, Throttles};
+use crate::scrub::Scrubber;
 use crate::tasks::{self, Group, Watched};
 
 /// A node that is put together, and the parts that its start sets running.
@@ -164,6 +165,8 @@ fn broker(node: &Node, peers: &Peers, background: &Group) -> Broker {
     // The level of the feature follows when the metadata log is read.
     let transactions =
         TransactionCoordinators::new(transaction_options(settings, 0), markers.clone(), clock.clone(), commit_timeout);
+    let max_copy_bytes = settings.get_long("vltava.log.truncated.max.bytes") as u64;
+    node.directories.with_metadata().for_each(|directory| directory.limit_copies(max_copy_bytes));
     let logs = LogManager {
         node: node.id,
         settings: settings.clone(),
@@ -205,7 +208,8 @@ fn broker(node: &Node, peers: &Peers, background: &Group) -> Broker {
         transactions: Arc::new(transactions),
         markers,
         coordinators: brokers(),
-        compaction: Arc::new(Compaction::new(logs, moves.clone())),
+        scrubber: Arc::new(Scrubber::new(logs.clone(), brokers(), background.clone())),
+        compaction: Arc::new(Compaction::new(logs, moves.clone(), brokers())),
         moves,
         fetch_sessions: FetchSessions::new(
             settings.get_int("max.incremental.fetch.session.cache.slots").max(0) as usize,

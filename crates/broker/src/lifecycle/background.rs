@@ -91,6 +91,7 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &Group) {
     }
     let Some(broker) = &node.broker else { return };
     group.spawn(compaction::run(broker.compaction.clone(), group.clone()));
+    broker.scrubber.start();
     group.spawn(moves::keep_reported(broker.moves.clone()));
     let (directories, all_moves) = (node.directories.clone(), broker.moves.clone());
     drop(group.blocking(move || {

@@ -34,7 +34,7 @@ pub(crate) async fn keep_reported(moves: Arc<Moves>) {
 
 /// The directory that the controller must be told for an open replica, if the registration has another.
 ///
-/// A replica in which a read has found corruption is given up only while the ISR is large enough without it. Otherwise
+/// A corrupt replica is given up only if another one is intact and the ISR is large enough without it. Otherwise
 /// its intact records are worth more than its replacement.
 pub(crate) fn assignment_due(
     directories: &Directories,
@@ -43,7 +43,7 @@ pub(crate) fn assignment_due(
     registration: &Registration,
 ) -> Option<Uuid> {
     let known = registration.directory_of(node)?;
-    let is_given_up = replica.is_damaged()
+    let is_given_up = replica.is_replaceable()
         && match known {
             Uuid::DIRECTORY_LOST => registration.has_leader() && !registration.eligible_leader_replicas.contains(&node),
             _ => registration.isr.iter().filter(|&&id| id != node).count() >= replica.min_in_sync(),

@@ -16,6 +16,8 @@ pub(crate) struct Activity {
     pub(crate) flush_rules: Flag,
     /// The controller may have the wrong log directory for a replica.
     pub(crate) directories: Notify,
+    /// A corrupt segment has been found.
+    pub(crate) corruption: Notify,
 }
 
 /// Raised after a change, and taken before the scan that handles it.

@@ -1,14 +1,18 @@
 //! The follower's writes: it appends what it fetched, and truncates what the leader does not have. Each names the
 //! leader epoch that the fetcher follows, and fails once the role has changed.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
 use batch::BatchView;
 use bytes::Bytes;
 use replication::{Position, truncation_offset};
-use storage::{LogDirectory, Room, StorageError};
+use storage::{LogDirectory, Purged, Room, StorageError};
 use types::{LeaderEpoch, NO_EPOCH, Offset, canary};
+use wire::fetch_response;
 
 use super::role::Role;
-use super::{AppendError, Partition};
+use super::{AppendError, PURGED_OFFSET_TAG, Partition};
 
 impl Partition {
     /// Where this replica's log ends, for a fetch in this leader epoch.
@@ -22,13 +26,20 @@ impl Partition {
     pub(crate) fn append_fetched(
         &self,
         epoch: LeaderEpoch,
-        directory: &LogDirectory,
+        directory: &Arc<LogDirectory>,
         records: &Bytes,
-        (leader_start, high_watermark): (Offset, Offset),
+        fetched: &fetch_response::Partition,
     ) -> Result<(), AppendError> {
+        let (leader_start, high_watermark) = (fetched.log_start_offset, fetched.high_watermark);
+        let tag = fetched.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == PURGED_OFFSET_TAG);
+        let purged = tag.and_then(|(_, bytes)| bytes.first_chunk().copied()).map_or(0, Offset::from_be_bytes);
         let (committed, space) = (self.high_watermark(), self.check_free_space(directory));
         let appended = self.as_follower(epoch, || {
+            self.checkpoint_truncation()?;
             if !records.is_empty() && space.is_ok() {
+                if !self.follow_purged_offset(directory, leader_start, Purged { offset: purged, copied_in: epoch })? {
+                    return Ok(());
+                }
                 // DeleteRecords can leave the leader's log start offset inside a batch, which is fetched whole.
                 let end = self.log_end();
                 if let Ok(first) = BatchView::parse_stored(records)
@@ -37,8 +48,10 @@ impl Partition {
                 {
                     first.check_crc()?;
                     self.restart_log(directory, first.base_offset())?;
+                    self.checkpoint_truncation()?;
                 }
                 self.log.append_as_follower(records, epoch)?;
+                self.truncations.fetched_end.store(self.log_end(), Ordering::Relaxed);
             }
             self.log.advance_high_watermark(high_watermark);
             self.log.advance_log_start(leader_start.min(self.high_watermark()))
@@ -66,7 +79,7 @@ impl Partition {
     pub(crate) fn truncate_diverging(
         &self,
         epoch: LeaderEpoch,
-        directory: &LogDirectory,
+        directory: &Arc<LogDirectory>,
         (common_epoch, leader_end): (LeaderEpoch, Offset),
     ) -> Result<(), AppendError> {
         self.as_follower(epoch, || {
@@ -80,7 +93,7 @@ impl Partition {
     pub(crate) fn move_into_range(
         &self,
         epoch: LeaderEpoch,
-        directory: &LogDirectory,
+        directory: &Arc<LogDirectory>,
         (leader_start, leader_end): (Offset, Offset),
     ) -> Result<(), AppendError> {
         self.as_follower(epoch, || match self.log_end() {
@@ -92,28 +105,6 @@ impl Partition {
             }
             _ => Ok(()),
         })
-    }
-
-    fn truncate(&self, directory: &LogDirectory, offset: Offset) -> Result<(), StorageError> {
-        let (from, high_watermark) = (self.log_end(), self.high_watermark());
-        let truncated = self.log.truncate_to(offset)?;
-        if !truncated.changed {
-            return Ok(());
-        }
-        self.context.activity.high_watermarks.raise();
-        let to = truncated.log_end;
-        if to < high_watermark {
-            tracing::warn!(target: "replication", partition = %self, from, to, high_watermark, "truncated committed records that were lost in an unclean leader election");
-        } else {
-            tracing::info!(target: "replication", partition = %self, from, to, "truncated records that the leader does not have");
-        }
-        directory.lower_recovery_points(std::slice::from_ref(&self.log))
-    }
-
-    fn restart_log(&self, directory: &LogDirectory, offset: Offset) -> Result<(), StorageError> {
-        self.log.truncate_fully_and_start_at(offset)?;
-        self.context.activity.high_watermarks.raise();
-        directory.lower_recovery_points(std::slice::from_ref(&self.log))
     }
 
     fn as_follower(

@@ -10,26 +10,31 @@ mod activity;
 mod durability;
 mod errors;
 mod follow;
+mod integrity;
 mod lookups;
 mod placement;
 mod produce;
+pub(crate) mod query;
 mod read;
 mod registry;
 mod replica_fetches;
 mod role;
 mod sync_turns;
+mod truncation;
 mod waiters;
 
 pub(crate) use acknowledge::Unacknowledged;
 pub(crate) use activity::Activity;
 pub(crate) use durability::Durability;
 pub(crate) use errors::{AppendError, ReadError};
+pub(crate) use integrity::Awaited;
 pub(crate) use produce::{ProduceFrom, QueuedBatch, TopicRules};
 pub(crate) use read::{Isolation, Read, ReadRequest};
 pub(crate) use registry::{Partitions, Topic};
 pub(crate) use replica_fetches::{ChangedSlots, Subscription};
 pub(crate) use role::{Replicas, Term};
 pub(crate) use sync_turns::SyncTurns;
+pub(crate) use truncation::PURGED_OFFSET_TAG;
 pub(crate) use waiters::{Precedence, Waiter, Waiters};
 
 use std::fmt;
@@ -74,6 +79,8 @@ pub(crate) struct Partition {
     syncing: durability::Syncing,
     sync_failed: AtomicBool,
     damaged: AtomicBool,
+    integrity: Mutex<integrity::Integrity>,
+    truncations: truncation::Truncations,
 }
 
 impl fmt::Display for Partition {
@@ -98,6 +105,7 @@ impl Partition {
     ) -> Partition {
         Partition {
             name: log.partition().clone(),
+            truncations: truncation::Truncations::new(log.log_end_offset()),
             topic_id,
             log,
             directory: AtomicUsize::new(directory),
@@ -111,6 +119,7 @@ impl Partition {
             syncing: durability::Syncing::default(),
             sync_failed: AtomicBool::new(false),
             damaged: AtomicBool::new(false),
+            integrity: Mutex::default(),
         }
     }
 

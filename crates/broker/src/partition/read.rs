@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering;
 
 use runtime::FileSlice;
-use storage::StorageError;
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NodeId, Offset};
 
 use super::{Partition, ReadError};
@@ -96,15 +95,7 @@ impl Partition {
         })
     }
 
-    /// A reader met damage: said once, however many meet it.
-    pub(super) fn note_damage(&self, error: &StorageError) {
-        if matches!(error, StorageError::Damaged { .. }) && !self.damaged.swap(true, Ordering::Relaxed) {
-            self.context.activity.directories.notify_one();
-            tracing::error!(partition = %self, %error, "a log is corrupt: fetches of the corrupt range fail with CORRUPT_MESSAGE; the log is not truncated");
-        }
-    }
-
-    /// Has a reader met damage?
+    /// Is a segment known to be corrupt?
     pub(crate) fn is_damaged(&self) -> bool {
         self.damaged.load(Ordering::Relaxed)
     }

@@ -68,6 +68,7 @@ impl Partition {
         }
         let gate = self.write_gate.lock();
         self.log.write_queued();
+        self.finish_following();
         self.forget_epochs_above(view.epoch);
         let mut role = self.role.lock();
         let (end, committed) = (self.log.log_end_offset(), self.log.high_watermark());

@@ -156,7 +156,7 @@ impl ReplicaPublisher {
             }
             let (was_here, place) = (was_here(number), Place::of(registration, self.node));
             let is_given_up = place.can_be_fetched && place.assigned == Uuid::DIRECTORY_LOST;
-            if let Some(corrupt) = here.take_if(|it| is_given_up && it.is_damaged()) {
+            if let Some(corrupt) = here.take_if(|it| is_given_up && it.is_replaceable()) {
                 known.iter().for_each(|known| known.remove(std::slice::from_ref(&corrupt)));
                 self.retire(&corrupt);
                 self.directories.set_aside(&corrupt);

@@ -16,6 +16,7 @@ mod connection;
 pub(crate) mod executor;
 mod faults;
 mod history;
+mod integrity;
 mod invariants;
 mod machine;
 mod network;

@@ -61,9 +61,11 @@ pub(crate) fn topic_of(path: &Path) -> Option<String> {
     // A file may be named from within its directory.
     let path = std::path::absolute(path).ok()?;
     let directory = path.parent()?.file_name()?.to_str()?;
-    // A directory that waits for its removal is called <topic>-<partition>.<id>-delete.
-    let directory =
-        directory.split_once('.').filter(|(_, rest)| rest.ends_with("-delete")).map_or(directory, |(name, _)| name);
+    // A directory that waits for its removal is called <topic>-<partition>.<id>-delete, and a stray ends in -stray.
+    let directory = directory
+        .rsplit_once('.')
+        .filter(|(_, rest)| rest.ends_with("-delete") || rest.ends_with("-stray"))
+        .map_or(directory, |(name, _)| name);
     directory.rsplit_once('-').map(|(topic, _)| topic.to_owned())
 }
 
@@ -75,6 +77,7 @@ mod tests {
     fn topics_are_known_by_their_directories() {
         assert_eq!(topic_of(Path::new("/d/orders-0/00000000000000000000.log")).as_deref(), Some("orders"));
         assert_eq!(topic_of(Path::new("/d/__cluster_metadata-0/x.log")).as_deref(), Some("__cluster_metadata"));
+        assert_eq!(topic_of(Path::new("/d/a.b-1.0f-stray/x.log")).as_deref(), Some("a.b"));
         assert_eq!(topic_of(Path::new("/d/a-b-12/x.log")).as_deref(), Some("a-b"));
     }
 }

@@ -54,14 +54,14 @@ fn quorum_client(context: &Context) -> Result<Admin, Error> {
 }
 
 async fn overview(context: Context) -> Outcome {
-    let request = DescribeActivityRequest {
+    let request = health::alerts::request(DescribeActivityRequest {
         include_status: true,
         include_history: true,
         include_topics: true,
         only_unhealthy_topics: true,
         limit: MAX_EXAMINED_TOPICS,
         ..Default::default()
-    };
+    });
     let admin = quorum_client(&context)?;
     let (survey, quorum) = tokio::join!(Survey::take(&context, &request), admin.describe_quorum());
     let survey = survey?;

@@ -38,6 +38,7 @@ pub(super) async fn examine(
         Ok(quorum) => checks::voter_findings(&Voters::of(quorum)),
         Err(error) => vec![no_quorum(error, STYLE)],
     };
+    found.extend(survey.responses().flat_map(|(id, response)| health::alerts::findings(id, response)));
     let mut snapshot = Snapshot { brokers: brokers(survey), ..Snapshot::default() };
     // The brokers' metadata can differ for a moment. The one that knows of most problems decides.
     let report = survey.responses().map(|(_, response)| response).max_by_key(|it| it.topic_count);

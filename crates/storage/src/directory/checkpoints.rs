@@ -144,6 +144,7 @@ impl LogDirectory {
     pub fn lower_recovery_points(&self, logs: &[Arc<Log>]) -> Result<(), StorageError> {
         // What is appended in the place of what was cut is dirty.
         self.edit(names::CLEANED_TO, |offsets| lower(offsets, logs, Log::log_end_offset))?;
+        self.edit(names::HIGH_WATERMARKS, |offsets| lower(offsets, logs, Log::log_end_offset))?;
         // The file has a line for each partition, and a change of leader can truncate thousands of logs.
         if !logs.iter().any(|log| log.has_lowered_recovery_point()) {
             return Ok(());

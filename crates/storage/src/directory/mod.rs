@@ -2,6 +2,8 @@
 
 mod changes;
 mod checkpoints;
+mod copies;
+mod deferred;
 mod identity;
 mod load;
 mod many;
@@ -10,23 +12,26 @@ mod moves;
 mod progress;
 mod room;
 mod run;
+mod scan_files;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use runtime::{Clock, Disk, Lock, Space};
 use types::{NodeId, TopicPartition, Uuid};
 
+pub use copies::{Stray, Truncation};
 pub use load::{FailedLog, Leftovers, LoadedLogs, load_all};
 pub use many::LogDirectories;
 pub use moves::settle_duplicates;
 pub use room::RoomMarks;
 pub use run::Run;
+pub use scan_files::ScanFile;
 
 use crate::error::DirectoryError;
 use crate::format::properties::{self, MetaProperties};
@@ -50,6 +55,9 @@ pub struct LogDirectory {
     kept: Mutex<Kept>,
     /// Names of directories that replicas are copied to.
     futures: Mutex<BTreeSet<String>>,
+    copies: Mutex<copies::CopyBudget>,
+    /// Truncated logs whose checkpoints are not lowered yet.
+    truncated: Mutex<BTreeMap<TopicPartition, Weak<Log>>>,
     _lock: Option<Lock>,
 }
 
@@ -98,6 +106,8 @@ impl LogDirectory {
             written: Mutex::default(),
             kept: Mutex::default(),
             futures: Mutex::default(),
+            copies: Mutex::default(),
+            truncated: Mutex::default(),
             _lock: Some(lock),
         };
         directory.find_reserve();
@@ -117,6 +127,8 @@ impl LogDirectory {
             written: Mutex::default(),
             kept: Mutex::default(),
             futures: Mutex::default(),
+            copies: Mutex::default(),
+            truncated: Mutex::default(),
             _lock: None,
         };
         directory.fail(reason);

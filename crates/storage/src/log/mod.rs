@@ -23,6 +23,7 @@ mod recall;
 mod recorded_end;
 mod recovery;
 mod relocate;
+mod repair;
 mod replay;
 mod retention;
 mod seams;
@@ -32,6 +33,7 @@ mod sync;
 mod timestamps;
 mod truncate;
 mod trusted;
+mod verify;
 mod writer;
 
 use std::path::{Path, PathBuf};
@@ -45,14 +47,16 @@ use runtime::{Clock, Disk};
 use types::{LeaderEpoch, Offset, TopicPartition, Uuid};
 
 pub use append::Queued;
-pub use compaction::{CleanStats, Cleanable, Cleaned, CleanerOptions};
+pub use compaction::{CleanStats, Cleanable, Cleaned, CleanerOptions, Purged};
 pub use memory::LogMemory;
 pub use read::{Isolation, ReadResult};
 pub use relocate::{Move, MoveProgress, Pace};
+pub use repair::Patches;
 pub use retention::Removal;
 pub use sync::Checkpoint;
 pub use timestamps::OffsetAndTimestamp;
 pub use truncate::Truncated;
+pub use verify::{Gaps, Verified};
 
 pub(crate) use recovery::{Changes, Hints, load};
 pub(crate) use relocate::Relocation;
@@ -161,6 +165,7 @@ pub struct Log {
     /// A reader has come to the end since the last append.
     is_followed: AtomicBool,
     bookmarks: bookmarks::Bookmarks,
+    purged: compaction::PurgedFile,
     /// On the clock's monotonic scale, in nanoseconds: writes may keep their thread waiting until then.
     slow_until: AtomicU64,
     refusals: admission::Refusals,
@@ -246,6 +251,7 @@ impl Log {
             is_padded: AtomicBool::new(false),
             is_followed: AtomicBool::new(false),
             bookmarks: bookmarks::Bookmarks::default(),
+            purged: compaction::PurgedFile::default(),
             slow_until: AtomicU64::new(0),
             refusals: admission::Refusals::default(),
             producer_count: AtomicUsize::new(0),

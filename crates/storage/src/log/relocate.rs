@@ -273,6 +273,9 @@ impl Copy<'_> {
         self.round(&state, true)?;
         self.write(&names::file_name(state.end.offset, names::SNAPSHOT), &open.producers.to_snapshot())?;
         self.write(names::PARTITION_METADATA, &partition_metadata::encode(log.topic_id))?;
+        if let Some(purged) = log.home.read_if_there(names::PURGED)? {
+            self.write(names::PURGED, &purged)?;
+        }
         self.write(names::EPOCHS, &log.with_epochs(|epochs| epochs.encode())?)?;
         future.sync_names()?;
         Ok(log.settle(self.relocation, true)?)

@@ -10,6 +10,7 @@ mod old_formats;
 mod padding;
 mod reads;
 mod recovery;
+mod repairs;
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use runtime::FileSlice;
 use types::Offset;
 
 use super::Log;
@@ -43,6 +44,12 @@ impl Log {
             let (log_start, log_end) = (self.log_start_offset(), self.log_end_offset());
             return Err(StorageError::OffsetOutOfRange { offset, log_start, log_end });
         }
+        if self.segment_count() == 0 && offset >= self.log_end_offset() {
+            // A log without records has no directory, and gets none here.
+            let log_end = self.log_end_offset();
+            self.change_epochs(|epochs| ((), epochs.truncate_end(log_end)))?;
+            return Ok(Truncated { log_end, changed: false });
+        }
         self.reopening_after_failure(|open| {
             let state = self.state.load();
             if offset >= state.end.offset {
@@ -58,6 +65,26 @@ impl Log {
             let log_end = self.cut(open, offset)?;
             Ok(Truncated { log_end, changed: true })
         })
+    }
+
+    /// Visits the bytes that a truncation to this offset removes from each segment, with their first offset.
+    pub(crate) fn each_slice_from(
+        &self,
+        offset: Offset,
+        mut visit: impl FnMut(Offset, FileSlice) -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        let state = self.state.load();
+        for (index, segment) in state.segments.iter().enumerate().skip(state.floor(offset).unwrap_or(0)) {
+            let size = state.size_of(index);
+            let (position, first) = match find_batch(segment, offset, size) {
+                Ok(Some((position, header))) if position > 0 => (position, header.base_offset().min(offset)),
+                Ok(None) => continue,
+                Ok(_) | Err(StorageError::Damaged { .. }) => (0, segment.base_offset),
+                Err(error) => return Err(error),
+            };
+            visit(first, FileSlice { file: segment.file()?, position, length: (size - position) as u32, bytes: None })?;
+        }
+        Ok(())
     }
 
     /// Drops everything; the next record gets this offset.

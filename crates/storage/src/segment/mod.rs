@@ -24,7 +24,7 @@ pub(crate) use health::Health;
 pub use health::Room;
 pub(crate) use home::Home;
 pub(crate) use memory_index::MemoryIndex;
-pub(crate) use scan::{Headers, Step, WholeBatches};
+pub(crate) use scan::{Headers, Step, WholeBatches, Window};
 
 use crate::error::StorageError;
 use crate::format::index::{self, IndexEntry, OffsetEntry, TimeEntry};

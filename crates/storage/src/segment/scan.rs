@@ -26,7 +26,7 @@ pub(crate) enum Step<T> {
 }
 
 /// Reads a file in pieces, each position once.
-struct Window {
+pub(crate) struct Window {
     file: File,
     /// Position behind the last byte to read.
     end: u64,
@@ -36,12 +36,12 @@ struct Window {
 }
 
 impl Window {
-    fn new(file: File, end: u64, chunk: usize) -> Window {
+    pub(crate) fn new(file: File, end: u64, chunk: usize) -> Window {
         Window { file, end, start: 0, bytes: Vec::new(), chunk }
     }
 
     /// The bytes from `position`, at least `wanted` of them unless the file ends before.
-    fn at(&mut self, position: u64, wanted: usize) -> io::Result<&[u8]> {
+    pub(crate) fn at(&mut self, position: u64, wanted: usize) -> io::Result<&[u8]> {
         let within = position.checked_sub(self.start).is_some_and(|skip| skip as usize + wanted <= self.bytes.len());
         if !within {
             let length = (self.end.saturating_sub(position)).min(wanted.max(self.chunk) as u64) as usize;

@@ -10,3 +10,4 @@ pub(crate) mod produce;
 mod produce_transaction;
 mod read_replica;
 mod replica_fetch;
+mod replica_query;

@@ -9,9 +9,14 @@ use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_OFFSET, Offset};
 use wire::offset_for_leader_epoch_response::{Partition, Topic};
 use wire::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 
+use crate::partition::query;
 use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
+    if let Some(Ok(query)) = query::decode(&request.unknown_tags) {
+        let unknown_tags = query::encode(&super::replica_query::handle(context, query).await);
+        return OffsetForLeaderEpochResponse { unknown_tags, ..Default::default() };
+    }
     let node = context.would_allow(Operation::ClusterAction, Resource::CLUSTER);
     let topics = request.topics.into_iter().map(|topic| {
         let allowed = node || context.allows(Operation::Describe, Resource::topic(&topic.topic));

@@ -20,7 +20,7 @@ use super::fetch::{self, Found, Slices};
 use super::leader_hints;
 use crate::fetch_sessions::{ReplicaSession, Slot, TopicRef};
 use crate::node::Node;
-use crate::partition::{ChangedSlots, Partition, ReadError};
+use crate::partition::{ChangedSlots, PURGED_OFFSET_TAG, Partition, ReadError};
 use crate::peers::SOFTWARE_NAME;
 use crate::quotas::Throttle;
 use crate::request::{Context, Outcome};
@@ -246,7 +246,14 @@ fn respond(
             count(node, &subscription.partition, follower, found.length());
         }
         if is_news {
-            partitions.push((slot.key.clone(), fetch::partition_answer(slot.key.1, found, &mut slices).0));
+            // Read after the records: compaction raises it before it replaces a segment.
+            let sending = slot.subscription.as_ref().filter(|_| found.length() > 0);
+            let purged = sending.and_then(|it| it.partition.purged_above(slot.wanted.fetch_offset));
+            let mut response = fetch::partition_answer(slot.key.1, found, &mut slices).0;
+            if let Some(offset) = purged {
+                response.unknown_tags.push(PURGED_OFFSET_TAG, offset.to_be_bytes().to_vec().into());
+            }
+            partitions.push((slot.key.clone(), response));
         }
     });
     session.responded(&settled, &sent_records);

@@ -55,6 +55,8 @@ pub struct Cleaned {
     pub end: Offset,
     /// What it took.
     pub stats: CleanStats,
+    /// Expired tombstones or markers stayed because another replica may lack them.
+    pub awaits_replicas: bool,
 }
 
 /// Why a run ends early.
@@ -88,8 +90,24 @@ impl Log {
         pace: &dyn Fn(u64) -> bool,
         replaced: &dyn Fn(Removal),
     ) -> Result<Option<Cleaned>, StorageError> {
+        self.clean_replica(cleanable, None, options, now_ms, pace, replaced)
+    }
+
+    /// Like [`Log::clean`]. If there are other replicas, all of them have the log up to `replicated`, and later
+    /// tombstones and transaction markers stay.
+    pub fn clean_replica(
+        &self,
+        cleanable: &Cleanable,
+        replicated: Option<Offset>,
+        options: &CleanerOptions,
+        now_ms: TimestampMs,
+        pace: &dyn Fn(u64) -> bool,
+        replaced: &dyn Fn(Removal),
+    ) -> Result<Option<Cleaned>, StorageError> {
         let Some(_turn) = self.maintenance.try_lock() else { return Ok(None) };
-        match (Run { log: self, cleanable, options, now_ms, pace, replaced, stats: CleanStats::default() }).go() {
+        match (Run { log: self, cleanable, options, now_ms, pace, replaced, stats: CleanStats::default() })
+            .go(replicated)
+        {
             Ok(cleaned) => Ok(Some(cleaned)),
             Err(Halt::Interrupted) => Ok(None),
             Err(Halt::Failed(error)) => Err(error),
@@ -108,7 +126,7 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    fn go(mut self) -> Result<Cleaned, Halt> {
+    fn go(mut self, replicated: Option<Offset>) -> Result<Cleaned, Halt> {
         let state = self.log.state.load();
         let map = self.fill_map(&state)?;
         self.stats.map_utilization = map.utilization();
@@ -124,12 +142,18 @@ impl Run<'_> {
             first_uncleanable: self.cleanable.first_uncleanable,
             now_ms: self.now_ms,
             delete_retention_ms: self.log.options.load().delete_retention_ms,
+            // A fetched tombstone can already have a delete horizon. It must not go in the same run as its value, which a
+            // replica that is added during the run could still fetch.
+            keeps_from: replicated.map_or(Offset::MAX, |offset| offset.min(self.cleanable.first_dirty)),
+            purged: 0.into(),
+            last_kept: None.into(),
         };
         let mut transactions = SeenTransactions::new(aborted(&state, Offset::MIN)?);
         for group in self.groups(&state, end)? {
             self.clean_group(&group, &rules, &mut transactions)?;
         }
-        Ok(Cleaned { end: end.max(self.cleanable.first_dirty), stats: self.stats })
+        let awaits_replicas = rules.last_kept.get().zip(replicated).is_some_and(|(kept, offset)| kept >= offset);
+        Ok(Cleaned { end: end.max(self.cleanable.first_dirty), stats: self.stats, awaits_replicas })
     }
 
     fn pace(&self, bytes: u64) -> Result<(), Halt> {
@@ -264,7 +288,8 @@ impl Run<'_> {
             output.discard()?;
             return Ok(());
         }
-        let finished = match output.finish(aborted) {
+        let noted = self.log.update_purged(|purged| purged.offset = purged.offset.max(rules.purged.get()));
+        let finished = match noted.and_then(|()| output.finish(aborted)) {
             Ok(finished) => finished,
             Err(error) => {
                 CleanedSegment::remove(&self.log.home, group[0].base_offset)?;

@@ -18,6 +18,7 @@ mod clean;
 mod key_hash;
 mod offset_map;
 mod plan;
+mod purged;
 mod replace;
 mod retain;
 mod superseded;
@@ -25,6 +26,8 @@ mod transactions;
 
 pub use clean::{CleanStats, Cleaned, CleanerOptions};
 pub use plan::Cleanable;
+pub use purged::Purged;
+pub(super) use purged::PurgedFile;
 
 #[cfg(test)]
 mod tests;

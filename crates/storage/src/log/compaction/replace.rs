@@ -21,7 +21,7 @@ use crate::segment::{FinishedSegment, Segment};
 
 impl Log {
     /// `None`: the segments are not what they were, because the log was truncated or deleted meanwhile; nothing has changed.
-    pub(super) fn replace(
+    pub(in crate::log) fn replace(
         &self,
         old: &[Arc<Segment>],
         finished: FinishedSegment,

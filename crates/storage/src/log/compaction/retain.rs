@@ -1,5 +1,7 @@
 //! What stays of a batch.
 
+use std::cell::Cell;
+
 use batch::{BatchView, DecompressionLimit, KeyedRecord, Retained, UnpackedRecords, walk_keys, write_emptied};
 use types::{Offset, TimestampMs, canary};
 
@@ -17,6 +19,12 @@ pub(super) struct Rules<'a> {
     pub now_ms: TimestampMs,
     /// `delete.retention.ms`: how long tombstones and markers stay once nothing else holds them.
     pub delete_retention_ms: i64,
+    /// Tombstones and markers from this offset on stay even after that time.
+    pub keeps_from: Offset,
+    /// The offset after the last tombstone or marker that has been removed.
+    pub purged: Cell<Offset>,
+    /// The last one that stayed because of `keeps_from`.
+    pub last_kept: Cell<Option<Offset>>,
 }
 
 /// Memory that batches use one after the other.
@@ -54,7 +62,7 @@ impl Rules<'_> {
         let horizon = batch.delete_horizon_ms();
         // A marker whose transaction is gone waits for its horizon, as a tombstone does.
         let drops_all = match batch.is_control() {
-            true => discardable && horizon.is_some_and(|horizon| horizon <= self.now_ms),
+            true => discardable && batch.count() > 0 && self.purges(batch.last_offset(), horizon),
             false => discardable,
         };
         let is_needed = self.ends_a_producer(batch) || batch.next_offset() == self.first_uncleanable;
@@ -118,7 +126,19 @@ impl Rules<'_> {
     fn keeps(&self, record: &KeyedRecord<'_>, is_last: bool, horizon: Option<TimestampMs>) -> bool {
         let is_last = is_last && !canary::planted("compaction-drops-last-value");
         let horizon = if canary::planted("tombstone-gone-early") { Some(TimestampMs::MIN) } else { horizon };
-        record.offset > self.map.latest()
-            || (is_last && (record.has_value || horizon.is_none_or(|horizon| self.now_ms < horizon)))
+        record.offset > self.map.latest() || (is_last && (record.has_value || !self.purges(record.offset, horizon)))
+    }
+
+    /// Decides whether the tombstone or marker at this offset is removed, and records the decision.
+    fn purges(&self, offset: Offset, horizon: Option<TimestampMs>) -> bool {
+        if horizon.is_none_or(|horizon| self.now_ms < horizon) {
+            return false;
+        }
+        if offset < self.keeps_from {
+            self.purged.set(offset + 1);
+        } else {
+            self.last_kept.set(Some(offset));
+        }
+        offset < self.keeps_from
     }
 }

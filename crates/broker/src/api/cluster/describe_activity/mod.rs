@@ -4,6 +4,7 @@
 //! Authorization: Describe on the cluster for status, history, clients, denials, events and open transactions. Topics
 //! and groups without Describe are omitted, and so are the committed offsets of such topics.
 
+mod alerts;
 mod groups;
 mod page;
 mod topics;
@@ -39,6 +40,9 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
     };
     if request.include_status {
         response.status = status(node);
+        if request.unknown_tags.as_slice().iter().any(|(tag, _)| *tag == wire::LOG_ALERTS_TAG) {
+            response.status.unknown_tags = alerts::tags(&context).await;
+        }
     }
     if request.include_history {
         response.samples = node.activity.rates.history(&node.broker().partitions, &node.metrics.requests);

@@ -1,0 +1,72 @@
+//! The problems of this broker's logs, for `cluster health`. They travel in a tagged field of the status.
+
+use std::collections::BTreeMap;
+
+use security::{Operation, Resource};
+use storage::Truncation;
+use types::{NO_NODE, NodeId, TopicPartition};
+use wire::log_alerts::{Alert, Partition as Named};
+use wire::{LOG_ALERTS_TAG, LogAlerts, Message, UnknownTags};
+
+use crate::node::Node;
+use crate::request::Context;
+use crate::tasks;
+
+/// An alert names at most this many partitions.
+const MAX_NAMED: usize = 1_000;
+
+/// The affected partitions with a path each, by the kind of alert and the other broker that causes it.
+type Found = BTreeMap<(&'static str, NodeId), Vec<(TopicPartition, String)>>;
+
+pub(super) async fn tags(context: &Context) -> UnknownTags {
+    let node = context.node.clone();
+    let found = tasks::blocking(move || find(&node)).await.unwrap_or_default();
+    let alerts = found.into_iter().map(|((kind, broker_id), all)| {
+        let count = all.len() as i32;
+        let visible =
+            all.into_iter().filter(|it| context.would_allow(Operation::Describe, Resource::topic(&it.0.topic)));
+        let partitions = visible.take(MAX_NAMED).map(|(name, path)| Named {
+            topic: (&*name.topic).into(),
+            partition_index: name.partition,
+            path: path.into(),
+            ..Named::default()
+        });
+        Alert { kind: kind.into(), broker_id, count, partitions: partitions.collect(), ..Alert::default() }
+    });
+    let (alerts, mut tags) = (LogAlerts { alerts: alerts.collect(), ..LogAlerts::default() }, UnknownTags::default());
+    if !alerts.alerts.is_empty()
+        && let Ok(bytes) = alerts.to_bytes(0)
+    {
+        tags.push(LOG_ALERTS_TAG, bytes);
+    }
+    tags
+}
+
+fn find(node: &Node) -> Found {
+    let (mut found, image) = (Found::new(), node.cluster.image());
+    let mut add = |kind, broker, name: &TopicPartition, path: String| {
+        found.entry((kind, broker)).or_default().push((name.clone(), path));
+    };
+    let online = node.directories.with_metadata().filter(|directory| directory.failure().is_none());
+    for stray in online.flat_map(|directory| directory.strays().unwrap_or_default()) {
+        let kind = match stray.truncation {
+            Some(Truncation::Committed) => "truncated-committed",
+            Some(Truncation::Unconfirmed) => "truncated-unconfirmed",
+            Some(Truncation::Refetched) | None => "stray-log",
+        };
+        add(kind, NO_NODE, &stray.partition, stray.path.display().to_string());
+    }
+    for name in node.directories.damaged() {
+        add("corrupt-log", NO_NODE, &name, name.to_string());
+    }
+    for partition in node.all_partitions() {
+        let name = partition.log().partition();
+        if partition.is_damaged() {
+            add("corrupt-log", NO_NODE, name, partition.log().path().display().to_string());
+        }
+        for broker in crate::compaction::awaited(&image, &partition) {
+            add("compaction-waits", broker, name, String::new());
+        }
+    }
+    found
+}

@@ -1,0 +1,57 @@
+//! Responds to another replica's query (`partition/query.rs`) for compaction or a repair, as leader or as follower.
+//!
+//! Authorization: ClusterAction on the cluster.
+
+use security::{Operation, Resource};
+use storage::{Gaps, StorageError, Verified};
+use types::ErrorCode;
+use wire::{ReplicaQuery, ReplicaReport};
+
+use crate::partition::{Durability, Partition};
+use crate::request::Context;
+use crate::scrub::READ_BYTES;
+use crate::tasks;
+
+pub(crate) async fn handle(context: Context, request: ReplicaQuery) -> ReplicaReport {
+    if !context.allows(Operation::ClusterAction, Resource::CLUSTER) {
+        return failed(ErrorCode::ClusterAuthorizationFailed);
+    }
+    let topic = context.node.broker().partitions.topic_by_id(request.topic_id);
+    let Some(partition) = topic.and_then(|topic| topic.partition(request.partition)) else {
+        return failed(ErrorCode::NotLeaderOrFollower);
+    };
+    let durability = Durability::named(context.node.settings.get_str("vltava.durability"));
+    let result = tasks::blocking(move || match request.start_offset {
+        ..0 => progress(&partition, durability),
+        _ => read(&partition, &request),
+    });
+    result.await.map_or(failed(ErrorCode::KafkaStorageError), |it| it.unwrap_or_else(|error| failed(error.code())))
+}
+
+fn failed(code: ErrorCode) -> ReplicaReport {
+    ReplicaReport { error_code: code.code(), ..Default::default() }
+}
+
+fn progress(partition: &Partition, durability: Durability) -> Result<ReplicaReport, StorageError> {
+    let next_offset = partition.high_watermark();
+    if durability != Durability::Kafka {
+        partition.log().sync_up_to(next_offset)?;
+    }
+    Ok(ReplicaReport { next_offset, last_epoch: partition.epoch_before(next_offset)?, ..Default::default() })
+}
+
+fn read(partition: &Partition, request: &ReplicaQuery) -> Result<ReplicaReport, StorageError> {
+    let (log, gaps) = (partition.log(), if request.rejects_gaps { Gaps::Rejected } else { Gaps::Allowed });
+    match log.read_verified(request.start_offset..request.end_offset, READ_BYTES, gaps)? {
+        Verified::Intact { records, next_offset } => {
+            let records = if request.include_records { records.into() } else { Default::default() };
+            Ok(ReplicaReport { next_offset, records, ..Default::default() })
+        }
+        Verified::Corrupt { reason, .. } => {
+            if let Some(segment) = log.segment_range(request.start_offset).filter(|_| gaps == Gaps::Allowed) {
+                partition.note_corruption(segment.start, gaps, &reason);
+            }
+            Ok(failed(ErrorCode::CorruptMessage))
+        }
+    }
+}

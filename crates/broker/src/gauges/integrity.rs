@@ -1,0 +1,19 @@
+//! The background scan, repairs, and tombstones that wait for other replicas.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use observe::Page;
+
+use crate::compaction;
+use crate::node::Node;
+use crate::partition::Partition;
+
+pub(super) fn print(node: &Node, partitions: &[Arc<Partition>], page: &mut Page) {
+    let (counts, image) = (&node.broker().scrubber.counts, node.cluster.image());
+    page.counter("vltava_log_scan_bytes_total", &[], counts.scanned_bytes.load(Ordering::Relaxed));
+    page.counter("vltava_log_scan_passes_total", &[], counts.passes.load(Ordering::Relaxed));
+    page.counter("vltava_log_repaired_segments_total", &[], counts.repaired_segments.load(Ordering::Relaxed));
+    let waiting = partitions.iter().filter(|partition| !compaction::awaited(&image, partition).is_empty());
+    page.gauge("vltava_log_compaction_waiting", &[], waiting.count() as f64);
+}

@@ -1,0 +1,79 @@
+//! What is wrong with a replica's log: corrupt segments, and tombstones that wait for other replicas.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::sync::atomic::Ordering;
+
+use storage::{Gaps, StorageError};
+use types::{NodeId, Offset};
+
+use super::Partition;
+
+/// The findings about one replica.
+#[derive(Debug, Default)]
+pub(super) struct Integrity {
+    /// By base offset, with the kind of read that shows the corruption.
+    corrupt: BTreeMap<Offset, Gaps>,
+    is_replaceable: bool,
+    awaited: Vec<Awaited>,
+}
+
+/// A replica for which the last compaction kept expired tombstones or markers.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Awaited {
+    pub(crate) node: NodeId,
+    /// It was in the ISR, but did not respond.
+    pub(crate) is_silent: bool,
+}
+
+impl Partition {
+    /// Starts a repair if this error of a read means corruption.
+    pub(crate) fn note_damage(&self, error: &StorageError) {
+        if let StorageError::Damaged { path, .. } = error {
+            let segment = storage::inspect::base_offset(path).unwrap_or_else(|| self.log.closed_end());
+            self.note_corruption(segment, Gaps::Allowed, error);
+        }
+    }
+
+    /// Starts the repair of the segment with this base offset.
+    pub(crate) fn note_corruption(&self, segment: Offset, gaps: Gaps, error: &dyn Display) {
+        let mut integrity = self.integrity.lock();
+        if integrity.corrupt.get(&segment).is_none_or(|known| *known < gaps) {
+            integrity.corrupt.insert(segment, gaps);
+            self.damaged.store(true, Ordering::Relaxed);
+            self.context.activity.corruption.notify_one();
+            tracing::error!(partition = %self, segment, %error, "a log is corrupt: fetches of the corrupt range fail with CORRUPT_MESSAGE; the log is not truncated");
+        }
+    }
+
+    /// The segment was repaired or deleted.
+    pub(crate) fn forget_corruption(&self, segment: Offset) {
+        let mut integrity = self.integrity.lock();
+        integrity.corrupt.remove(&segment);
+        integrity.is_replaceable &= !integrity.corrupt.is_empty();
+        self.damaged.store(!integrity.corrupt.is_empty(), Ordering::Relaxed);
+        self.context.activity.directories.notify_one();
+    }
+
+    pub(crate) fn corrupt_segments(&self) -> BTreeMap<Offset, Gaps> {
+        self.integrity.lock().corrupt.clone()
+    }
+
+    /// Sets whether another replica has an intact log, so that this one may be fetched again.
+    pub(crate) fn set_replaceable(&self, is_replaceable: bool) {
+        self.integrity.lock().is_replaceable = is_replaceable;
+        self.context.activity.directories.notify_one();
+    }
+
+    pub(crate) fn is_replaceable(&self) -> bool {
+        self.is_damaged() && self.integrity.lock().is_replaceable
+    }
+
+    pub(crate) fn set_awaited(&self, awaited: Vec<Awaited>) {
+        self.integrity.lock().awaited = awaited;
+    }
+
+    pub(crate) fn awaited(&self) -> Vec<Awaited> {
+        self.integrity.lock().awaited.clone()
+    }
+}

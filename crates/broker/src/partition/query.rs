@@ -1,0 +1,37 @@
+//! How the replicas of a partition query each other. A query travels in a tagged field of an empty OffsetForLeaderEpoch
+//! request. Apache Kafka and earlier versions skip the field, and respond without one.
+
+use types::NodeId;
+use wire::{ApiKey, Message, OffsetForLeaderEpochRequest, ReplicaQuery, ReplicaReport, UnknownTags};
+
+use super::Partition;
+use crate::peers::{BrokerClient, PeerError};
+
+const TAG: u32 = 10042;
+
+/// The tagged fields that carry a query or a report.
+pub(crate) fn encode(message: &impl Message) -> UnknownTags {
+    let mut tags = UnknownTags::default();
+    tags.push(TAG, message.to_bytes(0).unwrap_or_default());
+    tags
+}
+
+/// The query or report in these tagged fields, if there is one.
+pub(crate) fn decode<M: Message>(tags: &UnknownTags) -> Option<Result<M, wire::DecodeError>> {
+    tags.as_slice().iter().find(|(tag, _)| *tag == TAG).map(|(_, bytes)| M::from_bytes(bytes.clone(), 0))
+}
+
+impl Partition {
+    /// Sends a query to this partition's replica on another broker.
+    pub(crate) async fn query(
+        &self,
+        brokers: &BrokerClient,
+        node: NodeId,
+        query: ReplicaQuery,
+    ) -> Result<ReplicaReport, PeerError> {
+        let unknown_tags = encode(&ReplicaQuery { topic_id: self.topic_id(), partition: self.number(), ..query });
+        let response = brokers.ask(node, &OffsetForLeaderEpochRequest { unknown_tags, ..Default::default() }).await?;
+        let report = decode(&response.unknown_tags).ok_or(PeerError::Unsupported(ApiKey::OffsetForLeaderEpoch))?;
+        report.map_err(|error| PeerError::Malformed(error.to_string()))
+    }
+}

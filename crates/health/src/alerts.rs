@@ -1,0 +1,69 @@
+//! The problems that brokers report about their own logs. Apache Kafka reports none.
+
+use types::{NodeId, TopicPartition};
+use vltava_client::Admin;
+use wire::log_alerts::Alert;
+use wire::{DescribeActivityRequest, DescribeActivityResponse, LOG_ALERTS_TAG, LogAlerts, Message};
+
+use crate::finding::{Finding, some_of};
+
+/// Queries these brokers. Other checks report those that do not respond.
+pub(crate) async fn read(admin: &Admin, brokers: &[NodeId]) -> Vec<Finding> {
+    let responses = admin.describe_activity(brokers, &request(DescribeActivityRequest::default())).await;
+    responses.iter().flat_map(|(id, response)| response.iter().flat_map(|it| findings(*id, it))).collect()
+}
+
+/// Makes a request include the alerts.
+pub fn request(mut request: DescribeActivityRequest) -> DescribeActivityRequest {
+    request.include_status = true;
+    request.unknown_tags.push(LOG_ALERTS_TAG, Default::default());
+    request
+}
+
+/// The findings in a broker's response to a [`request`].
+pub fn findings(broker: NodeId, response: &DescribeActivityResponse) -> Vec<Finding> {
+    let field = response.status.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == LOG_ALERTS_TAG);
+    let alerts = field.and_then(|(_, bytes)| LogAlerts::from_bytes(bytes.clone(), 0).ok()).unwrap_or_default();
+    alerts.alerts.iter().map(|alert| finding(broker, alert)).collect()
+}
+
+fn finding(id: NodeId, alert: &Alert) -> Finding {
+    let mut paths: Vec<String> = alert.partitions.iter().map(|it| it.path.to_string()).collect();
+    let unnamed = usize::try_from(alert.count).unwrap_or(0).saturating_sub(paths.len());
+    paths.extend((unnamed > 0).then(|| format!("{unnamed} not listed")));
+    let (paths, other) = (some_of(&paths), alert.broker_id);
+    let recover =
+        format!("read the copies with `vltava log dump`, produce what is needed again, and delete them: {paths}");
+    let finding = match alert.kind.as_str() {
+        "truncated-committed" => {
+            Finding::error("truncated-committed", format!("broker {id} truncated committed records"))
+                .cause("a leader did not have them, as after an unclean election")
+                .remedy(recover)
+        }
+        "truncated-unconfirmed" => Finding::warning(
+            "truncated-unconfirmed",
+            format!("broker {id} truncated records that may have been committed"),
+        )
+        .cause("a leader did not have them; after a clean election, none was acknowledged with acks=all")
+        .remedy(recover),
+        "stray-log" => Finding::warning("stray-log", format!("broker {id} has set logs aside"))
+            .cause("they were corrupt or outdated and are fetched again, or their topic is unknown")
+            .remedy(format!("check them with `vltava log dump`, and delete them when the ISR is complete: {paths}")),
+        "corrupt-log" => Finding::error("corrupt-log", format!("broker {id} has corrupt logs"))
+            .cause("no other replica has supplied the records yet")
+            .remedy(format!(
+                "start all replicas; if this stays, run `vltava log verify` and restore a backup: {paths}"
+            )),
+        "compaction-waits" => Finding::warning("compaction-waits", format!("compacted logs grow on broker {id}"))
+            .cause(format!("expired tombstones and transaction markers stay until broker {other} has them"))
+            .remedy(format!("start broker {other}, make it reachable, or reassign its replicas")),
+        kind => Finding::warning("log-alert", format!("broker {id} reports {kind}"))
+            .cause("this version does not know the alert")
+            .remedy("read the broker's log"),
+    };
+    let mut partitions: Vec<_> =
+        alert.partitions.iter().map(|it| TopicPartition::new(it.topic.as_str(), it.partition_index)).collect();
+    partitions.sort_unstable();
+    partitions.dedup();
+    Finding { partitions, ..finding.nodes([if other < 0 { id } else { other }]) }
+}

@@ -1,0 +1,167 @@
+//! Copies of truncated records. Each is a directory `<topic>-<partition>.<id>-stray`, a name that Apache Kafka accepts,
+//! with segment files and a note. The note is written last, and its name gives the reason.
+
+use std::io::{self, IoSlice};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use runtime::{FileSlice, Open};
+use types::{NO_EPOCH, Offset, TopicPartition, Uuid, canary};
+
+use super::LogDirectory;
+use crate::error::StorageError;
+use crate::format::partition_metadata;
+use crate::log::Log;
+use crate::names::{self, DirectoryName};
+use crate::segment::{Headers, Step};
+
+/// Bytes that are copied at once.
+const CHUNK: u64 = 1024 * 1024;
+/// What a copy counts for its directory and its small files.
+const OVERHEAD: u64 = 16 * 1024;
+/// The copies are measured at most this often, because an election can truncate thousands of logs.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Why truncated records were kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Truncation {
+    /// They were below the replica's high watermark.
+    Committed,
+    /// They may have been committed without the replica's knowledge.
+    Unconfirmed,
+    /// The replica discarded its log to fetch it again.
+    Refetched,
+}
+
+impl Truncation {
+    const ALL: [Truncation; 3] = [Truncation::Committed, Truncation::Unconfirmed, Truncation::Refetched];
+
+    fn note(self) -> &'static str {
+        match self {
+            Truncation::Committed => "vltava-truncated-committed",
+            Truncation::Unconfirmed => "vltava-truncated-unconfirmed",
+            Truncation::Refetched => "vltava-truncated-refetched",
+        }
+    }
+}
+
+/// A directory of records that the broker does not serve and never deletes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Stray {
+    /// The directory.
+    pub path: PathBuf,
+    /// The partition in its name.
+    pub partition: TopicPartition,
+    /// `None` for a whole log that was renamed, and for an unfinished copy.
+    pub truncation: Option<Truncation>,
+    /// The size of its segment files.
+    pub bytes: u64,
+}
+
+/// The size limit of the copies in one log directory.
+#[derive(Debug, Default)]
+pub(super) struct CopyBudget {
+    limit: u64,
+    used: u64,
+    measure_at: Duration,
+}
+
+impl LogDirectory {
+    /// Sets the size limit for all copies of truncated records in this directory.
+    pub fn limit_copies(&self, bytes: u64) {
+        self.copies.lock().limit = bytes;
+    }
+
+    /// Lists the stray directories.
+    pub fn strays(&self) -> Result<Vec<Stray>, StorageError> {
+        let entries = self.disk.list(&self.path).map_err(|error| StorageError::io("list", &self.path, error))?;
+        let strays = entries.iter().filter(|it| it.is_dir && names::parse_directory(&it.name) == DirectoryName::Stray);
+        let strays = strays.filter_map(|entry| {
+            let path = self.path.join(&entry.name);
+            let partition = names::parse_partition(entry.name.rsplit_once('.')?.0)?;
+            // The operator may be removing it.
+            let files = self.disk.list(&path).ok().filter(|files| !files.is_empty())?;
+            let truncation = Truncation::ALL.into_iter().find(|it| files.iter().any(|file| file.name == it.note()));
+            let bytes = files.iter().filter(|file| file.name.ends_with(".log")).map(|file| file.length).sum();
+            Some(Stray { path, partition, truncation, bytes })
+        });
+        Ok(strays.collect())
+    }
+
+    /// Copies the batches from this offset on durably, as far as the size limit allows. Returns the copy's directory and
+    /// the number of bytes that did not fit. After an error the log must not be truncated.
+    pub fn keep_copy(&self, log: &Log, from: Offset, reason: Truncation) -> Result<(PathBuf, u64), StorageError> {
+        self.health.check()?;
+        let mut budget = self.copies.lock();
+        let mut left = self.copy_allowance(&mut budget, reason)?;
+        let (end, high_watermark) = (log.log_end_offset(), log.high_watermark());
+        // A retry gets the same name. At the limit, all notes of a partition share one directory.
+        let identity = format!("{} {from} {}", log.topic_id(), log.latest_epoch().unwrap_or(NO_EPOCH));
+        let id = u128::from(crc_fast::crc32_iscsi(identity.as_bytes())) << 96 | (reason as u128) << 64 | end as u128;
+        let id = if left == 0 { Uuid::ZERO } else { Uuid::from_bytes(id.to_be_bytes()) };
+        let path = self.path.join(names::stray_directory(log.partition(), id));
+        let failed = |error| self.failed("write", &path, error);
+        self.disk.create_dir_all(&path).map_err(failed)?;
+        let (mut kept, mut omitted) = (0, 0);
+        log.each_slice_from(from, |base_offset, slice| {
+            let name = names::file_name(base_offset, names::LOG);
+            let copied = self.copy_slice(&slice, left, &path.join(name)).map_err(failed)?;
+            (kept, omitted) = (kept + copied, omitted + u64::from(slice.length).saturating_sub(copied));
+            left = if omitted == 0 { left.saturating_sub(copied) } else { 0 };
+            Ok(())
+        })?;
+        budget.used += kept + OVERHEAD;
+        let note = format!(
+            "time.ms={}\ntruncated.to={from}\nlog.end.offset={end}\nhigh.watermark={high_watermark}\n\
+             kept.bytes={kept}\nomitted.bytes={omitted}\n",
+            self.clock.now_ms()
+        );
+        let identity = partition_metadata::encode(log.topic_id());
+        self.disk.write_durably(&path.join(names::PARTITION_METADATA), &identity).map_err(failed)?;
+        self.disk.write_durably(&path.join(reason.note()), note.as_bytes()).map_err(failed)?;
+        self.disk.sync_dir(&self.path).map_err(failed)?;
+        Ok((path, omitted))
+    }
+
+    /// Half of the limit is reserved for committed records. A copy takes at most half of the free disk space.
+    fn copy_allowance(&self, budget: &mut CopyBudget, reason: Truncation) -> Result<u64, StorageError> {
+        let now = self.clock.monotonic();
+        if now >= budget.measure_at {
+            let copies = self.strays()?.into_iter().filter(|stray| stray.truncation.is_some());
+            (budget.used, budget.measure_at) = (copies.map(|it| it.bytes + OVERHEAD).sum(), now + MEASURE_INTERVAL);
+        }
+        let limit = if reason == Truncation::Committed { budget.limit } else { budget.limit / 2 };
+        Ok(limit.saturating_sub(budget.used).min(self.free_space().map_or(u64::MAX, |space| space.available / 2)))
+    }
+
+    /// Copies the whole batches that fit into `max_bytes`, unless an earlier attempt has. Returns the size of the file.
+    fn copy_slice(&self, slice: &FileSlice, max_bytes: u64, path: &Path) -> io::Result<u64> {
+        if self.disk.exists(path) {
+            return self.disk.open(path, Open::Read)?.len();
+        }
+        let mut length = u64::from(slice.length);
+        if length > max_bytes {
+            let mut headers = Headers::new(slice.file.clone(), slice.position, slice.position + max_bytes);
+            length = 0;
+            while let Step::Batch(_, header) = headers.next()? {
+                length += header.size() as u64;
+            }
+        }
+        if length == 0 {
+            return Ok(0);
+        }
+        let temporary = path.with_extension("tmp");
+        let (file, mut buffer) = (self.disk.open(&temporary, Open::Create)?, Vec::new());
+        for position in (0..length).step_by(CHUNK as usize) {
+            buffer.resize(CHUNK.min(length - position) as usize, 0);
+            let read = slice.file.read_at(&mut buffer, slice.position + position)?;
+            file.write_all_at(&[IoSlice::new(&buffer[..read])], position)?;
+        }
+        file.set_len(length)?;
+        if !canary::planted("truncated-copy-skips-fsync") {
+            file.sync_data()?;
+        }
+        self.disk.rename(&temporary, path).map(|()| length)
+    }
+}

@@ -1,0 +1,93 @@
+//! Rewrites a closed segment from its own intact batches and from batches of other replicas. The new segment replaces
+//! the old one in the same steps as in compaction.
+//!
+//! Replicas compact independently, and a mix of two states can hold a value without its tombstone. So the result must
+//! have the size of the old segment, or have every offset.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+
+use batch::{BatchView, Batches};
+use types::{Offset, canary};
+
+use super::verify::{Gaps, Verified, has_other_epoch};
+use super::{Log, Removal};
+use crate::error::StorageError;
+use crate::segment::{CleanedSegment, Segment};
+
+/// Bytes that are read or written at once.
+const IO_BYTES: usize = 1024 * 1024;
+
+/// The batches of other replicas for each corrupt range, by the offset at which [`Log::read_verified`] reports it.
+pub type Patches = BTreeMap<Offset, Vec<u8>>;
+
+impl Log {
+    /// Are these intact batches of this log's history? Equal offsets and leader epochs mean equal records.
+    pub fn is_own_history(&self, records: &[u8]) -> Result<bool, StorageError> {
+        self.with_epochs(|epochs| {
+            let is_own = |batch: BatchView<'_>| batch.crc_is_valid() && !has_other_epoch(epochs, &batch);
+            Batches::stored(records).all(|batch| batch.is_ok_and(is_own))
+        })
+    }
+
+    /// Repairs the closed segment with this base offset. `None` means that the log is busy or has changed, and
+    /// [`StorageError::Damaged`] that the patches do not restore the segment. The log is unchanged in both cases.
+    pub fn repair(&self, base: Offset, patches: &Patches, gaps: Gaps) -> Result<Option<Removal>, StorageError> {
+        let Some(_turn) = self.maintenance.try_lock() else { return Ok(None) };
+        let (truncations, state) = (self.truncations.load(Ordering::Acquire), self.state.load());
+        let Some([segment, next]) = state.segments.windows(2).find(|pair| pair[0].base_offset == base) else {
+            return Ok(None);
+        };
+        let aborted = segment.aborted()?.to_vec();
+        let mut output = CleanedSegment::create(&self.home, base, self.options.load().index_interval_bytes)?;
+        let copied = self.copy_patched(segment, base..next.base_offset, patches, gaps, &mut output);
+        match copied.and_then(|()| output.finish(aborted)) {
+            Ok(finished) if self.truncations.load(Ordering::Acquire) == truncations => {
+                let removal = self.replace(std::slice::from_ref(segment), finished)?;
+                self.home.sync_names()?;
+                Ok(removal)
+            }
+            result => CleanedSegment::remove(&self.home, base).and(result.map(|_| None)),
+        }
+    }
+
+    fn copy_patched(
+        &self,
+        segment: &Segment,
+        range: Range<Offset>,
+        patches: &Patches,
+        gaps: Gaps,
+        output: &mut CleanedSegment,
+    ) -> Result<(), StorageError> {
+        let reject = |reason: &str| Err(segment.damaged(0, reason.to_owned()));
+        let log_start = self.log_start_offset();
+        let (mut offset, mut end, mut may_resize) = (range.start, range.start, gaps == Gaps::Rejected);
+        while offset < range.end {
+            let verified = self.read_verified(offset..range.end, IO_BYTES, gaps)?;
+            let (records, next_offset, is_patch) = match &verified {
+                Verified::Intact { records, next_offset } => (records, *next_offset, false),
+                Verified::Corrupt { reason, next_offset } => match patches.get(&offset) {
+                    Some(records) if self.is_own_history(records)? => (records, *next_offset, true),
+                    _ => return reject(reason),
+                },
+            };
+            for batch in Batches::stored(records) {
+                let batch = batch?;
+                if batch.base_offset() < end || batch.next_offset() > next_offset {
+                    return reject("the batches of the other replicas overlap the intact ones");
+                }
+                // The transaction index is kept, and may not know batches that the segment did not have.
+                may_resize &= batch.base_offset() <= end.max(log_start) && !(is_patch && batch.is_transactional());
+                end = batch.next_offset();
+                output.add(batch.bytes(), IO_BYTES)?;
+            }
+            offset = next_offset;
+        }
+        let is_restored = output.size() == segment.size() || (may_resize && end == range.end);
+        if !is_restored && !canary::planted("repair-accepts-any-patch") {
+            return reject("the other replicas store the corrupt range differently");
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,247 @@
+//! Seeded corruption, repairs and copies of truncated records, with power cuts.
+
+use runtime::Random;
+
+use super::*;
+use crate::Truncation;
+
+/// A flushed log with several epochs and segments. The seed decides its batches.
+fn filled(disk: Disk, seed: u64) -> Bench {
+    let options = LogOptions { segment_bytes: 1500, index_interval_bytes: 300, ..LogOptions::default() };
+    let (bench, random) = (Bench::on(disk, options), Random::seeded(seed));
+    for number in 0..30 {
+        let batch = plain(1 + random.next_u64() as usize % 3, random.next_u64() as usize % 80, 1000);
+        bench.log().append(Append::from_client(batch, number / 7)).unwrap();
+    }
+    bench.checkpoint();
+    bench
+}
+
+fn bytes_in(disk: &Disk, directory: &Path) -> Vec<u8> {
+    let segments = disk.list(directory).unwrap().into_iter().filter(|it| it.name.ends_with(".log"));
+    segments.flat_map(|it| disk.read(&directory.join(it.name)).unwrap()).collect()
+}
+
+fn bytes_of(bench: &Bench) -> Vec<u8> {
+    bytes_in(&bench.disk, Path::new("/logs/orders-3"))
+}
+
+/// Changes the first segment in place.
+fn corrupt(bench: &Bench, change: impl FnOnce(&mut Vec<u8>)) {
+    let path = bench.path(&names::file_name(0, names::LOG));
+    let (mut bytes, file) = (bench.disk.read(&path).unwrap(), bench.disk.open(&path, Open::ReadWrite).unwrap());
+    change(&mut bytes);
+    file.write_all_at(&[IoSlice::new(&bytes)], 0).unwrap();
+    file.set_len(bytes.len() as u64).unwrap();
+    file.sync_data().unwrap();
+}
+
+/// The patches for the first segment; `None` if the other log lacks one.
+fn patches(log: &Log, other: &Log, gaps: Gaps) -> Option<Patches> {
+    let (mut range, mut patches) = (log.segment_range(0).unwrap(), Patches::new());
+    while !range.is_empty() {
+        range.start = match log.read_verified(range.clone(), 400, gaps).unwrap() {
+            Verified::Intact { next_offset, .. } => next_offset,
+            Verified::Corrupt { next_offset: end, .. } => {
+                let mut offset = range.start;
+                while offset < end {
+                    let read = other.read_verified(offset..end, 400, gaps).unwrap();
+                    let Verified::Intact { records, next_offset } = read else { return None };
+                    patches.entry(range.start).or_default().extend(records);
+                    offset = next_offset;
+                }
+                end
+            }
+        };
+    }
+    Some(patches)
+}
+
+fn repair(bench: &Bench, other: &Bench, gaps: Gaps) -> Result<(), StorageError> {
+    let patches = patches(bench.log(), other.log(), gaps).expect("the other log has the batches");
+    assert!(!patches.is_empty(), "the corruption was not found");
+    bench.log().repair(0, &patches, gaps)?.unwrap().run()
+}
+
+#[test]
+fn every_flipped_bit_of_a_segment_is_found_and_repaired() {
+    let (bench, other) = (filled(Disk::memory(), 1), filled(Disk::memory(), 1));
+    let (intact, mut position) = (bytes_of(&other), 0);
+    assert_eq!(patches(bench.log(), other.log(), Gaps::Rejected), Some(Patches::new()));
+    let end = bench.log().segment_range(0).unwrap().end;
+    for batch in Batches::new(&intact).map(Result::unwrap).take_while(|it| it.base_offset() < end) {
+        // Every bit outside the CRC, and one bit of each byte inside.
+        for bit in (0..17 * 8).chain((17 * 8..batch.size() * 8).step_by(7)) {
+            corrupt(&bench, |bytes| bytes[position + bit / 8] ^= 1 << (bit % 8));
+            println!("bit {bit} of the batch at {position}");
+            repair(&bench, &other, Gaps::Allowed).unwrap();
+            assert!(bytes_of(&bench) == intact);
+        }
+        position += batch.size();
+    }
+}
+
+#[test]
+fn two_corrupt_replicas_are_restored_exactly_or_left_unchanged() {
+    let mut repaired = 0;
+    for seed in 0..300 {
+        let (benches, random) = ([0, 1].map(|_| filled(Disk::memory(), seed)), Random::seeded(!seed));
+        let (intact, below) = (bytes_of(&benches[0]), |limit: usize| random.next_u64() as usize % limit);
+        for bench in &benches {
+            corrupt(bench, |bytes| match (below(4), below(bytes.len())) {
+                (0, at) => bytes.truncate(at),
+                (1, at) => bytes.iter_mut().skip(at).take(below(300)).for_each(|byte| *byte = 0),
+                (_, at) => bytes[at] ^= 1 << below(8),
+            });
+        }
+        let Some(patches) = patches(benches[0].log(), benches[1].log(), Gaps::Rejected) else { continue };
+        let before = bytes_of(&benches[0]);
+        let is_repaired = benches[0].log().repair(0, &patches, Gaps::Rejected).is_ok();
+        assert!(bytes_of(&benches[0]) == if is_repaired { intact } else { before }, "seed {seed}");
+        repaired += usize::from(is_repaired);
+    }
+    assert!(repaired > 100, "{repaired}");
+}
+
+#[test]
+fn patch_that_lacks_a_batch_or_has_another_epoch_is_rejected() {
+    let (bench, other) = (filled(Disk::memory(), 2), filled(Disk::memory(), 2));
+    corrupt(&bench, |bytes| bytes[30] ^= 1);
+    let (before, mut foreign) = (bytes_of(&bench), patches(bench.log(), other.log(), Gaps::Allowed).unwrap());
+    batch::set_leader_epoch(foreign.get_mut(&0).unwrap(), 9);
+    for patches in [Patches::new(), Patches::from([(0, Vec::new())]), foreign] {
+        for gaps in [Gaps::Allowed, Gaps::Rejected] {
+            assert!(matches!(bench.log().repair(0, &patches, gaps), Err(StorageError::Damaged { .. })));
+            assert!(bytes_of(&bench) == before);
+        }
+    }
+}
+
+/// Runs `work` with a power cut at each of its disk operations and after the last, and checks the recovered log.
+fn cut_power_everywhere(
+    prepare: impl Fn(&Bench),
+    work: impl Fn(&Bench, u64) -> Result<(), StorageError>,
+    check: impl Fn(&Bench, u64, bool),
+) {
+    for seed in 0..6 {
+        for operation in 0.. {
+            println!("seed {seed}, operation {operation}");
+            let simulated = SimulatedDisk::new(seed << 16 | operation);
+            let mut bench = filled(simulated.disk(), seed);
+            prepare(&bench);
+            simulated.fail_after(operation, Fault::PowerCut);
+            let is_done = work(&bench, seed).is_ok();
+            (bench.log, bench.directory) = (None, None);
+            simulated.clear_faults();
+            simulated.restore_power();
+            assert!(bench.open().is_empty());
+            check(&bench, seed, is_done);
+            if is_done {
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn repair_survives_a_power_cut_at_any_operation() {
+    let others: Vec<_> = (0..6).map(|seed| filled(Disk::memory(), seed)).collect();
+    let patch = |seed: u64| {
+        let intact = bytes_of(&others[seed as usize]);
+        Patches::from([(0, Batches::new(&intact).next().unwrap().unwrap().bytes().to_vec())])
+    };
+    cut_power_everywhere(
+        |bench| corrupt(bench, |bytes| bytes[62] ^= 1),
+        |bench, seed| bench.log().repair(0, &patch(seed), Gaps::Rejected).map(drop),
+        |bench, seed, is_done| {
+            let other = &others[seed as usize];
+            let (mut found, intact) = (bytes_of(bench), bytes_of(other));
+            if !is_done {
+                found[62] = intact[62];
+            }
+            assert!(found == intact);
+            assert_eq!(read_all(bench.log(), 9, Isolation::LogEnd), read_all(other.log(), 9, Isolation::LogEnd));
+        },
+    );
+}
+
+#[test]
+fn truncated_records_are_in_the_log_or_in_a_copy_after_a_power_cut_at_any_operation() {
+    let truncate = |bench: &Bench, seed: u64| {
+        let (directory, offset) = (bench.directory.as_ref().unwrap(), seed as Offset * 7);
+        directory.limit_copies(1 << 20);
+        directory.keep_copy(bench.log(), offset, Truncation::Committed)?;
+        bench.log().truncate_to(offset).map(drop)
+    };
+    cut_power_everywhere(
+        |_| {},
+        truncate,
+        |bench, seed, _| {
+            if bench.log().log_end_offset() > seed as Offset * 7 {
+                truncate(bench, seed).unwrap();
+            }
+            let strays = bench.directory.as_ref().unwrap().strays().unwrap();
+            let copy = strays.iter().max_by_key(|it| it.bytes).unwrap();
+            assert_eq!((copy.truncation, &copy.partition), (Some(Truncation::Committed), &partition()));
+            let all = [bytes_of(bench), bytes_in(&bench.disk, &copy.path)].concat();
+            assert!(all == bytes_of(&filled(Disk::memory(), seed)));
+        },
+    );
+}
+
+#[test]
+fn copies_keep_to_their_limit_and_leave_a_note_beyond_it() {
+    let bench = filled(Disk::memory(), 3);
+    let (directory, all) = (bench.directory.as_ref().unwrap(), bytes_of(&bench));
+    directory.limit_copies(2000);
+    let (path, omitted) = directory.keep_copy(bench.log(), 0, Truncation::Committed).unwrap();
+    let kept = bytes_in(&bench.disk, &path);
+    assert!((1600..=2000).contains(&kept.len()) && all.starts_with(&kept) && Batches::new(&kept).all(|it| it.is_ok()));
+    assert_eq!(kept.len() + omitted as usize, all.len());
+    for offset in 1..5 {
+        directory.keep_copy(bench.log(), offset, Truncation::Committed).unwrap();
+    }
+    let sizes: Vec<_> = directory.strays().unwrap().iter().map(|it| it.bytes as usize).collect();
+    assert_eq!(sizes, [0, kept.len()]);
+    directory.strays().unwrap().iter().for_each(|it| bench.disk.remove_dir_all(&it.path).unwrap());
+    bench.clock.advance(Duration::from_secs(60));
+    assert_eq!(directory.keep_copy(bench.log(), 0, Truncation::Committed).unwrap().1, omitted);
+}
+
+#[test]
+fn truncating_an_empty_log_creates_no_directory() {
+    let bench = Bench::new(LogOptions::default());
+    assert!(!bench.log().truncate_to(0).unwrap().changed);
+    assert!(!bench.disk.exists(&bench.log().path()));
+}
+
+#[test]
+fn tombstone_is_never_gone_above_the_purged_offset_after_a_power_cut() {
+    let clean = |log: &Log, cleaned_to, now_ms| {
+        let options = CleanerOptions { dedupe_bytes: 1 << 12, load_factor: 0.9, io_bytes: 1000, syncs_first: true };
+        let cleanable = log.cleanable(cleaned_to, now_ms)?.unwrap();
+        log.clean_replica(&cleanable, Some(log.log_end_offset()), &options, now_ms, &|_| true, &drop).map(drop)
+    };
+    let append = |bench: &Bench, key: &[u8], value| {
+        let mut builder = BatchBuilder::new(0);
+        builder.append(1000, Some(key), value, &[]);
+        bench.log().append(Append::from_client(trusted(builder), 9)).unwrap();
+        bench.log().roll().unwrap();
+        bench.log().advance_high_watermark(Offset::MAX);
+    };
+    cut_power_everywhere(
+        |bench| {
+            bench.log().update_options(Arc::new(LogOptions { compact: true, ..LogOptions::default() }));
+            append(bench, b"deleted", None);
+            clean(bench.log(), None, 0).unwrap();
+            append(bench, b"other", Some(&b"value"[..]));
+            bench.checkpoint();
+        },
+        |bench, _| clean(bench.log(), Some(bench.log().log_end_offset() - 1), 1 << 40),
+        |bench, _, is_done| {
+            let tombstone = bench.log().log_end_offset() - 2;
+            let is_there = read_all(bench.log(), 0, Isolation::LogEnd).contains(&tombstone);
+            assert!((is_there && !is_done) || bench.log().purged_offset().unwrap() == tombstone + 1);
+        },
+    );
+}

@@ -1,0 +1,261 @@
+//! Reads that check every batch. The background scan and both sides of a repair use them.
+//!
+//! The CRC covers neither the base offset nor the leader epoch. So a batch must also fit between its neighbours, and
+//! have the epoch that `leader-epoch-checkpoint` gives for its offset. After corrupt bytes the walk searches for the
+//! next intact batch, so a corrupt segment can still supply its other records.
+
+use std::io;
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+
+use batch::{BatchView, HEADER_LENGTH, Header};
+use types::{NO_EPOCH, Offset, canary};
+
+use super::Log;
+use crate::epochs::Epochs;
+use crate::error::StorageError;
+use crate::segment::{Segment, Window};
+
+/// Bytes that are read at once.
+const CHUNK: usize = 256 * 1024;
+/// The position of the magic byte in a batch.
+const MAGIC_AT: usize = 16;
+
+/// How a read treats offsets without a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Gaps {
+    /// Compaction may have left them.
+    Allowed,
+    /// They are missing records.
+    Rejected,
+}
+
+/// The result of [`Log::read_verified`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verified {
+    /// All batches from the requested offset up to `next_offset`.
+    Intact {
+        /// The batches. The first can start before the requested offset.
+        records: Vec<u8>,
+        /// Where the next read starts.
+        next_offset: Offset,
+    },
+    /// This replica cannot supply the records from the requested offset up to `next_offset`.
+    Corrupt {
+        /// What is wrong.
+        reason: String,
+        /// Where the next read starts.
+        next_offset: Offset,
+    },
+}
+
+impl Log {
+    /// The base offset of the active segment.
+    pub fn closed_end(&self) -> Offset {
+        self.state.peek(|state| state.active().map_or(state.log_start, |active| active.base_offset))
+    }
+
+    /// The offsets of the segment that holds this offset.
+    pub fn segment_range(&self, offset: Offset) -> Option<Range<Offset>> {
+        self.state.peek(|state| {
+            let index = state.floor(offset).filter(|_| offset < state.end.offset)?;
+            let end = state.segments.get(index + 1).map_or(state.end.offset, |next| next.base_offset);
+            Some(state.segments[index].base_offset..end)
+        })
+    }
+
+    /// Reads about `max_bytes` of one segment from the start of a range that is not empty. A read error counts as
+    /// corruption, so that one bad sector does not take the log directory offline.
+    pub fn read_verified(&self, range: Range<Offset>, max_bytes: usize, gaps: Gaps) -> Result<Verified, StorageError> {
+        self.home.check()?;
+        let (state, truncations) = {
+            // A truncation counts itself and publishes the shorter log under this lock.
+            let _turn = self.sync_turn.lock();
+            (self.state.load(), self.truncations.load(Ordering::Acquire))
+        };
+        let (offset, log_start, log_end) = (range.start, state.log_start, state.end.offset);
+        let out_of_range = StorageError::OffsetOutOfRange { offset, log_start, log_end };
+        let Some(index) = state.floor(offset).filter(|_| offset < log_end.min(range.end)) else {
+            return Err(out_of_range);
+        };
+        let (segment, size) = (&state.segments[index], state.size_of(index));
+        let limit = state.segments.get(index + 1).map_or(log_end, |next| next.base_offset);
+        let mut walk = Walk {
+            window: Window::new(segment.file_to_send()?, size, CHUNK),
+            epochs: self.with_epochs(Epochs::clone)?,
+            last_indexed: segment.largest_timestamp()?.map_or(-1, |(_, offset)| offset),
+            is_compacted: self.options.load().compact,
+            size,
+            limit,
+            position: 0,
+            end: segment.base_offset,
+            follows_other_epoch: false,
+        };
+        walk.seek(segment, offset)?;
+        let until = range.end.min(limit);
+        let verified = walk.read(offset..until, max_bytes, gaps).unwrap_or_else(|error| Verified::Corrupt {
+            reason: format!("cannot read the segment: {error}"),
+            next_offset: until,
+        });
+        if self.truncations.load(Ordering::Acquire) == truncations { Ok(verified) } else { Err(out_of_range) }
+    }
+}
+
+/// Does the batch have another leader epoch than the log has for its offsets?
+pub(super) fn has_other_epoch(epochs: &Epochs, batch: &Header) -> bool {
+    let epoch = batch.leader_epoch();
+    epoch != NO_EPOCH && epochs.epoch_of(batch.last_offset()).is_some_and(|expected| expected != epoch)
+}
+
+/// A walk over one segment.
+struct Walk {
+    window: Window,
+    epochs: Epochs,
+    /// The last offset in the time index. The segment had a batch there.
+    last_indexed: Offset,
+    is_compacted: bool,
+    size: u64,
+    /// The base offset of the next segment.
+    limit: Offset,
+    position: u64,
+    /// The offset after the last intact batch.
+    end: Offset,
+    follows_other_epoch: bool,
+}
+
+impl Walk {
+    /// Moves behind an indexed batch that is intact and lies before this offset, if there is one.
+    fn seek(&mut self, segment: &Segment, offset: Offset) -> Result<(), StorageError> {
+        let mut position = segment.position_before(offset - 1)?.min(self.size);
+        while position > 0 {
+            if let Ok(Ok(header)) = self.batch_at(position)
+                && header.next_offset() <= offset
+            {
+                self.position = position;
+                self.pass(&header);
+                break;
+            }
+            position = segment.indexed_position(position - 1)?.min(position - 1);
+        }
+        Ok(())
+    }
+
+    fn pass(&mut self, header: &Header) {
+        self.position += header.size() as u64;
+        self.end = header.next_offset();
+        self.follows_other_epoch = has_other_epoch(&self.epochs, header);
+    }
+
+    fn read(&mut self, range: Range<Offset>, max_bytes: usize, gaps: Gaps) -> io::Result<Verified> {
+        let (mut records, mut offset) = (Vec::new(), range.start);
+        while offset < range.end && records.len() < max_bytes.max(1) {
+            let (header, fault) = self.next_intact()?;
+            let base = header.map_or(self.limit, |header| header.base_offset());
+            // A compressed message of format 0 or 1 names only its last offset.
+            let is_gap = gaps == Gaps::Rejected && !header.is_some_and(|header| header.is_legacy());
+            let is_cut_off = header.is_none() && (self.end..self.limit).contains(&self.last_indexed);
+            if base > offset && (fault.is_some() || is_gap || is_cut_off) {
+                if offset > range.start {
+                    break;
+                }
+                let reason = fault.unwrap_or_else(|| format!("offsets {offset} to {} are missing", base - 1));
+                return Ok(Verified::Corrupt { reason, next_offset: base.min(range.end) });
+            }
+            let Some(header) = header.filter(|_| base < range.end) else {
+                offset = range.end;
+                break;
+            };
+            if header.next_offset() > offset {
+                let bytes = self.window.at(self.position, header.size())?;
+                records.extend_from_slice(bytes.get(..header.size()).ok_or(io::ErrorKind::UnexpectedEof)?);
+                offset = header.next_offset();
+            }
+            self.pass(&header);
+        }
+        Ok(Verified::Intact { records, next_offset: offset })
+    }
+
+    /// Moves to the next intact batch. Returns its header, and what was wrong with the bytes before it.
+    fn next_intact(&mut self) -> io::Result<(Option<Header>, Option<String>)> {
+        let (mut fault, mut has_overlap) = (None, false);
+        while self.position < self.size {
+            let (reason, skipped) = match self.batch_at(self.position)? {
+                Err(reason) => (reason, 1),
+                Ok(header) => {
+                    let must_adjoin = has_overlap || (fault.is_some() && !self.is_compacted);
+                    let Some(reason) = self.misfit(&header, must_adjoin)? else { return Ok((Some(header), fault)) };
+                    has_overlap = true;
+                    (reason, header.size() as u64)
+                }
+            };
+            fault.get_or_insert_with(|| format!("at byte {}: {reason}", self.position));
+            self.position += skipped;
+            self.search()?;
+        }
+        Ok((None, fault))
+    }
+
+    /// The header of the batch at a position, if its length, CRC and range of offsets are valid.
+    fn batch_at(&mut self, position: u64) -> io::Result<Result<Header, String>> {
+        let header = match Header::parse_stored(self.window.at(position, HEADER_LENGTH)?) {
+            Ok(header) => header,
+            Err(error) => return Ok(Err(error.to_string())),
+        };
+        let (base, behind) = (header.base_offset(), position + header.size() as u64);
+        if !(self.end..self.limit).contains(&base) || !(base..self.limit).contains(&header.last_offset()) {
+            return Ok(Err(format!("the offsets from {base} are not between {} and {}", self.end, self.limit)));
+        }
+        // A corrupt length must not cause a large allocation.
+        if behind > self.size || (header.size() > 16 * CHUNK && behind < self.size && self.header_at(behind)?.is_none())
+        {
+            return Ok(Err(format!("invalid batch size of {} bytes", header.size())));
+        }
+        let batch = BatchView::parse_stored(self.window.at(position, header.size() + HEADER_LENGTH)?);
+        let checked = batch.and_then(|it| if canary::planted("scan-skips-crc") { Ok(()) } else { it.check_crc() });
+        Ok(checked.map(|()| header).map_err(|error| error.to_string()))
+    }
+
+    fn header_at(&mut self, position: u64) -> io::Result<Option<Header>> {
+        Ok(Header::parse_stored(self.window.at(position, HEADER_LENGTH)?).ok())
+    }
+
+    /// Checks the base offset and the epoch of the current batch against its neighbours.
+    fn misfit(&mut self, header: &Header, must_adjoin: bool) -> io::Result<Option<String>> {
+        let behind = self.position + header.size() as u64;
+        let next = if behind < self.size { self.header_at(behind)? } else { None };
+        let next = next.filter(|next| (self.end..self.limit).contains(&next.base_offset()));
+        let fits = match next.map(|next| next.base_offset()).or((behind == self.size).then_some(self.limit)) {
+            Some(next_base) if must_adjoin => next_base == header.next_offset(),
+            Some(next_base) => next_base >= header.next_offset() || header.base_offset() == self.end,
+            None => !must_adjoin,
+        };
+        if !fits {
+            return Ok(Some(format!("base offset {} does not fit the next batch", header.base_offset())));
+        }
+        // A log that was copied into a recreated topic has whole runs of batches with other epochs.
+        let is_corrupt = has_other_epoch(&self.epochs, header)
+            && !self.follows_other_epoch
+            && !next.is_some_and(|next| has_other_epoch(&self.epochs, &next));
+        Ok(is_corrupt.then(|| format!("leader epoch {} differs from leader-epoch-checkpoint", header.leader_epoch())))
+    }
+
+    /// Moves to the next position that has the magic byte and a possible base offset.
+    fn search(&mut self) -> io::Result<()> {
+        let offsets = self.end..self.limit;
+        let is_candidate = |bytes: &[u8]| {
+            bytes[MAGIC_AT] == 2 && bytes.first_chunk().is_some_and(|base| offsets.contains(&i64::from_be_bytes(*base)))
+        };
+        loop {
+            let bytes = self.window.at(self.position, HEADER_LENGTH)?;
+            if bytes.len() < HEADER_LENGTH {
+                self.position = self.size;
+                return Ok(());
+            }
+            if let Some(found) = bytes.windows(HEADER_LENGTH).position(is_candidate) {
+                self.position += found as u64;
+                return Ok(());
+            }
+            self.position += (bytes.len() - HEADER_LENGTH + 1) as u64;
+        }
+    }
+}
