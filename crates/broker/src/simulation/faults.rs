@@ -1,11 +1,11 @@
 //! The steps of a script that act on machines and on the network.
 //!
-//! With the default durability an acknowledged record is in the memory of two replicas, so it survives one power cut.
-//! As in Kafka, the controller cannot tell a killed broker from one that lost its power. Therefore, unless the cluster
-//! runs with `vltava.durability=synced`, a power cut must be the only unclean shutdown of a broker until all replicas
-//! are in sync again. A step that would break this rule becomes a milder one.
+//! A script must not destroy an acknowledged record, because the checks of transactions and groups need them all.
+//! `disasters` has no such limit. With the default durability a record is in the memory of two replicas, so only one
+//! broker loses its power until all replicas are in sync again. With `vltava.durability=synced`, any number can.
 //!
-//! The same rule holds for a lost disk, with any durability. It also needs all replicas to be in sync beforehand.
+//! A broker loses files only while all replicas are in sync, and no other broker loses its power until they are again.
+//! A step that would break these rules becomes a milder one.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -14,13 +14,14 @@ use std::time::Duration;
 use groups::ConsumerGroupState;
 use metadata::Command;
 use metadata::controller::FenceBroker;
-use runtime::Fault;
+use runtime::{Fault, Random};
 use transactions::TransactionState;
 use types::{CLUSTER_METADATA, NodeId};
 
+use super::damage::{Backup, Damage};
 use super::network::CLIENT_HOST;
 use super::script::{Cut, Deed};
-use super::shape::LOG_DIR;
+use super::shape::{LOG_DIR, METADATA_DIR};
 use super::world::{Event, World};
 use crate::tasks;
 
@@ -36,10 +37,8 @@ const IN_SYNC_MS: u64 = 8_000;
 pub(super) struct Outages {
     /// Nodes whose power will go at a planned disk operation.
     armed: BTreeSet<NodeId>,
-    /// Brokers that have shut down uncleanly since all replicas were last in sync.
-    unclean: BTreeSet<NodeId>,
-    /// One of them lost its power.
-    has_lost_power: bool,
+    /// A broker that has lost its power since all replicas were last in sync.
+    lost_power: Option<NodeId>,
     /// A broker that has lost its disk since all replicas were last in sync.
     lost_disk: Option<NodeId>,
     /// Nodes stay down until the test starts them.
@@ -59,6 +58,7 @@ impl World {
         let controller = self.active_controller().filter(|_| (seed >> 8).is_multiple_of(5));
         let id = controller.unwrap_or(1 + (seed % count) as NodeId);
         let (owner, time) = (self.machine(id).owner, Duration::from_millis);
+        let broker = self.shape.brokers[(seed % self.shape.brokers.len() as u64) as usize];
         if deed.is_fault() {
             self.note(format!("node {id}: {deed:?}"));
         }
@@ -68,12 +68,15 @@ impl World {
             Deed::CutAllPower if self.shape.is_synced && self.outages.lost_disk.is_none() => {
                 self.shape.nodes().for_each(|id| self.lose_power(id))
             }
-            Deed::CutPower { after } if self.admits_unclean_shutdown(id, true) => self.arm(id, after),
-            Deed::Kill | Deed::CutPower { .. } if self.admits_unclean_shutdown(id, false) => self.kill(id),
-            Deed::Stop | Deed::Kill | Deed::CutPower { .. } => self.machine(id).terminate(),
-            Deed::LoseDisk => {
-                self.lose_disk_if_in_sync(self.shape.brokers[(seed % self.shape.brokers.len() as u64) as usize])
-            }
+            Deed::CutPower { after } if self.admits_power_cut(id) => self.arm(id, after),
+            Deed::Kill | Deed::CutPower { .. } => self.kill(id),
+            Deed::Stop => self.machine(id).terminate(),
+            Deed::Outage => self.outage(seed),
+            Deed::LoseDisk if self.admits_disk_fault(broker) => self.lose_disk(broker),
+            Deed::DamageFiles(damage) if self.admits_disk_fault(broker) => self.damage_files(broker, damage),
+            Deed::RestoreDisk => self.back_up_or_restore(broker),
+            Deed::FillDisk { ms } => self.fill_disk(id, ms),
+            Deed::HalfOpen => self.network.make_half_open(id),
             Deed::SetClock { by_ms } => {
                 let clock = &self.machine(id).clock;
                 clock.set(clock.now_ms() + by_ms);
@@ -102,8 +105,8 @@ impl World {
         active.max_by_key(|node| node.kraft.status().report().epoch).map(|node| node.id)
     }
 
-    /// Applies the rule in this file's header, and records the shutdown if it is admitted.
-    fn admits_unclean_shutdown(&mut self, id: NodeId, loses_power: bool) -> bool {
+    /// Applies the rule in this file's header, and records the power cut if it is admitted.
+    fn admits_power_cut(&mut self, id: NodeId) -> bool {
         if !self.shape.is_cluster() || !self.shape.brokers.contains(&id) {
             return true;
         }
@@ -113,26 +116,56 @@ impl World {
         if self.shape.is_synced || self.outages.lost_disk.is_some() {
             return self.outages.lost_disk.is_none_or(|other| other == id);
         }
-        let is_alone = self.outages.unclean.iter().all(|&other| other == id);
-        let is_admitted = match loses_power {
-            // With `min.insync.replicas=1`, the controller can drop the other copy from the ISR at any moment.
-            true => is_alone && self.shape.min_in_sync > 1,
-            false => is_alone || !self.outages.has_lost_power,
-        };
-        if is_admitted {
-            self.outages.unclean.insert(id);
-            self.outages.has_lost_power |= loses_power;
-        }
-        is_admitted
+        // With `min.insync.replicas=1`, the controller can drop the other copy from the ISR at any moment.
+        self.shape.min_in_sync > 1 && *self.outages.lost_power.get_or_insert(id) == id
     }
 
     fn is_in_sync(&self) -> bool {
         self.outages.armed.is_empty() && self.unsettled(false).is_none()
     }
 
-    fn lose_disk_if_in_sync(&mut self, id: NodeId) {
-        if self.shape.min_in_sync > 1 && self.run_until(IN_SYNC_MS, World::is_in_sync) {
-            self.lose_disk(id);
+    fn admits_disk_fault(&mut self, id: NodeId) -> bool {
+        self.machine(id).simulated.set_full(false);
+        self.shape.min_in_sync > 1 && self.run_until(IN_SYNC_MS, World::is_in_sync)
+    }
+
+    /// About three in four nodes lose their power at once, or are killed if that is not admitted.
+    fn outage(&mut self, seed: u64) {
+        let (random, mut nodes) = (Random::seeded(seed), self.shape.nodes().collect::<Vec<_>>());
+        nodes.sort_by_cached_key(|_| random.next_u64());
+        for id in nodes.into_iter().filter(|_| !random.next_u64().is_multiple_of(4)) {
+            if self.admits_power_cut(id) {
+                self.lose_power(id);
+            } else {
+                self.kill(id);
+            }
+        }
+    }
+
+    /// Kills a broker and damages about half of its partitions.
+    fn damage_files(&mut self, id: NodeId, damage: Damage) {
+        self.kill(id);
+        self.outages.lost_disk = Some(id);
+        let (disk, directory) = (self.machine(id).simulated.disk(), Path::new(LOG_DIR));
+        for entry in disk.list(directory).expect("the log directory") {
+            let is_hit = entry.is_dir && entry.name != METADATA_DIR && self.random.next_u64().is_multiple_of(2);
+            if is_hit && let Some(done) = damage.apply(&disk, &directory.join(entry.name), &self.random) {
+                self.note(format!("node {id}: {done}"));
+            }
+        }
+    }
+
+    /// Restores the partitions of the broker that has a backup. If none has, this broker gets one.
+    fn back_up_or_restore(&mut self, broker: NodeId) {
+        let Some((id, backup)) = self.backups.pop_first() else {
+            self.backups.insert(broker, Backup::of(&self.machine(broker).simulated.disk(), Path::new(LOG_DIR)));
+            return;
+        };
+        if self.admits_disk_fault(id) {
+            self.note(format!("node {id} gets an older copy of its partitions"));
+            self.kill(id);
+            self.outages.lost_disk = Some(id);
+            backup.restore(&self.machine(id).simulated.disk(), Path::new(LOG_DIR), &[METADATA_DIR, "meta.properties"]);
         }
     }
 
@@ -161,6 +194,13 @@ impl World {
     pub(super) fn are_all_voters(&self) -> bool {
         let is_voter = |id: &NodeId| self.machine(*id).node().is_some_and(|node| node.kraft.status().report().is_voter);
         self.shape.controllers.iter().all(is_voter)
+    }
+
+    /// Every write to the node's disk fails with ENOSPC for this time.
+    pub(super) fn fill_disk(&mut self, id: NodeId, ms: u64) {
+        self.machine(id).simulated.set_full(true);
+        self.filled.insert(id);
+        self.plan(ms, Event::FreeDisk(id));
     }
 
     fn arm(&mut self, id: NodeId, operations: u64) {
@@ -256,6 +296,7 @@ impl World {
     pub(super) fn end_faults(&mut self) {
         self.note("the faults end");
         self.shape.nodes().for_each(|id| self.machine(id).simulated.clear_faults());
+        self.shape.nodes().for_each(|id| self.machine(id).simulated.set_full(false));
         self.outages.armed.clear();
         self.network.heal();
     }

@@ -13,6 +13,8 @@
 
 mod clients;
 mod connection;
+mod damage;
+mod disasters;
 pub(crate) mod executor;
 mod faults;
 mod history;
@@ -156,14 +158,18 @@ fn given(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
 
-/// Runs seeds from `VLTAVA_SIMULATION_SEED` on for `VLTAVA_SIMULATION_MINUTES`, or for five. With 0, one seed runs.
-fn run_for_minutes(shape: fn(u64) -> Shape, sometimes: &[&'static str]) {
+/// The seeds from `VLTAVA_SIMULATION_SEED` on for `VLTAVA_SIMULATION_MINUTES`, or for five. With 0, it is one seed.
+fn seeds_for_minutes() -> impl Iterator<Item = u64> {
     let number = |name: &str| given(name).and_then(|number| number.parse::<u64>().ok());
     let clock = Clock::system();
     let until = Duration::from_secs(60 * number("VLTAVA_SIMULATION_MINUTES").unwrap_or(5));
     let first = number("VLTAVA_SIMULATION_SEED").unwrap_or(clock.now_ms() as u64);
-    let seeds = (first..).take_while(|&seed| seed == first || clock.monotonic() < until);
-    run_all(seeds.map(shape), if until.is_zero() { &[] } else { sometimes });
+    (first..).take_while(move |&seed| seed == first || clock.monotonic() < until)
+}
+
+fn run_for_minutes(shape: fn(u64) -> Shape, sometimes: &[&'static str]) {
+    let is_one_seed = given("VLTAVA_SIMULATION_MINUTES").is_some_and(|minutes| minutes == "0");
+    run_all(seeds_for_minutes().map(shape), if is_one_seed { &[] } else { sometimes });
 }
 
 #[test]

@@ -152,6 +152,13 @@ impl Network {
         self.some_wires(node).iter().for_each(|wire| *wire.silent_until.lock() = self.0.clock.monotonic() + time);
     }
 
+    /// Blocks all connections between a node and its peers until the network heals. New connections work.
+    pub(super) fn make_half_open(&self, node: NodeId) {
+        let (state, until) = (self.0.state.lock(), self.0.clock.monotonic() + Duration::from_secs(3_600));
+        let wires = state.wires.iter().filter_map(Weak::upgrade);
+        wires.filter(|wire| wire.hosts.contains(&node)).for_each(|wire| *wire.silent_until.lock() = until);
+    }
+
     fn some_wires(&self, node: NodeId) -> Vec<Arc<Wire>> {
         let state = self.0.state.lock();
         let wires = state.wires.iter().filter_map(Weak::upgrade);

@@ -4,6 +4,8 @@
 
 use runtime::Random;
 
+use super::damage::Damage;
+
 /// The topic of which only the last record of each key stays, and how many keys it has.
 pub(super) const COMPACTED: &str = "table";
 pub(super) const KEYS: u64 = 5;
@@ -73,6 +75,16 @@ pub(super) enum Deed {
     ChangeVoters,
     /// A broker is killed and loses its disk, or the partitions on it.
     LoseDisk,
+    /// A broker is killed, and some of its partitions lose files.
+    DamageFiles(Damage),
+    /// A broker's disk is copied. At the next such step, the broker is killed and gets that copy back.
+    RestoreDisk,
+    /// A node's disk is full.
+    FillDisk { ms: u64 },
+    /// The connections between a node and its peers never carry anything again. New ones work.
+    HalfOpen,
+    /// Several nodes lose their power or are killed at once.
+    Outage,
 }
 
 /// Which traffic between nodes a partition blocks. Clients still reach every node.
@@ -150,7 +162,7 @@ pub(super) fn script(seed: u64, length: usize) -> Vec<Step> {
 pub(super) fn cluster_script(seed: u64, length: usize) -> Vec<Step> {
     let random = Random::seeded(seed ^ 0xc105);
     let below = |limit: u64| random.next_u64() % limit;
-    let kinds: Vec<u64> = (0..17).filter(|_| below(3) > 0).collect();
+    let kinds: Vec<u64> = (0..22).filter(|_| below(3) > 0).collect();
     let mut steps = script(seed, length);
     for step in steps.iter_mut().filter(|_| below(5) == 0 && !kinds.is_empty()) {
         let ms = if below(2) == 0 { below(800) } else { below(14_000) };
@@ -171,6 +183,13 @@ pub(super) fn cluster_script(seed: u64, length: usize) -> Vec<Step> {
             14 => Deed::Throttle,
             15 => Deed::ChangeVoters,
             16 => Deed::LoseDisk,
+            17 => Deed::DamageFiles(
+                [Damage::RemovePartition, Damage::RemoveLastSegment, Damage::TruncateTail][below(3) as usize],
+            ),
+            18 => Deed::RestoreDisk,
+            19 => Deed::FillDisk { ms },
+            20 => Deed::HalfOpen,
+            21 => Deed::Outage,
             _ => Deed::CutPower { after: below(20) },
         };
     }

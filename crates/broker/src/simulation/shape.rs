@@ -10,6 +10,7 @@ use crate::format::Format;
 /// Partitions of each internal topic.
 pub(super) const INTERNAL_PARTITIONS: usize = 2;
 pub(super) const LOG_DIR: &str = "/data";
+pub(super) const METADATA_DIR: &str = "__cluster_metadata-0";
 /// Any id that is one.
 const CLUSTER: &str = "c2ltdWxhdGlvbi1vZi1hbg";
 

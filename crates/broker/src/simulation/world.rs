@@ -9,6 +9,7 @@ use runtime::{Clock, Random};
 use types::NodeId;
 
 use super::clients::Client;
+use super::damage::Backup;
 use super::executor::{CLIENTS, Executor, Owner};
 use super::faults::Outages;
 use super::history::{History, SharedHistory, violated};
@@ -36,6 +37,7 @@ pub(super) enum Event {
     Resume(Owner),
     /// The power goes now, if the planned disk operation has not come.
     CutPower(NodeId),
+    FreeDisk(NodeId),
 }
 
 /// The world.
@@ -50,7 +52,12 @@ pub(super) struct World {
     /// The clock of the executor and the clients. Each machine has its own wall clock.
     pub(super) clock: Clock,
     machines: Vec<Machine>,
-    invariants: Invariants,
+    pub(super) invariants: Invariants,
+    /// Nodes that are not part of the cluster. They may fail, and the invariants do not apply to them.
+    pub(super) misformatted: BTreeSet<NodeId>,
+    /// Nodes whose disk has been full. They may fail with ENOSPC.
+    pub(super) filled: BTreeSet<NodeId>,
+    pub(super) backups: BTreeMap<NodeId, Backup>,
     agenda: BTreeMap<(Duration, u64), Event>,
     /// Nodes that have run since the invariants were last checked.
     changed: BTreeSet<NodeId>,
@@ -82,6 +89,9 @@ impl World {
             staff: Staff::default(),
             random: Random::seeded(seed ^ 0x3031d),
             outages: Outages::default(),
+            misformatted: BTreeSet::new(),
+            filled: BTreeSet::new(),
+            backups: BTreeMap::new(),
             agenda: BTreeMap::new(),
             changed: BTreeSet::new(),
             executor,
@@ -157,7 +167,9 @@ impl World {
 
     fn check_changed(&mut self) {
         while let Some(id) = self.changed.pop_first() {
-            self.invariants.check(&self.machines, id);
+            if !self.misformatted.contains(&id) {
+                self.invariants.check(&self.machines, id);
+            }
         }
     }
 
@@ -176,9 +188,21 @@ impl World {
                 self.end_process(id);
                 self.restart_later(id);
             }
+            Some(Err(reason)) if self.may_fail(id, &reason) => self.restart_after_failure(id, &reason),
             Some(Err(reason)) => violated(format!("S4: node {id} has failed: {reason}")),
             None => {}
         }
+    }
+
+    fn may_fail(&self, id: NodeId, reason: &str) -> bool {
+        let is_full = reason.contains(&std::io::ErrorKind::StorageFull.to_string()) || reason.contains("no space is left");
+        self.misformatted.contains(&id) || (is_full && self.filled.contains(&id))
+    }
+
+    fn restart_after_failure(&mut self, id: NodeId, reason: &str) {
+        self.note(format!("node {id} has failed: {reason}"));
+        self.end_process(id);
+        self.restart_later(id);
     }
 
     /// Ends the process of a node. Returns false if it has none.
@@ -212,6 +236,7 @@ impl World {
             Event::Resume(owner) => self.executor.resume(owner),
             Event::CutPower(id) if self.outages.is_armed(id) => self.lose_power(id),
             Event::CutPower(_) => {}
+            Event::FreeDisk(id) => self.machine(id).simulated.set_full(false),
         }
     }
 
@@ -221,6 +246,7 @@ impl World {
             Err(_) if !self.machine(id).simulated.is_powered() => {
                 self.history.lock().sometimes("the power went during a recovery");
             }
+            Err(error) if self.may_fail(id, &error.to_string()) => self.restart_after_failure(id, &error.to_string()),
             Err(error) => violated(format!("D1: node {id} does not start: {error}")),
         }
         self.after_work_of(id);

@@ -44,6 +44,8 @@ pub(super) trait Worker: Send + 'static {
 pub(super) struct Client {
     pub(super) name: String,
     pub(super) history: SharedHistory,
+    /// A batch with a wrong CRC fails the fetch, and not the run.
+    pub(super) expects_corruption: bool,
     network: Network,
     connections: BTreeMap<NodeId, Connection>,
     routes: Routes,
@@ -58,6 +60,7 @@ impl Client {
         Client {
             name: name.to_owned(),
             history,
+            expects_corruption: false,
             network,
             connections: BTreeMap::new(),
             routes: Routes::default(),

@@ -78,6 +78,9 @@ pub(in crate::simulation) async fn fetch(
     let mut aborting = BTreeSet::new();
     let (mut found, mut next, mut position) = (Vec::new(), offset, 0);
     for batch in Batches::new(&batches) {
+        if client.expects_corruption && !batch.as_ref().is_ok_and(|it| it.crc_is_valid()) {
+            return None;
+        }
         let Ok(batch) = batch else { break };
         batch.check_crc().expect("an intact batch");
         let size = batch.bytes().len();

@@ -7,6 +7,8 @@ use batch::Batches;
 use storage::{Isolation, Log};
 use types::{LeaderEpoch, Offset};
 
+use crate::simulation::history::violated;
+
 /// The committed prefix of a log.
 #[derive(Default)]
 pub(super) struct Committed {
@@ -20,6 +22,17 @@ pub(super) struct Committed {
 }
 
 impl Committed {
+    pub(super) fn truncate(&mut self, end: Offset) {
+        self.batches.retain(|&base, _| base < end);
+        self.end = self.end.min(end);
+    }
+
+    /// Does a committed batch of this epoch end at this offset? True if the batches there were never seen.
+    pub(super) fn has_boundary(&self, end: Offset, epoch: LeaderEpoch) -> bool {
+        let has_epoch = self.batches.range(..end).next_back().is_some_and(|(_, batch)| batch.0 == epoch);
+        end <= self.unseen_end || (has_epoch && (end == self.end || self.batches.contains_key(&end)))
+    }
+
     /// Compares the batches in a range of one replica with the known ones, and adds the new ones.
     pub(super) fn compare(&mut self, log: &Log, range: Range<Offset>, epoch: LeaderEpoch) -> Result<(), String> {
         // Compaction removes batches, and records from batches.
@@ -27,6 +40,10 @@ impl Committed {
         let mut offset = range.start.max(log.log_start_offset());
         if offset > self.end {
             self.unseen_end = offset;
+        }
+        let epochs = log.epoch_starts().map_err(|error| error.to_string())?;
+        if !epochs.is_sorted_by(|a, b| a.epoch < b.epoch && a.start_offset < b.start_offset) {
+            violated(format!("P6: the epochs of {} do not increase: {epochs:?}", log.partition()));
         }
         while offset < range.end {
             let read = log.read(offset, 1 << 20, true, Isolation::LogEnd).map_err(|error| error.to_string())?;
@@ -42,6 +59,11 @@ impl Committed {
                     known => {
                         return Err(format!("offset {base} has epoch and CRC {found:?}, but {known:?} is committed"));
                     }
+                }
+                let cached = epochs.iter().rfind(|it| it.start_offset <= batch.last_offset()).map(|it| it.epoch);
+                if cached != Some(found.0) {
+                    let (name, epoch) = (log.partition(), found.0);
+                    violated(format!("P6: offset {base} of {name} has epoch {epoch}, but the log has {epochs:?}"));
                 }
                 if batch.next_offset() > self.end {
                     (self.end, self.epoch) = (batch.next_offset(), self.epoch.max(epoch));

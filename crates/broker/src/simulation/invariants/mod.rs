@@ -9,6 +9,7 @@
 //! | R6 | a committed metadata batch is the same on all nodes and never changes |
 //! | R7 | a process's high watermark of the metadata log never decreases |
 //! | R10 | all nodes have the same image at the same offset, from the log or from a snapshot |
+//! | R11 | a metadata snapshot ends where a committed batch of its epoch ends, and the log continues the newest one |
 //! | R15 | without faults the quorum gets a leader, and all nodes join and catch up |
 //! | C3 | a fenced broker leads nothing |
 //! | C5 | the leader is in the ISR, the ISR is among the replicas, and a broker holds only the replicas assigned to it |
@@ -16,6 +17,7 @@
 //! | P2 | a committed batch is the same on all replicas and never changes |
 //! | P3 | a leader's high watermark never decreases within its epoch |
 //! | P5 | no replica truncates committed records |
+//! | P6 | a log's leader epochs and their start offsets increase, and agree with its batches, also after a restart |
 //! | P7 | a process leads only by metadata that holds its own registration |
 //! | P8 | a leader epoch has one leader, which appends only batches of that epoch |
 //! | P11 | without faults all replicas join the ISR and reach the leader's log end |
@@ -27,8 +29,10 @@ mod committed;
 mod quorum;
 mod replicas;
 
+use std::collections::BTreeSet;
+
 use metadata::ClusterImage;
-use types::NodeId;
+use types::{NodeId, Offset};
 
 use super::history::SharedHistory;
 use super::machine::Machine;
@@ -52,12 +56,23 @@ impl Invariants {
     pub(super) fn check(&mut self, machines: &[Machine], id: NodeId) {
         let Some(node) = machines[id as usize - 1].node() else { return };
         let has_new_image = self.quorum.check(node);
+        self.quorum.check_snapshots(id, &machines[id as usize - 1].simulated);
         self.replicas.check(machines, node, has_new_image);
     }
 
     /// A node gets an empty disk, which makes it another replica of the metadata log.
     pub(super) fn forget_disk(&mut self, id: NodeId) {
         self.quorum.forget_disk(id);
+    }
+
+    /// The faults have destroyed the records of a topic's first partition from this offset on.
+    pub(super) fn forget_records(&mut self, topic: &str, from: Offset) {
+        self.replicas.forget_records(self.quorum.topic_id(topic), from);
+    }
+
+    /// The brokers whose segments the run has corrupted. Their batches are compared once they leave this set.
+    pub(super) fn corrupt_brokers(&mut self) -> &mut BTreeSet<NodeId> {
+        &mut self.replicas.corrupt
     }
 
     /// A process ends.

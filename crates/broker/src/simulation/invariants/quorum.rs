@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use metadata::ClusterImage;
 use quorum::RoleName;
+use runtime::SimulatedDisk;
 use storage::Log;
-use types::{LeaderEpoch, NodeId, Offset};
+use types::{LeaderEpoch, NodeId, Offset, Uuid};
 
 use super::committed::Committed;
 use crate::node::Node;
@@ -28,6 +29,8 @@ struct Seen {
     high_watermark: Offset,
     published: Offset,
     snapshots_read: u64,
+    /// The log start, log end and published offsets at the last check of the snapshots.
+    snapshots_checked: [Offset; 3],
 }
 
 impl Quorum {
@@ -59,7 +62,13 @@ impl Quorum {
         let seen = self.processes.entry(id).or_insert_with(|| {
             let mut logs = node.directories.grouped(&[]).into_iter().flat_map(|(_, logs)| logs);
             let log = logs.find(|log| &*log.partition().topic == types::CLUSTER_METADATA).expect("a metadata log");
-            Seen { log, high_watermark: 0, published: -1, snapshots_read: report.snapshots_read }
+            Seen {
+                log,
+                high_watermark: 0,
+                published: -1,
+                snapshots_read: report.snapshots_read,
+                snapshots_checked: [-1; 3],
+            }
         });
         let high_watermark = report.high_watermark;
         if (0..seen.high_watermark).contains(&high_watermark) {
@@ -80,6 +89,31 @@ impl Quorum {
             self.check_image(id, published, &node.cluster.image());
         }
         is_new
+    }
+
+    pub(super) fn topic_id(&self, name: &str) -> Uuid {
+        let mut topics = self.images.values().rev().flat_map(|image| image.topics());
+        topics.find(|topic| &*topic.name == name).expect("the topic was created").id
+    }
+
+    pub(super) fn check_snapshots(&mut self, id: NodeId, simulated: &SimulatedDisk) {
+        let Some(seen) = self.processes.get_mut(&id) else { return };
+        let now @ [start, end, _] = [seen.log.log_start_offset(), seen.log.log_end_offset(), seen.published];
+        if std::mem::replace(&mut seen.snapshots_checked, now) == now {
+            return;
+        }
+        let Ok(files) = simulated.disk().list(&seen.log.path()) else { return };
+        let snapshots = files.iter().filter_map(|file| {
+            let (offset, epoch) = file.name.strip_suffix(".checkpoint")?.split_once('-')?;
+            Some((offset.parse::<Offset>().ok()?, epoch.parse::<LeaderEpoch>().ok()?))
+        });
+        if let Some(snapshot) = snapshots.clone().find(|&(offset, epoch)| !self.committed.has_boundary(offset, epoch)) {
+            violated(format!("R11: node {id} has the snapshot {snapshot:?}, where no committed batch ends"));
+        }
+        let newest = snapshots.map(|snapshot| snapshot.0).max().unwrap_or(0);
+        if !(start..=end).contains(&newest) {
+            violated(format!("R11: node {id} has the metadata log {start}..{end} and a snapshot up to {newest}"));
+        }
     }
 
     fn check_election(&mut self, node: &Node) {

@@ -3,7 +3,7 @@
 //! A record counts as committed here once a leader could acknowledge it. Where that takes an fsync, consumers can see
 //! the record earlier, and a power cut may still take it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 use replication::Leader;
@@ -25,6 +25,7 @@ pub(super) struct Replicas {
     leaders: BTreeMap<(Key, LeaderEpoch), NodeId>,
     /// The replicas of the running processes.
     seen: BTreeMap<NodeId, Vec<Seen>>,
+    pub(super) corrupt: BTreeSet<NodeId>,
 }
 
 /// What was last seen of a replica.
@@ -55,11 +56,27 @@ fn key_of(partition: &Partition) -> Key {
 
 impl Replicas {
     pub(super) fn new(history: SharedHistory, is_synced: bool) -> Replicas {
-        Replicas { history, is_synced, committed: BTreeMap::new(), leaders: BTreeMap::new(), seen: BTreeMap::new() }
+        Replicas {
+            history,
+            is_synced,
+            committed: BTreeMap::new(),
+            leaders: BTreeMap::new(),
+            seen: BTreeMap::new(),
+            corrupt: BTreeSet::new(),
+        }
     }
 
     pub(super) fn forget(&mut self, id: NodeId) {
         self.seen.remove(&id);
+    }
+
+    pub(super) fn forget_records(&mut self, topic: Uuid, from: Offset) {
+        self.committed.entry((topic, 0)).or_default().truncate(from);
+        for seen in self.seen.values_mut().flatten() {
+            if seen.partition.upgrade().is_some_and(|it| key_of(&it) == (topic, 0)) {
+                seen.compared = seen.compared.min(from);
+            }
+        }
     }
 
     pub(super) fn check(&mut self, machines: &[Machine], node: &Node, has_new_image: bool) {
@@ -124,7 +141,10 @@ impl Replicas {
     }
 
     fn compare(&mut self, id: NodeId, seen: &mut Seen, end: Offset, epoch: LeaderEpoch) {
-        let Some(partition) = seen.partition.upgrade().filter(|_| end > seen.compared) else { return };
+        let Some(partition) = seen.partition.upgrade().filter(|_| end > seen.compared && !self.corrupt.contains(&id))
+        else {
+            return;
+        };
         let committed = self.committed.entry(key_of(&partition)).or_default();
         if let Err(error) = committed.compare(partition.log(), seen.compared..end, epoch) {
             violated(format!("P2: in {partition} on broker {id}, {error}"));

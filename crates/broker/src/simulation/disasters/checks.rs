@@ -1,0 +1,138 @@
+//! The checks of a disaster run.
+
+use types::Offset;
+
+use super::plan::{DiskFault, End, Victim};
+use super::records::{self, Held};
+use super::{Disaster, TOPICS};
+use crate::simulation::clients::reader::{self, What};
+use crate::simulation::history::violated;
+use crate::simulation::scenarios::WAIT_MS;
+use crate::simulation::script::COMPACTED;
+use crate::simulation::world::World;
+
+fn union(copies: &[Held]) -> Held {
+    copies.iter().flatten().copied().collect()
+}
+
+impl Disaster {
+    /// Finds the records of a topic that the outage has taken from every disk.
+    pub(super) fn account(&mut self, topic: &'static str, victims: &[Victim], before: &[Held], unpowered: &[Held]) {
+        let (shape, mut after) = (&self.world.shape, self.on_disks(topic));
+        let mut all = self.written.lock();
+        let written = all.entry(topic).or_default();
+        assert!(written.acknowledged.len() >= 8, "too few records were acknowledged");
+        let power_cuts = victims.iter().filter(|it| it.end == End::PowerCut && shape.brokers.contains(&it.id));
+        if (shape.is_synced || power_cuts.clone().count() == 1)
+            && let Some(difference) = written.difference(topic, &union(unpowered), Offset::MAX)
+            && topic != COMPACTED
+        {
+            violated(format!("D2: after the power cut, every replica of {topic} {difference}"));
+        }
+        // A power cut can keep unflushed sectors that follow lost ones. The log ends at the first gap.
+        for victim in power_cuts.filter(|it| !matches!(it.disk, Some(DiskFault::Restore { .. }))) {
+            let index = victim.id as usize - 1;
+            if let Some(gap) = before[index].difference(&unpowered[index]).next() {
+                after[index].retain(|record| record < gap);
+            }
+        }
+        let (before, left) = (union(before), union(&after));
+        let end = left.intersection(&written.acknowledged).last().map_or(0, |record| record.0 + 1);
+        written.destroyed = before.difference(&left).chain(written.acknowledged.range((end, 0)..)).copied().collect();
+        let is_whole = |held: &Held| {
+            let has_gap = written.destroyed.intersection(&written.acknowledged).any(|it| it.0 < end);
+            let reaches_end = held.last().map_or(0, |it| it.0 + 1) >= end;
+            !has_gap && reaches_end && written.difference(topic, held, end).is_none()
+        };
+        if !after.iter().any(is_whole) || end == 0 {
+            self.scattered.insert(topic);
+        }
+        if !written.destroyed.is_empty() {
+            self.world.note(format!("no disk holds {:?} of {topic}", written.destroyed));
+            self.world.invariants.forget_records(topic, end);
+        }
+    }
+
+    /// What a consumer gets, and the high watermark. `None` if a fetch fails or returns a corrupt batch.
+    fn consume(&mut self, topic: &str) -> Option<(Held, Offset)> {
+        let (mut client, place) = (self.world.client("consumer"), (topic.to_owned(), 0));
+        client.reseed(self.random.next_u64());
+        client.expects_corruption = !self.world.invariants.corrupt_brokers().is_empty();
+        self.world.complete(async move {
+            let (mut held, mut offset) = (Held::new(), 0);
+            loop {
+                let page = reader::fetch(&mut client, &place, offset, false).await?;
+                held.extend(page.found.iter().filter_map(|it| match &it.what {
+                    What::Record { value, .. } => Some((it.offset, value.as_ref()?.parse().ok()?)),
+                    What::End { .. } => None,
+                }));
+                if page.next <= offset {
+                    return Some((held, page.high_watermark));
+                }
+                offset = page.next;
+            }
+        })
+    }
+
+    /// Whatever a consumer can read now must be complete. P1 checks the leader's log above the high watermark.
+    pub(super) fn check_served(&mut self) {
+        for topic in TOPICS {
+            if let Some((held, high_watermark)) = self.consume(topic) {
+                self.check_consumed(topic, &held, high_watermark);
+            }
+        }
+    }
+
+    fn check_consumed(&self, topic: &str, held: &Held, end: Offset) {
+        if let Some(difference) = self.written.lock()[topic].difference(topic, held, end) {
+            violated(format!("D11: the leader of {topic} {difference}"));
+        }
+    }
+
+    /// All nodes are back, and the faults have ended.
+    pub(super) fn check_recovery(&mut self) {
+        self.check_served();
+        let (written, scattered) = (self.written.clone(), self.scattered.clone());
+        let unrepaired = |world: &World| {
+            let Some(controller) = world.active_controller() else { return Some("no active controller".to_owned()) };
+            let image = world.machine(controller).node()?.cluster.image();
+            TOPICS.into_iter().filter(|topic| !scattered.contains(topic)).find_map(|topic| {
+                let Some(partition) = image.partition(topic, 0) else { return Some(format!("{topic} is gone")) };
+                if !partition.has_leader() || partition.isr.len() < partition.replicas.len() {
+                    return Some(format!("{topic} stays {partition:?}"));
+                }
+                partition.replicas.iter().find_map(|&id| {
+                    let held = records::on_disk(&world.machine(id).simulated.disk(), topic);
+                    let difference = written.lock()[topic].difference(topic, &held, Offset::MAX)?;
+                    Some(format!("{topic} on broker {id} {difference}"))
+                })
+            })
+        };
+        if !scattered.is_empty() || !self.world.invariants.corrupt_brokers().is_empty() {
+            // The scan for corruption needs this time.
+            self.world.run_for(15_000);
+        }
+        if !self.world.run_until(WAIT_MS, |world| unrepaired(world).is_none()) {
+            self.check_served();
+            violated(format!("P11: {}", unrepaired(&self.world).unwrap_or_default()));
+        }
+        if scattered.is_empty() {
+            self.world.settle();
+            self.world.invariants.corrupt_brokers().clear();
+        }
+        self.work(2, 2_000);
+        for topic in TOPICS {
+            match self.consume(topic) {
+                Some((held, _)) if !scattered.contains(topic) => self.check_consumed(topic, &held, Offset::MAX),
+                Some((held, high_watermark)) => self.check_consumed(topic, &held, high_watermark),
+                None if scattered.contains(topic) && self.is_reported(topic) => {}
+                None => violated(format!("D11: {topic} cannot be read, and the cluster names no reason")),
+            }
+        }
+    }
+
+    /// Does the cluster report why a topic cannot be read?
+    fn is_reported(&self, topic: &str) -> bool {
+        self.world.nodes().any(|node| node.cluster.image().partition(topic, 0).is_some_and(|it| !it.has_leader()))
+    }
+}

@@ -1,0 +1,275 @@
+//! Generated disasters: faults on any subset of the nodes, which can destroy acknowledged records.
+//!
+//! ```text
+//!  backups ─▶ faults that make replicas differ ─▶ outage ─▶ disk faults ─▶ nodes return one by one ─▶ recovery
+//! ```
+//!
+//! Producers write and logs are compacted throughout. The invariants are checked as in every run, and also:
+//!
+//! | name | what must hold |
+//! |---|---|
+//! | D11 | if any disk holds an acknowledged record, the cluster serves it, or the partition is offline for a named reason |
+//! | D2 | power cuts destroy no acknowledged record if they hit one broker, or with `vltava.durability=synced` |
+//! | P11 | if one disk holds all such records, the partition gets a leader and every replica is repaired |
+
+mod checks;
+mod plan;
+mod records;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use runtime::Random;
+use types::NodeId;
+
+use super::clients::{admin, produce};
+use super::damage::{Backup, Damage};
+use super::scenarios::{FOREVER_MS, WAIT_MS};
+use super::script::{COMPACTED, Cut};
+use super::shape::{LOG_DIR, METADATA_DIR, Shape};
+use super::world::World;
+use crate::format::Format;
+use plan::{DiskFault, End, Plan, Prelude, Victim};
+use records::{Held, Written};
+
+/// Each has one partition with three replicas.
+const TOPICS: [&str; 3] = ["first", "second", COMPACTED];
+/// Three batches fill a segment.
+const SMALL_SEGMENTS: (&str, &str) = ("internal.segment.bytes", "260");
+const COMPACTION: &[(&str, &str)] = &[
+    SMALL_SEGMENTS,
+    ("cleanup.policy", "compact"),
+    ("min.cleanable.dirty.ratio", "0.01"),
+    ("delete.retention.ms", "1000"),
+];
+const SETTINGS: &[(&str, &str)] = &[("vltava.disk.reserve.bytes", "0")];
+const OTHER_CLUSTER: &str = "YW5vdGhlci1jbHVzdGVyIQ";
+
+struct Disaster {
+    world: World,
+    random: Random,
+    written: Arc<Mutex<BTreeMap<&'static str, Written>>>,
+    backups: BTreeMap<NodeId, Backup>,
+    /// Topics of which no single disk holds all required records. They can stay offline.
+    scattered: BTreeSet<&'static str>,
+}
+
+impl Disaster {
+    fn run(shape: &Shape, plan: &Plan, random: Random) {
+        let mut world = World::new(shape);
+        world.outages.is_directed = true;
+        world.settle();
+        let mut client = world.client("admin");
+        world.complete(async move {
+            for topic in TOPICS {
+                let configs = if topic == COMPACTED { COMPACTION } else { &[SMALL_SEGMENTS] };
+                admin::create(&mut client, topic, 1, configs).await;
+            }
+        });
+        world.settle();
+        let (written, backups, scattered) = Default::default();
+        let mut disaster = Disaster { world, random, written, backups, scattered };
+        disaster.work(8, 400);
+        plan.victims.iter().for_each(|victim| disaster.back_up(victim));
+        disaster.work(6, 2_400);
+        plan.preludes.iter().for_each(|&(id, prelude, ms)| disaster.prelude(id, prelude, ms));
+        disaster.outage(&plan.victims);
+        disaster.bring_back(&plan.victims);
+        disaster.check_recovery();
+    }
+
+    /// Sends one record to each topic with `acks=all`, without retries.
+    fn send(&self) {
+        for topic in TOPICS {
+            let (mut client, written) = (self.world.client("producer"), self.written.clone());
+            let number = {
+                let mut written = written.lock();
+                let sent = &mut written.entry(topic).or_default().sent;
+                *sent += 1;
+                *sent
+            };
+            client.reseed(self.random.next_u64());
+            let request = produce(&(topic.to_owned(), 0), records::batch(number, client.now_ms()), None);
+            self.world.begin(async move {
+                let Ok(response) = client.ask(11, &request).await else { return };
+                let result = &response.responses[0].partition_responses[0];
+                if result.error_code == 0 {
+                    client.note(|| format!("record {number} of {topic} is at offset {}", result.base_offset));
+                    written.lock().entry(topic).or_default().acknowledged.insert((result.base_offset, number));
+                }
+            });
+        }
+    }
+
+    /// Writes this many records to each topic within this time, and compacts the logs.
+    fn work(&mut self, records: u64, ms: u64) {
+        for _ in 0..records {
+            self.send();
+            self.world.run_for(ms / records);
+            for machine in self.world.shape.nodes().map(|id| self.world.machine(id)) {
+                machine.compact();
+                if self.random.next_u64().is_multiple_of(16) {
+                    machine.maintain();
+                }
+            }
+        }
+    }
+
+    fn back_up(&mut self, victim: &Victim) {
+        let (Some(DiskFault::Restore { was_stopped, .. }), id) = (victim.disk, victim.id) else { return };
+        if was_stopped {
+            self.world.stop(id);
+        }
+        self.backups.insert(id, Backup::of(&self.world.machine(id).simulated.disk(), Path::new(LOG_DIR)));
+        if was_stopped {
+            self.world.restart(id);
+            self.world.settle();
+        }
+    }
+
+    fn prelude(&mut self, id: NodeId, prelude: Prelude, ms: u64) {
+        self.world.note(format!("node {id}: {prelude:?}"));
+        match prelude {
+            Prelude::Down(end) => self.end(id, end),
+            Prelude::Partition(cut) => self.world.partition(id, cut, FOREVER_MS),
+            Prelude::HalfOpen => self.world.network.make_half_open(id),
+            Prelude::FullDisk => self.world.fill_disk(id, FOREVER_MS),
+        }
+        self.work(12, ms);
+    }
+
+    fn end(&mut self, id: NodeId, end: End) {
+        self.world.note(format!("node {id}: {end:?}"));
+        match end {
+            End::Stop => self.world.stop(id),
+            End::Kill => self.world.kill(id),
+            End::PowerCut => {
+                self.world.lose_power(id);
+                self.world.partition(id, Cut::Isolate, FOREVER_MS);
+            }
+        }
+    }
+
+    fn on_disks(&self, topic: &str) -> Vec<Held> {
+        self.world.shape.nodes().map(|id| records::on_disk(&self.world.machine(id).simulated.disk(), topic)).collect()
+    }
+
+    /// Ends the victims' processes while writes are in flight, and damages their disks.
+    fn outage(&mut self, victims: &[Victim]) {
+        victims.iter().filter(|it| it.end == End::Stop).for_each(|it| self.end(it.id, it.end));
+        self.send();
+        self.world.run_for(self.random.next_u64() % 12);
+        let before = TOPICS.map(|topic| self.on_disks(topic));
+        victims.iter().filter(|it| it.end != End::Stop).for_each(|it| self.end(it.id, it.end));
+        let after_power_cuts = TOPICS.map(|topic| self.on_disks(topic));
+        self.world.shape.nodes().for_each(|id| self.world.machine(id).simulated.set_full(false));
+        victims.iter().for_each(|victim| self.damage(victim));
+        for (index, topic) in TOPICS.into_iter().enumerate() {
+            self.account(topic, victims, &before[index], &after_power_cuts[index]);
+        }
+        let ms = self.random.next_u64() % 3_000;
+        self.work(2, ms);
+        self.world.end_faults();
+    }
+
+    fn damage(&mut self, victim: &Victim) {
+        let (Some(fault), id) = (victim.disk, victim.id) else { return };
+        let (disk, format) = (self.world.machine(id).simulated.disk(), self.world.shape.format_of_replacement(id));
+        self.world.note(format!("node {id}: {fault:?}"));
+        match fault {
+            DiskFault::Files(damage) => {
+                for topic in TOPICS.into_iter().filter(|_| !self.random.next_u64().is_multiple_of(3)) {
+                    let done = damage.apply(&disk, &records::directory(topic), &self.random);
+                    done.into_iter().for_each(|done| self.world.note(done));
+                }
+                if matches!(damage, Damage::FlipBit | Damage::RemoveClosedSegment) {
+                    self.world.invariants.corrupt_brokers().insert(id);
+                }
+            }
+            DiskFault::Replace => self.world.replace_disk(id, &format),
+            DiskFault::Restore { with_metadata, .. } => {
+                self.backups[&id].restore(&disk, Path::new(LOG_DIR), if with_metadata { &[] } else { &[METADATA_DIR] });
+                self.world.forget_disk(id);
+            }
+            DiskFault::Misformat { standalone } => {
+                let wrong = match standalone {
+                    true => Format { standalone, no_initial_controllers: false, ..format },
+                    false => Format { cluster_id: OTHER_CLUSTER.to_owned(), ..format },
+                };
+                self.world.replace_disk(id, &wrong);
+                self.world.misformatted.insert(id);
+            }
+        }
+    }
+
+    fn bring_back(&mut self, victims: &[Victim]) {
+        // A full disk can have ended other processes.
+        for id in self.world.shape.nodes().filter(|&id| victims.iter().all(|it| it.id != id)) {
+            self.start_if_down(id);
+        }
+        let (first, last) = victims.split_at(victims.partition_point(|it| !it.can_look_intact()));
+        for victim in first {
+            if victim.disk == Some(DiskFault::Misformat { standalone: true }) {
+                // Each start raises the epoch of its own quorum.
+                for _ in 0..self.random.next_u64() % 8 {
+                    self.world.start(victim.id);
+                    self.world.run_for(100);
+                    self.world.kill(victim.id);
+                }
+            }
+            self.world.start(victim.id);
+            self.work(2, victim.pause_ms);
+            self.check_served();
+        }
+        last.iter().for_each(|victim| self.world.start(victim.id));
+        if !self.world.misformatted.is_empty() {
+            self.work(2, 5_000);
+        }
+        for id in std::mem::take(&mut self.world.misformatted) {
+            self.world.note(format!("node {id} is formatted correctly"));
+            self.world.kill(id);
+            self.world.replace_disk(id, &self.world.shape.format_of_replacement(id));
+        }
+        self.world.shape.nodes().for_each(|id| self.start_if_down(id));
+        let all_serve = |world: &World| world.shape.nodes().all(|id| world.machine(id).is_serving());
+        self.world.wait_for("R15: a node does not serve", WAIT_MS, all_serve);
+    }
+
+    fn start_if_down(&mut self, id: NodeId) {
+        if self.world.machine(id).node().is_none() {
+            self.world.start(id);
+        }
+    }
+}
+
+/// Runs all seeds, and prints the plan of each that fails.
+fn run_all(seeds: impl Iterator<Item = u64>) {
+    let (mut runs, mut failed) = (0, Vec::new());
+    for seed in seeds {
+        let (mut shape, random) = (Shape::cluster(seed), Random::seeded(seed ^ 0xd15a));
+        shape.settings.extend(SETTINGS);
+        (shape.breaks, shape.has_auto_join) = (0, shape.has_dynamic_quorum);
+        let plan = Plan::generate(&shape, &random);
+        runs += 1;
+        if catch_unwind(AssertUnwindSafe(|| Disaster::run(&shape, &plan, random))).is_err() {
+            eprintln!("seed {seed} fails: {shape:?} {plan:?}");
+            failed.push(seed);
+        }
+    }
+    println!("{runs} seeds have run");
+    assert!(failed.is_empty(), "these seeds fail: {failed:?}");
+}
+
+#[test]
+fn acknowledged_records_on_any_disk_are_served() {
+    run_all(0..16);
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn acknowledged_records_survive_many_disasters() {
+    run_all(super::seeds_for_minutes());
+}
