@@ -42,6 +42,24 @@ pub(super) fn read_epochs(home: &Home, segments: &[Arc<Segment>]) -> Result<(Epo
     }
 }
 
+/// Adds the epochs before the first entry. After a crash, the log start offset can be older than the file, which was
+/// already truncated to a later one.
+pub(super) fn with_earlier_epochs(
+    epochs: Epochs,
+    segments: &[Arc<Segment>],
+    log_start: Offset,
+) -> Result<Epochs, StorageError> {
+    let Some(first) = epochs.entries().first().filter(|first| first.start_offset > log_start) else {
+        return Ok(epochs);
+    };
+    let mut all = epochs_of_batches(&segments[..segments.partition_point(|it| it.base_offset < first.start_offset)])?;
+    all.truncate_end(first.start_offset);
+    for entry in epochs.entries() {
+        all.assign(entry.epoch, entry.start_offset);
+    }
+    Ok(all)
+}
+
 /// The epochs that the batches carry.
 fn epochs_of_batches(segments: &[Arc<Segment>]) -> Result<Epochs, StorageError> {
     let mut epochs = Epochs::default();

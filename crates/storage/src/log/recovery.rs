@@ -22,7 +22,7 @@ use runtime::Entry;
 use types::{CLUSTER_METADATA, LeaderEpoch, NO_EPOCH, Offset, Uuid, canary};
 
 use super::index_check::repair_indexes;
-use super::leader_epochs::read_epochs;
+use super::leader_epochs::{read_epochs, with_earlier_epochs};
 use super::replay::{apply, newest_snapshot, snapshot_offsets};
 use super::seams::{self, Seams};
 use super::state::{LogState, Mark, Recent};
@@ -80,6 +80,7 @@ pub(crate) fn load(home: &Arc<Home>, options: &LogOptions, mut hints: Hints) -> 
         hints.recovery_point = synced.min(segments.last().map_or(0, |last| last.base_offset));
     }
     let (epochs, file_epochs) = read_epochs(home, &segments)?;
+    let epochs = with_earlier_epochs(epochs, &segments, hints.log_start)?;
     let (snapshots, end) = (snapshot_offsets(&files), hints.log_start);
     let mut recovery = Recovery {
         home,

@@ -43,6 +43,18 @@ fn everything(log: &Log) -> impl PartialEq + std::fmt::Debug {
 }
 
 #[test]
+fn epochs_cover_the_log_when_a_crash_takes_back_its_start_offset() {
+    let mut bench = used();
+    let before = bench.log().epoch_starts().unwrap();
+    bench.checkpoint();
+    bench.log().advance_high_watermark(i64::MAX);
+    bench.log().advance_log_start(120).unwrap();
+    bench.log().write_epochs(true).unwrap();
+    bench.crash();
+    assert_eq!((bench.log().log_start_offset(), bench.log().epoch_starts().unwrap()), (0, before));
+}
+
+#[test]
 fn every_kind_of_restart_gives_the_same_log() {
     let mut bench = used();
     let before = format!("{:?}", everything(bench.log()));
