@@ -108,9 +108,13 @@ fn report(seed: u64, steps: &[Step], failure: &Failure) {
     steps.iter().for_each(|step| eprintln!("  {step:?}"));
 }
 
-fn run_all(shapes: impl Iterator<Item = Shape>, sometimes: &[&'static str]) {
+/// Runs `least` shapes, and further ones until every required situation has occurred.
+fn run_all(shapes: impl Iterator<Item = Shape>, least: usize, sometimes: &[&'static str]) {
     let mut seen: BTreeMap<&str, u64> = BTreeMap::new();
-    for shape in shapes {
+    for (index, shape) in shapes.enumerate() {
+        if index >= least && sometimes.iter().all(|what| seen.contains_key(what)) {
+            break;
+        }
         run(&shape, script_of(&shape)).into_iter().for_each(|(what, count)| *seen.entry(what).or_default() += count);
     }
     println!("{seen:#?}");
@@ -120,12 +124,12 @@ fn run_all(shapes: impl Iterator<Item = Shape>, sometimes: &[&'static str]) {
 
 #[test]
 fn clients_see_what_they_were_promised() {
-    run_all((0..16).map(Shape::single), SOMETIMES);
+    run_all((0..64).map(Shape::single), 16, SOMETIMES);
 }
 
 #[test]
 fn cluster_keeps_its_invariants_under_faults() {
-    run_all((0..4).map(Shape::cluster), SOMETIMES_IN_A_CLUSTER);
+    run_all((0..32).map(Shape::cluster), 4, SOMETIMES_IN_A_CLUSTER);
 }
 
 #[test]
@@ -169,7 +173,7 @@ fn seeds_for_minutes() -> impl Iterator<Item = u64> {
 
 fn run_for_minutes(shape: fn(u64) -> Shape, sometimes: &[&'static str]) {
     let is_one_seed = given("VLTAVA_SIMULATION_MINUTES").is_some_and(|minutes| minutes == "0");
-    run_all(seeds_for_minutes().map(shape), if is_one_seed { &[] } else { sometimes });
+    run_all(seeds_for_minutes().map(shape), usize::MAX, if is_one_seed { &[] } else { sometimes });
 }
 
 #[test]

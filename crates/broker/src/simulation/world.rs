@@ -195,7 +195,8 @@ impl World {
     }
 
     fn may_fail(&self, id: NodeId, reason: &str) -> bool {
-        let is_full = reason.contains(&std::io::ErrorKind::StorageFull.to_string()) || reason.contains("no space is left");
+        let is_full =
+            reason.contains(&std::io::ErrorKind::StorageFull.to_string()) || reason.contains("no space is left");
         self.misformatted.contains(&id) || (is_full && self.filled.contains(&id))
     }
 

@@ -131,8 +131,11 @@ impl Disaster {
         }
     }
 
-    /// Does the cluster report why a topic cannot be read?
+    /// All nodes run, so the only reason that `cluster health` can give is a replica that is reported as corrupt.
     fn is_reported(&self, topic: &str) -> bool {
-        self.world.nodes().any(|node| node.cluster.image().partition(topic, 0).is_some_and(|it| !it.has_leader()))
+        self.world.nodes().any(|node| {
+            let is_corrupt = node.all_partitions().iter().any(|it| it.topic_name() == topic && it.is_damaged());
+            is_corrupt || node.directories.is_damaged(topic, 0)
+        })
     }
 }
