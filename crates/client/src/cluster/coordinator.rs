@@ -98,7 +98,7 @@ impl Cluster {
         self.shared().coordinators.lock().remove(&(kind, key.to_owned()));
     }
 
-    async fn find_coordinator(
+    pub(super) async fn find_coordinator(
         &self,
         kind: CoordinatorKind,
         key: &str,

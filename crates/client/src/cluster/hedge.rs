@@ -85,7 +85,7 @@ impl Cluster {
     }
 }
 
-fn probe<'a>(broker: Broker) -> Boxed<'a, Result<Broker, RequestError>> {
+pub(super) fn probe<'a>(broker: Broker) -> Boxed<'a, Result<Broker, RequestError>> {
     Box::pin(async move {
         if let Some(connection) = broker.ready() {
             connection.ask(&api_versions_request()).await?;

@@ -12,13 +12,14 @@
 mod backoff;
 mod broker;
 mod coordinator;
+mod failover;
 mod hedge;
 mod metadata;
 mod refresh;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -36,6 +37,7 @@ pub use metadata::Node;
 
 use crate::config::{ClientConfig, without_scheme};
 use crate::connection::{Connection, Dialer, Peer, RequestError, ServerKind};
+use failover::{NodeCheck, Suspicions};
 
 /// What a connection to a node is for. Requests that wait long have a connection of their own, so that others need not wait
 /// behind them.
@@ -47,6 +49,8 @@ pub(crate) enum Purpose {
     Coordination,
     /// A consumer's fetches, which the broker delays until it has records.
     Fetch,
+    /// Shows whether the node responds at all while the other connections wait.
+    Probe,
 }
 
 /// Topics whose metadata is kept.
@@ -87,6 +91,7 @@ impl Drop for Handle {
 
 #[derive(Debug)]
 struct Shared {
+    handle: Weak<Handle>,
     dialer: Dialer,
     random: Random,
     bootstrap: Vec<String>,
@@ -102,29 +107,34 @@ struct Shared {
     /// The last metadata was older than a leader epoch that the client has seen.
     is_stale: AtomicBool,
     coordinators: Mutex<BTreeMap<(CoordinatorKind, String), NodeId>>,
+    suspicions: Mutex<Suspicions>,
 }
 
 impl Cluster {
     /// A cluster that is reached over these addresses. Connects when something is asked for.
     pub(crate) fn new(config: &ClientConfig, bootstrap: &[String], kind: ServerKind, creates_topics: bool) -> Cluster {
         let dialer = Dialer::new(Arc::new(config.clone()), kind);
-        let shared = Arc::new(Shared {
-            dialer,
-            random: Random::system(),
-            bootstrap: bootstrap.iter().map(|address| without_scheme(address).to_owned()).collect(),
-            creates_topics,
-            nodes: Mutex::default(),
-            bootstrap_nodes: Mutex::default(),
-            interest: Mutex::new(Interest::Topics(BTreeMap::new())),
-            metadata: watch::Sender::new(Arc::default()),
-            trouble: watch::Sender::new(None),
-            wanted: Notify::new(),
-            is_stale: AtomicBool::new(false),
-            coordinators: Mutex::default(),
-        });
-        shared.fill_bootstrap_nodes();
-        let task = tokio::spawn(refresh::keep_fresh(shared.clone())).abort_handle();
-        Cluster(Arc::new(Handle { shared, task }))
+        Cluster(Arc::new_cyclic(|handle| {
+            let shared = Arc::new(Shared {
+                handle: handle.clone(),
+                dialer,
+                random: Random::system(),
+                bootstrap: bootstrap.iter().map(|address| without_scheme(address).to_owned()).collect(),
+                creates_topics,
+                nodes: Mutex::default(),
+                bootstrap_nodes: Mutex::default(),
+                interest: Mutex::new(Interest::Topics(BTreeMap::new())),
+                metadata: watch::Sender::new(Arc::default()),
+                trouble: watch::Sender::new(None),
+                wanted: Notify::new(),
+                is_stale: AtomicBool::new(false),
+                coordinators: Mutex::default(),
+                suspicions: Mutex::default(),
+            });
+            shared.fill_bootstrap_nodes();
+            let task = tokio::spawn(refresh::keep_fresh(shared.clone())).abort_handle();
+            Handle { shared, task }
+        }))
     }
 
     fn shared(&self) -> &Shared {
@@ -319,6 +329,7 @@ impl Shared {
     /// The addresses of the metadata become those of the nodes; nodes that are gone are let go.
     fn take_addresses(&self) {
         let metadata = self.metadata.borrow().clone();
+        self.coordinators.lock().retain(|_, id| metadata.nodes.contains_key(id));
         let mut nodes = self.nodes.lock();
         nodes.retain(|(id, _), _| metadata.nodes.contains_key(id));
         for ((id, _), broker) in nodes.iter() {
@@ -336,7 +347,11 @@ impl Shared {
         let metadata = self.metadata.borrow();
         let node = metadata.nodes.get(&id).ok_or(RequestError::UnknownNode(id))?;
         let peer = Peer { node: Some(id), address: node.address() };
-        let broker = Broker::new(self.dialer.clone(), self.random.clone(), peer);
+        let mut dialer = self.dialer.clone();
+        if purpose != Purpose::Probe {
+            dialer = dialer.with_failover(Arc::new(NodeCheck { cluster: self.handle.clone(), node: id, purpose }));
+        }
+        let broker = Broker::new(dialer, self.random.clone(), peer);
         nodes.insert((id, purpose), broker.clone());
         Ok(broker)
     }
@@ -362,7 +377,7 @@ impl Shared {
     fn least<R: Ord>(&self, rank: impl Fn(&Broker) -> R) -> Broker {
         let best = self.candidates().into_iter().min_by_key(|broker| {
             let chance = self.random.next_u64();
-            (broker.pauses_until(), rank(broker), chance)
+            (broker.pauses_until(), self.suspicions.lock().avoids(broker), rank(broker), chance)
         });
         best.expect("a configuration without addresses is refused when the client is made")
     }

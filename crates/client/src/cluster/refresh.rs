@@ -264,6 +264,7 @@ impl Shared {
             let told = known.of_answer(answer);
             is_news = told.nodes != known.nodes || told.topics != known.topics;
             self.is_stale.fetch_or(told.lacks_leader_of(answer), Ordering::Relaxed);
+            self.suspicions.lock().observe(known, &told, self.dialer.kind);
             *known = Arc::new(told);
         });
         self.trouble.send_replace(None);

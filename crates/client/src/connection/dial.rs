@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsConnector;
 
 use super::authenticate::{Newcomer, authenticate};
@@ -23,6 +23,7 @@ use super::login::{Exchange, Login};
 use super::raw::{RawConnection, Stream};
 use super::renewal::Renewal;
 use super::security::{Security, server_name};
+use super::silence::{FailoverCheck, LATE_AFTER, REPLACED};
 use super::versions::Versions;
 use super::{Connection, Peer};
 use crate::config::ClientConfig;
@@ -44,11 +45,17 @@ pub(crate) struct Dialer {
     /// Made ready at the first connection.
     security: Arc<OnceLock<Result<Security, String>>>,
     software_name: &'static str,
+    failover: Option<Arc<dyn FailoverCheck>>,
 }
 
 impl Dialer {
     pub(crate) fn new(config: Arc<ClientConfig>, kind: ServerKind) -> Dialer {
-        Dialer { config, kind, security: Arc::default(), software_name: SOFTWARE_NAME }
+        Dialer { config, kind, security: Arc::default(), software_name: SOFTWARE_NAME, failover: None }
+    }
+
+    /// The same dialer for one node. Its connections and connection attempts end when that node is replaced.
+    pub(crate) fn with_failover(self, check: Arc<dyn FailoverCheck>) -> Dialer {
+        Dialer { failover: Some(check), ..self }
     }
 
     /// The same dialer with another client software name.
@@ -64,14 +71,25 @@ impl Dialer {
     /// Connects to `host:port`; each of the host's addresses is tried for at most `setup_timeout`.
     pub(crate) async fn connect(&self, peer: Peer, setup_timeout: Duration) -> Result<Connection, ConnectError> {
         let address = peer.address.clone();
-        self.reach(peer, setup_timeout).await.map_err(|reason| ConnectError { address, reason })
+        let replaced = async {
+            let (check, since) = (self.failover.as_ref()?, Instant::now());
+            sleep(LATE_AFTER).await;
+            check.replaced(since, false).await;
+            Some(ConnectFailure::Unreachable(REPLACED.to_owned()))
+        };
+        let outcome = tokio::select! {
+            biased;
+            outcome = self.reach(peer, setup_timeout) => outcome,
+            Some(failure) = replaced => Err(failure),
+        };
+        outcome.map_err(|reason| ConnectError { address, reason })
     }
 
     async fn reach(&self, peer: Peer, setup_timeout: Duration) -> Result<Connection, ConnectFailure> {
         let login = self.begin_login().await?;
         let stream = self.tcp(&peer.address, setup_timeout).await?;
         let stream = self.secure(stream, &peer.address).await?;
-        open(stream, peer, self.kind, &self.config, login).await
+        open(stream, peer, self.kind, &self.config, login, self.failover.clone()).await
     }
 
     /// Connects and authenticates, and leaves the stream to the caller.
@@ -134,13 +152,14 @@ pub(super) async fn open(
     kind: ServerKind,
     config: &ClientConfig,
     login: Option<(Arc<Login>, Exchange)>,
+    failover: Option<Arc<dyn FailoverCheck>>,
 ) -> Result<Connection, ConnectFailure> {
     let (login, exchange) = login.unzip();
     let raw = greet(stream, kind, config, SOFTWARE_NAME, exchange).await?;
     let versions = Versions::new(&raw.api_versions);
     let renewal =
         login.zip(raw.session_lifetime).map(|(login, lifetime)| Renewal::new(login, &versions, config, lifetime));
-    Ok(Connection::start(raw.stream, peer, versions, config, renewal))
+    Ok(Connection::start(raw.stream, peer, versions, config, renewal, failover))
 }
 
 /// Sends ApiVersions, checks the kind of the server, and authenticates.

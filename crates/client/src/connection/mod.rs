@@ -14,6 +14,7 @@ mod patience;
 pub mod raw;
 mod renewal;
 mod security;
+mod silence;
 mod task;
 mod versions;
 
@@ -32,12 +33,14 @@ pub(crate) use dial::{Dialer, ServerKind};
 pub use error::{ConnectError, ConnectFailure, RequestError};
 pub(crate) use handshake::api_versions_request;
 pub(crate) use security::Security;
+pub(crate) use silence::{FailoverCheck, LATE_AFTER};
 pub use versions::Features;
 pub(crate) use versions::Versions;
 
 use crate::config::ClientConfig;
 use patience::Patience;
 use renewal::Renewal;
+use silence::Silence;
 use task::{Command, Limits, Task};
 
 /// Requests that may wait for the task; senders wait beyond that.
@@ -108,12 +111,17 @@ impl Connection {
         versions: Versions,
         config: &ClientConfig,
         renewal: Option<Renewal>,
+        failover: Option<Arc<dyn FailoverCheck>>,
     ) -> Connection {
         let (commands, received) = mpsc::channel(QUEUE);
         let in_flight = Arc::new(AtomicUsize::new(0));
         let patience = Arc::new(Patience::new());
-        let limits =
-            Limits { idle: config.connections_max_idle, renewal, has_login: config.security_protocol.has_sasl() };
+        let limits = Limits {
+            idle: config.connections_max_idle,
+            renewal,
+            has_login: config.security_protocol.has_sasl(),
+            silence: failover.map(Silence::new),
+        };
         let task = Task::new(stream, peer.clone(), received, in_flight.clone(), patience.clone(), limits);
         tokio::spawn(task.run());
         Connection(Arc::new(Shared {

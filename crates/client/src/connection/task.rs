@@ -26,6 +26,7 @@ use super::inbox::Inbox;
 use super::outbox::Outbox;
 use super::patience::Patience;
 use super::renewal::{Event, Renewal};
+use super::silence::{REPLACED, Silence};
 use super::{Peer, Reply, RequestError};
 
 /// Requests that may wait for their answers on one connection; more stay in the queue.
@@ -59,6 +60,8 @@ enum Ending {
     Broken(String),
     /// A request was not answered in time.
     Late,
+    /// The server is silent, and the cluster has replaced it.
+    Replaced,
 }
 
 pub(super) struct Task<S> {
@@ -80,6 +83,7 @@ pub(super) struct Task<S> {
     last_use: Instant,
     /// Has nothing been answered, on a connection without a login? Ports that expect one greet everybody and close it then.
     is_unheard: bool,
+    silence: Option<Silence>,
 }
 
 /// What is said of such a connection.
@@ -94,6 +98,8 @@ pub(super) struct Limits {
     pub(super) renewal: Option<Renewal>,
     /// Somebody has logged in on it.
     pub(super) has_login: bool,
+    /// Ends it early after a failover.
+    pub(super) silence: Option<Silence>,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
@@ -120,6 +126,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
             renewal: limits.renewal,
             last_use: Instant::now(),
             is_unheard: !limits.has_login,
+            silence: limits.silence,
         }
     }
 
@@ -166,9 +173,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
                 progress = true;
             }
             if !progress {
-                return Poll::Pending;
+                return self.poll_silence(context);
             }
         }
+    }
+
+    fn poll_silence(&mut self, context: &mut Context<'_>) -> Poll<Ending> {
+        let Some(silence) = &mut self.silence else { return Poll::Pending };
+        if self.waiting.is_empty() && self.unsent.is_empty() {
+            silence.end();
+            return Poll::Pending;
+        }
+        silence.poll_replaced(context, &self.patience).map(|()| Ending::Replaced)
     }
 
     fn is_renewing(&self) -> bool {
@@ -213,6 +229,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
         while let Poll::Ready(read) = self.inbox.poll_fill(&mut self.stream, context) {
             if read.map_err(|error: io::Error| error.to_string())? == 0 {
                 return Err("the server closed it".to_owned());
+            }
+            if let Some(silence) = &mut self.silence {
+                silence.end();
             }
             while let Some(frame) = self.inbox.next_frame().map_err(|error| error.0)? {
                 self.answer(frame)?;
@@ -262,6 +281,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
             Ending::Unused => "it was idle".to_owned(),
             Ending::Broken(reason) if self.is_unheard => format!("{reason}{EXPECTS_LOGIN}"),
             Ending::Broken(reason) => reason.clone(),
+            Ending::Replaced => REPLACED.to_owned(),
             Ending::Late => "an earlier request timed out".to_owned(),
         };
         let disconnected = |api| RequestError::Disconnected { api, peer: peer.clone(), reason: reason.clone() };
@@ -300,7 +320,7 @@ mod tests {
         let versions = Versions::new(&ApiVersionsResponse { api_keys: vec![row], ..Default::default() });
         let peer = Peer { node: Some(1), address: "test:1".to_owned() };
         // Like TLS, it keeps what is written until it is flushed.
-        (Connection::start(tokio::io::BufWriter::new(ours), peer, versions, config, None), theirs)
+        (Connection::start(tokio::io::BufWriter::new(ours), peer, versions, config, None, None), theirs)
     }
 
     async fn next_correlation(stream: &mut DuplexStream) -> i32 {

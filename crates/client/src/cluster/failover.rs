@@ -1,0 +1,141 @@
+//! Leaves a silent node as soon as the cluster has replaced it, long before `request.timeout.ms`.
+//!
+//! While a response is late, the node gets an ApiVersions probe on another connection, and other brokers get Metadata and
+//! FindCoordinator requests. The connection is closed in two cases:
+//!
+//! - The metadata no longer lists the node.
+//! - The node does not respond to the probe, and it has lost a leadership or a coordinator role that this client uses.
+//!
+//! Its requests then fail as after any disconnect, so the usual rules for retries and sequence numbers apply. A node that is
+//! only slow keeps its connections.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::pending;
+use std::sync::Weak;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use types::NodeId;
+
+use super::{Broker, Cluster, Handle, Metadata, Purpose, hedge};
+use crate::connection::{FailoverCheck, LATE_AFTER, ServerKind};
+use crate::together::Boxed;
+
+const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
+/// The interval between checks of a silent node is a twentieth of its silence, within these bounds.
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_INTERVAL: Duration = Duration::from_secs(1);
+/// After a check, requests that any broker can serve avoid the node for this long.
+const AVOID_FOR: Duration = Duration::from_secs(2);
+/// Limit on the coordinators that one check looks up.
+const MAX_LOOKUPS: usize = 4;
+
+/// Recent events of the nodes in the metadata.
+#[derive(Debug, Default)]
+pub(super) struct Suspicions {
+    /// When a response of the node was last found to be late.
+    late: BTreeMap<NodeId, Instant>,
+    /// When the node was last found to have lost a role.
+    deposed: BTreeMap<NodeId, Instant>,
+}
+
+impl Suspicions {
+    pub(super) fn avoids(&self, broker: &Broker) -> bool {
+        broker.node().and_then(|node| self.late.get(&node)).is_some_and(|at| at.elapsed() < AVOID_FOR)
+    }
+
+    /// Records the leaderships that have moved, and forgets the nodes that are gone.
+    pub(super) fn observe(&mut self, old: &Metadata, new: &Metadata, kind: ServerKind) {
+        let topics = old.topics.iter().filter_map(|(name, topic)| Some((topic, new.topic(name)?)));
+        let partitions = topics.flat_map(|(old, new)| old.partitions.iter().zip(&new.partitions));
+        // A broker reports an arbitrary broker as the controller.
+        let controllers = (kind == ServerKind::Controller).then_some((old.controller, new.controller));
+        let leaders = partitions.map(|(old, new)| (old.leader, new.leader)).chain(controllers);
+        let deposed: BTreeSet<NodeId> = leaders.filter(|(old, new)| old != new).map(|(old, _)| old).collect();
+        self.deposed.extend(deposed.into_iter().map(|node| (node, Instant::now())));
+        for events in [&mut self.late, &mut self.deposed] {
+            events.retain(|node, _| new.nodes.contains_key(node));
+        }
+    }
+}
+
+/// The failover check of one node's connections for one purpose. It does not keep the client alive.
+#[derive(Clone, Debug)]
+pub(super) struct NodeCheck {
+    pub(super) cluster: Weak<Handle>,
+    pub(super) node: NodeId,
+    pub(super) purpose: Purpose,
+}
+
+impl FailoverCheck for NodeCheck {
+    fn replaced(&self, since: Instant, is_connected: bool) -> Boxed<'static, ()> {
+        let check = self.clone();
+        Box::pin(async move {
+            while let Some(cluster) = check.cluster.upgrade().map(Cluster) {
+                if check.run_once(&cluster, since, is_connected).await {
+                    tracing::info!(node = check.node, "closing the connection to a silent node that was replaced");
+                    return;
+                }
+            }
+            pending().await
+        })
+    }
+}
+
+impl NodeCheck {
+    /// Returns true as soon as the node is known to be replaced, or false when the next check is due.
+    async fn run_once(&self, cluster: &Cluster, since: Instant, is_connected: bool) -> bool {
+        let mut metadata = cluster.metadata_changes();
+        // The list is empty during a new bootstrap.
+        let is_unlisted = |it: &std::sync::Arc<Metadata>| !it.nodes.is_empty() && !it.nodes.contains_key(&self.node);
+        tokio::select! {
+            biased;
+            true = async { metadata.wait_for(is_unlisted).await.is_ok() } => true,
+            is_deposed = self.is_silent_and_deposed(cluster, since, is_connected) => is_deposed,
+        }
+    }
+
+    async fn is_silent_and_deposed(&self, cluster: &Cluster, since: Instant, is_connected: bool) -> bool {
+        if cluster.metadata().nodes.len() < 2 {
+            sleep(LATE_AFTER).await;
+            return false;
+        }
+        let suspicions = &cluster.shared().suspicions;
+        let is_silent = !is_connected || !self.responds(cluster).await;
+        // Brokers delay fetches and heartbeats on purpose. Another late response may come from an isolated leader.
+        if is_silent || self.purpose == Purpose::Data {
+            suspicions.lock().late.insert(self.node, Instant::now());
+            cluster.refresh();
+        }
+        if !is_silent {
+            sleep(LATE_AFTER).await;
+            return false;
+        }
+        let interval = (since.elapsed() / 20).clamp(MIN_INTERVAL, MAX_INTERVAL);
+        tokio::join!(self.look_up_coordinators(cluster), sleep(interval));
+        suspicions.lock().deposed.get(&self.node).is_some_and(|&at| at >= since)
+    }
+
+    /// Probes the node, on its data connection if that is open and idle.
+    async fn responds(&self, cluster: &Cluster) -> bool {
+        let is_idle = |broker: &Broker| broker.ready().is_some_and(|connection| connection.in_flight() == 0);
+        let idle = cluster.broker(self.node, Purpose::Data).ok().filter(is_idle);
+        let Some(broker) = idle.or_else(|| cluster.broker(self.node, Purpose::Probe).ok()) else { return false };
+        matches!(timeout(PROBE_TIMEOUT, hedge::probe(broker)).await, Ok(Ok(_)))
+    }
+
+    async fn look_up_coordinators(&self, cluster: &Cluster) {
+        let keys: Vec<_> = {
+            let known = cluster.shared().coordinators.lock();
+            known.iter().filter(|(_, node)| **node == self.node).take(MAX_LOOKUPS).map(|(key, _)| key.clone()).collect()
+        };
+        let deadline = Instant::now() + MAX_INTERVAL;
+        for (kind, key) in keys {
+            let found = timeout_at(deadline, cluster.find_coordinator(kind, &key, deadline)).await;
+            if matches!(found, Ok(Ok(node)) if node != self.node) {
+                cluster.forget_coordinator(kind, &key);
+                cluster.shared().suspicions.lock().deposed.insert(self.node, Instant::now());
+            }
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Notices that a connection's responses are late, and runs a failover check until the server sends something.
+
+use std::fmt::Debug;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use tokio::time::{Instant, Sleep, sleep};
+
+use super::patience::Patience;
+use crate::together::Boxed;
+
+/// A response is late after this time. It exceeds the default `fetch.max.wait.ms`, so an idle fetch causes no check.
+pub(crate) const LATE_AFTER: Duration = Duration::from_millis(700);
+/// The reason in the errors of an abandoned connection.
+pub(super) const REPLACED: &str = "it does not respond, and other nodes have taken over";
+
+/// Decides whether waiting for a server is still of use.
+pub(crate) trait FailoverCheck: Debug + Send + Sync {
+    /// Completes if the cluster has replaced the server, which has sent nothing `since` then.
+    fn replaced(&self, since: Instant, is_connected: bool) -> Boxed<'static, ()>;
+}
+
+/// The silence of one connection.
+pub(super) struct Silence {
+    check: Arc<dyn FailoverCheck>,
+    since: Option<Instant>,
+    /// Reset only when it expires, so that a response costs no timer operation.
+    timer: Pin<Box<Sleep>>,
+    running: Option<Boxed<'static, ()>>,
+}
+
+impl Silence {
+    pub(super) fn new(check: Arc<dyn FailoverCheck>) -> Silence {
+        Silence { check, since: None, timer: Box::pin(sleep(LATE_AFTER)), running: None }
+    }
+
+    /// Bytes have arrived, or no request is in flight.
+    pub(super) fn end(&mut self) {
+        self.since = None;
+        self.running = None;
+    }
+
+    /// Polled while requests are in flight. Ready if they should be abandoned. A throttle time is not silence.
+    pub(super) fn poll_replaced(&mut self, context: &mut Context<'_>, throttle: &Patience) -> Poll<()> {
+        let since = *self.since.get_or_insert_with(Instant::now);
+        loop {
+            if let Some(running) = &mut self.running {
+                return running.as_mut().poll(context);
+            }
+            ready!(self.timer.as_mut().poll(context));
+            let late_at = throttle.extend(since + LATE_AFTER, LATE_AFTER);
+            if late_at <= Instant::now() {
+                self.running = Some(self.check.replaced(since, true));
+            } else {
+                self.timer.as_mut().reset(late_at);
+            }
+        }
+    }
+}
