@@ -7,7 +7,9 @@
 use std::collections::BTreeSet;
 
 use types::NodeId;
-use vltava_client::{Admin, AdminError, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, Execution};
+use vltava_client::{
+    Admin, AdminError, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, Execution, RequestError,
+};
 
 use super::findings::{Finding, named, named_are};
 use super::plan::Move;
@@ -159,8 +161,10 @@ async fn delete_rates(admin: &Admin) -> Result<BTreeSet<NodeId>, Failure> {
 
 async fn alter(admin: &Admin, mut changes: Vec<(ConfigResource, Vec<ConfigChange>)>) -> Result<(), Failure> {
     changes.retain(|(_, changes)| !changes.is_empty());
+    // A dead broker is listed until it is fenced.
+    let is_down = |error: &AdminError| matches!(error, AdminError::Request(RequestError::UnknownNode(_)));
     for (resource, outcome) in admin.alter_configs(changes, Execution::Apply).await {
-        if let Some(error) = outcome.err().filter(|error| !is_deleted(error)) {
+        if let Some(error) = outcome.err().filter(|error| !is_deleted(error) && !is_down(error)) {
             let kind = format!("{:?}", resource.kind).to_lowercase();
             return Err(Failure::from(error).about(format!("cannot change the throttle of {kind} {}", resource.name)));
         }

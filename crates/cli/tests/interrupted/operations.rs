@@ -214,6 +214,26 @@ async fn a_lost_broker_is_drained_from_the_remaining_replicas() {
     assert_eq!(operator.loads().await, BTreeMap::from([(2, (2, 1)), (3, (2, 1))]));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn kafkas_tool_throttles_a_move_off_a_dead_broker() {
+    let mut cluster = TestCluster::separate(1, 3).start().await;
+    let operator = Operator::with_topic(&cluster, &[&[1, 3]]).await;
+    cluster.kill(3).await;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let plan = json!({"version": 1, "partitions": [{"topic": TOPIC, "partition": 0, "replicas": [1, 2]}]});
+    serde_json::to_writer(file.as_file(), &plan).unwrap();
+    let tool = format!("kafka-reassign-partitions --reassignment-json-file {}", file.path().display());
+    let warning = stderr(&operator.servers, &format!("{tool} --execute --throttle 1000000"), 0).await;
+    assert!(warning.contains("broker 3 is down"), "{warning}");
+    eventually("the throttle is set", async || operator.throttles().await.len() == 4).await;
+    eventually("the replica has moved", async || operator.loads().await.keys().eq(&[1, 2])).await;
+
+    cluster.kill(2).await;
+    let warning = stderr(&operator.servers, &format!("{tool} --verify"), 0).await;
+    assert!(warning.contains("broker 2 is down"), "{warning}");
+    eventually("the throttle is removed", async || operator.throttles().await.is_empty()).await;
+}
+
 /// Runs any subcommand, checks the exit code, and returns the standard error.
 async fn stderr(servers: &str, words: &str, code: i32) -> String {
     let mut command = Command::new(VLTAVA);

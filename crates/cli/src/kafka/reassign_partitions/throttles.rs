@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use types::TopicPartition;
-use vltava_client::{Admin, ConfigChange, ConfigResource, Execution, Reassignment};
+use vltava_client::{Admin, AdminError, ConfigChange, ConfigResource, Execution, Reassignment, RequestError};
 
 use super::{Directories, ReassignPartitions};
 use crate::exit::Failure;
 use crate::kafka::printed::{Printed, message};
-use crate::output::list;
+use crate::output::{list, terminal};
 use crate::partitions::reassign::Plan;
 
 const LEADER_RATE: &str = "leader.replication.throttled.rate";
@@ -110,9 +110,16 @@ pub(super) async fn clear(admin: &Admin, plan: &Plan, printed: &mut Printed) -> 
     alter(admin, topics.into_iter().map(|topic| (ConfigResource::topic(topic), changes())).collect()).await
 }
 
+/// Skips brokers that are down, with a warning: a broker changes only its own configuration.
 async fn alter(admin: &Admin, changes: Vec<(ConfigResource, Vec<ConfigChange>)>) -> Result<(), Failure> {
     for outcome in admin.alter_configs(changes, Execution::Apply).await.into_values() {
-        outcome.map_err(|error| Failure::new(format!("Error: {}", message(&error))))?;
+        match outcome {
+            Ok(()) => {}
+            Err(AdminError::Request(RequestError::UnknownNode(id))) => terminal::warn(&format!(
+                "broker {id} is down, so its throttle is unchanged: if it returns, run --verify again after the move"
+            )),
+            Err(error) => return Err(Failure::new(format!("Error: {}", message(&error)))),
+        }
     }
     Ok(())
 }
