@@ -1,15 +1,19 @@
 //! `Cluster`: the read-only view of the published metadata (Kafka's metadata cache).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI16, AtomicI64, Ordering};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use metadata::ClusterImage;
 use metadata::features::KRAFT_VERSION;
 use metadata::image::FeatureRange;
+use parking_lot::Mutex;
+use tokio::time::Instant;
 use types::{NO_OFFSET, NodeId, Offset, Str, Uuid};
 
-use crate::tasks::Watched;
+use crate::tasks::{self, Watched};
 
 /// The metadata that this node has applied. Clones are the same view.
 #[derive(Clone, Debug)]
@@ -22,6 +26,8 @@ struct Published {
     kraft_version: AtomicI16,
     broker_epoch: AtomicI64,
     supported: Vec<FeatureRange>,
+    /// When each registered broker was last fenced or began a controlled shutdown.
+    departures: Mutex<BTreeMap<NodeId, Instant>>,
 }
 
 impl Cluster {
@@ -33,6 +39,7 @@ impl Cluster {
             kraft_version: AtomicI16::new(0),
             broker_epoch: AtomicI64::new(-1),
             supported,
+            departures: Mutex::default(),
         }))
     }
 
@@ -61,6 +68,18 @@ impl Cluster {
         let image = self.image();
         let partition = image.topic_by_id(topic_id).and_then(|topic| topic.partitions.get(&number));
         partition.is_some_and(|it| it.adding_replicas.contains(&broker))
+    }
+
+    /// True if the broker stopped being active within this time.
+    pub(crate) fn left_within(&self, broker: NodeId, time: Duration) -> bool {
+        self.0.departures.lock().get(&broker).is_some_and(|&at| tasks::now() - at < time)
+    }
+
+    fn record_departures(&self, next: &ClusterImage) {
+        let (image, mut departures) = (self.image(), self.0.departures.lock());
+        let left = image.brokers().values().filter(|it| it.is_active() && !next.is_active(it.id));
+        departures.extend(left.map(|it| (it.id, tasks::now())));
+        departures.retain(|&id, _| next.broker(id).is_some());
     }
 
     /// The finalized level of `kraft.version`. From level 1 on, the metadata log lists the voters.
@@ -92,6 +111,7 @@ impl Cluster {
 
     /// Makes an image visible. Only the publisher calls this, and [`Cluster::announce`] after it.
     pub(crate) fn show(&self, image: Arc<ClusterImage>, kraft_version: i16) {
+        self.record_departures(&image);
         self.0.image.store(image);
         self.0.kraft_version.store(kraft_version, Ordering::Release);
     }

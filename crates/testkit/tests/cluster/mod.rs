@@ -2,12 +2,14 @@
 
 mod activity;
 mod bad_input;
+mod client_views;
 mod clients;
 mod controller_only;
 mod coordinators;
 mod disks;
 mod elections;
 mod forwarding;
+mod librdkafka_restarts;
 mod listeners;
 mod logs;
 mod offsets;
@@ -18,6 +20,7 @@ mod racks;
 mod reasons;
 mod replication;
 mod secured;
+mod silent_brokers;
 mod support;
 mod throttles;
 mod voters;

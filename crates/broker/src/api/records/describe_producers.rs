@@ -1,6 +1,8 @@
 //! DescribeProducers (61), version 0: the producers that a partition remembers (KIP-664).
 //!
-//! Behaviour: a partition that is named twice is told once. Authorization: Read on each topic.
+//! Behaviour: a partition that is named twice is told once. Followers respond too, because
+//! `kafka-transactions find-hanging --broker-id` queries every replica on a broker.
+//! Authorization: Read on each topic.
 
 use security::{Operation, Resource};
 use types::ErrorCode;
@@ -22,7 +24,7 @@ pub(crate) async fn handle(context: Context, request: DescribeProducersRequest) 
             let result = match partition {
                 _ if !allowed => Err(ErrorCode::TopicAuthorizationFailed),
                 None => Err(context.node.why_missing(&topic.name, number)),
-                Some(partition) => partition.check_leader(types::NO_EPOCH).map(|()| partition.producers()),
+                Some(partition) => Ok(partition.producers()),
             };
             let (code, producers) = match result {
                 Ok(producers) => (ErrorCode::None, producers),

@@ -17,6 +17,7 @@ use wire::metadata_response as response;
 use wire::{MetadataRequest, MetadataResponse};
 
 use super::auto_create::auto_create;
+use super::listed_brokers::listed_brokers;
 use super::placement;
 use crate::api::once::once;
 
@@ -48,20 +49,8 @@ pub(crate) async fn handle(context: Context, request: MetadataRequest) -> Metada
             topics.push(one(&context, asked, &request, may_create).await);
         }
     }
-    let image = context.node.cluster.image();
-    let listener = context.session.listener();
-    let brokers = image.brokers().values().filter(|broker| broker.is_active()).filter_map(|broker| {
-        let endpoint = broker.endpoint(listener)?;
-        Some(response::Broker {
-            node_id: broker.id,
-            host: endpoint.host.clone(),
-            port: endpoint.port.into(),
-            rack: broker.rack.clone(),
-            ..response::Broker::default()
-        })
-    });
     MetadataResponse {
-        brokers: brokers.collect(),
+        brokers: listed_brokers(&context, &request),
         cluster_id: Some(context.node.cluster_id.clone()),
         controller_id: context.node.advertised_controller(),
         topics,
