@@ -1,9 +1,10 @@
-// Apache Kafka's Java producer with default settings, for the failover benchmarks.
+// Apache Kafka's Java producer for the failover benchmarks.
 //
-//     java Producer.java SERVERS TOPIC PREFIX RECORDS_PER_SECOND
+//     java Producer.java SERVERS TOPIC PREFIX RECORDS_PER_SECOND [KEY=VALUE]...
 //
 // `src/loads/cluster/producers.rs` describes what it reads and prints.
 
+import java.util.HashMap;
 import java.util.Map;
 import java.util.Scanner;
 import java.util.concurrent.atomic.AtomicLong;
@@ -25,7 +26,11 @@ public class Producer {
         Thread commands = new Thread(Producer::readCommands);
         commands.setDaemon(true);
         commands.start();
-        Map<String, Object> settings = Map.of("bootstrap.servers", arguments[0]);
+        Map<String, Object> settings = new HashMap<>(Map.of("bootstrap.servers", arguments[0]));
+        for (int index = 4; index < arguments.length; index++) {
+            String[] setting = arguments[index].split("=", 2);
+            settings.put(setting[0], setting[1]);
+        }
         long number = 0;
         try (var producer = new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer())) {
             producer.partitionsFor(topic);

@@ -1,6 +1,6 @@
-"""A librdkafka producer with default settings, for the failover benchmarks.
+"""A librdkafka producer for the failover benchmarks.
 
-    producer.py SERVERS TOPIC PREFIX RECORDS_PER_SECOND
+    producer.py SERVERS TOPIC PREFIX RECORDS_PER_SECOND [KEY=VALUE]...
 
 `src/loads/cluster/producers.rs` describes what it reads and prints.
 """
@@ -43,8 +43,8 @@ class Acknowledgements:
             print("ready", flush=True)
 
 
-def main(servers: str, topic: str, prefix: str, rate: int) -> None:
-    producer = Producer({"bootstrap.servers": servers})
+def main(servers: str, topic: str, prefix: str, rate: int, settings: list[str]) -> None:
+    producer = Producer({"bootstrap.servers": servers, **dict(setting.split("=", 1) for setting in settings)})
     acknowledgements = Acknowledgements(ready_after=rate)
     threading.Thread(target=acknowledgements.read_commands, daemon=True).start()
     begin = time.monotonic()
@@ -61,4 +61,4 @@ def main(servers: str, topic: str, prefix: str, rate: int) -> None:
 
 
 if __name__ == "__main__":
-    main(sys.argv[1], sys.argv[2], sys.argv[3], int(sys.argv[4]))
+    main(sys.argv[1], sys.argv[2], sys.argv[3], int(sys.argv[4]), sys.argv[5:])

@@ -98,6 +98,8 @@ pub struct Measurement {
     pub group: Rebalances,
     /// The longest waits for an acknowledgement during a failover.
     pub longest_waits: LongestWaits,
+    /// Elections of partition leaders and of the active controller.
+    pub leader_changes: i32,
     /// How long the machine's disk takes to sync a write, in microseconds.
     pub sync_us: f64,
     /// The median latency of a thread behind a socket that makes the system calls of this load, and does nothing else.
@@ -126,6 +128,8 @@ pub struct LongestWaits {
     pub librdkafka: Duration,
     /// Apache Kafka's Java producer.
     pub java: Duration,
+    /// The producer of `vltava-client`.
+    pub vltava: Duration,
 }
 
 /// Quantiles in microseconds.

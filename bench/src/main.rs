@@ -22,6 +22,7 @@ mod leg;
 mod loads;
 mod machine;
 mod meter;
+mod network;
 mod pages;
 mod raw;
 mod report;
@@ -37,6 +38,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 
 use crate::failure::Failure;
+use crate::loads::cluster::own_producer;
 
 /// Apache Kafka and Vltava side by side in one run.
 #[derive(Parser)]
@@ -56,6 +58,9 @@ enum Verb {
     Authorizer,
     /// Measures the controller alone in a large simulated cluster.
     Controller(controller::Options),
+    /// The `vltava-client` producer of the failover benchmarks.
+    #[command(hide = true)]
+    Producer(own_producer::Options),
     /// Fetches Apache Kafka from Maven Central (about 127 MB).
     KafkaJars {
         /// Where the jars go.
@@ -83,6 +88,7 @@ fn perform(verb: Verb) -> Result<(), Failure> {
         }
         Verb::Authorizer => authorizer::run(),
         Verb::Controller(options) => controller::run(&options),
+        Verb::Producer(options) => own_producer::run(&options),
         Verb::KafkaJars { into } => jars::fetch(&into),
     }
 }

@@ -17,7 +17,7 @@ use crate::servers::certificate::Certificate;
 use crate::servers::kafka::Kafka;
 use crate::servers::vltava::Vltava;
 use crate::servers::{Program, Server, find_program, more_listeners};
-use crate::{jars, machine, meter, pages};
+use crate::{jars, machine, meter, network, pages};
 
 /// A machine of which others take more than this is not quiet.
 const NOISE_LIMIT: f64 = 0.05;
@@ -124,10 +124,24 @@ struct Contestant {
 
 /// Measures and reports.
 pub fn run(options: &Options) -> Result<(), Failure> {
-    let rows = Row::select(&options.rows)?;
+    let mut rows = Row::select(&options.rows)?;
+    let drops_packets = |row: &&Row| row.cluster_load().is_some_and(|load| load.drops_packets());
+    let mut warnings = Vec::new();
+    if rows.iter().any(drops_packets)
+        && let Err(failure) = network::check_support()
+    {
+        let warning = format!("skipped the benchmarks that drop packets, which need root, ip and nft: {failure}");
+        eprintln!("warning: {warning}");
+        warnings.push(warning);
+        rows.retain(|row| !drops_packets(row));
+    }
     let duration = options.leg_duration()?;
     let programs = programs(options)?;
     let plan = cluster::Plan::new(options, &rows)?;
+    // After the downloads, because the namespace has only a loopback interface.
+    if rows.iter().any(drops_packets) {
+        network::enter_namespace()?;
+    }
     machine::raise_open_files_limit();
     let scratch = Scratch::create(&options.data, options.port, options.pin.then_some(BROKER_CPU))?;
     if options.pin {
@@ -137,7 +151,7 @@ pub fn run(options: &Options) -> Result<(), Failure> {
     let contestants = label(programs);
     let rows: Vec<_> = rows.into_iter().filter(|row| row.cluster_load().is_none()).collect();
     let servers = if rows.is_empty() { Vec::new() } else { start(&contestants, &scratch, &certificate)? };
-    let mut run = Run { contestants, servers, certificate, scratch, warnings: Vec::new(), legs: 0 };
+    let mut run = Run { contestants, servers, certificate, scratch, warnings, legs: 0 };
     run.warm_up(&rows, options.warm_up());
     let mut results: Vec<_> = rows.iter().map(|row| run.row(row, options.rounds_of(row), duration)).collect();
     run.servers.clear();

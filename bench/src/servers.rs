@@ -17,6 +17,7 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use rustix::process::Signal;
 use types::Uuid;
 
 use self::kafka::Kafka;
@@ -24,6 +25,7 @@ use self::process::Process;
 pub use self::process::{find_program, last_lines, run_to_end};
 use self::vltava::Vltava;
 use crate::failure::{Failure, Within};
+use crate::network;
 use crate::raw::connection::Connection;
 use crate::scratch::Place;
 
@@ -92,6 +94,10 @@ pub enum Ending {
     Clean,
     /// It is killed.
     Killed,
+    /// It gets SIGSTOP, and is killed only before its next start.
+    Frozen,
+    /// Its packets are dropped, and it is killed only before its next start.
+    Unplugged,
 }
 
 /// A running server with a directory of its own. Dropping it kills it and removes its files.
@@ -100,6 +106,7 @@ pub struct Server {
     process: Process,
     place: Place,
     started_in: Duration,
+    is_unplugged: bool,
 }
 
 impl Server {
@@ -129,18 +136,27 @@ impl Server {
     /// Starts the program on a formatted directory, without waiting for it.
     fn spawn(program: &Program, place: Place) -> Result<Server, Failure> {
         let process = launch(program, &place)?;
-        Ok(Server { program: program.clone(), process, place, started_in: Duration::ZERO })
+        Ok(Server { program: program.clone(), process, place, started_in: Duration::ZERO, is_unplugged: false })
     }
 
     fn end(&mut self, ending: Ending) -> Result<(), Failure> {
         match ending {
             Ending::Clean => self.process.stop(STOP_LIMIT).within(format!("stopping {}", self.program.name()))?,
             Ending::Killed => self.process.kill(),
+            Ending::Frozen => self.process.signal(Signal::STOP)?,
+            Ending::Unplugged => {
+                network::drop_packets(&self.place)?;
+                self.is_unplugged = true;
+            }
         }
         Ok(())
     }
 
     fn relaunch(&mut self) -> Result<(), Failure> {
+        self.process.kill();
+        if std::mem::take(&mut self.is_unplugged) {
+            network::heal()?;
+        }
         self.process = launch(&self.program, &self.place)?;
         Ok(())
     }
@@ -228,7 +244,7 @@ fn format(program: &Program, place: &Place, settings: &str) -> Result<(), Failur
 
 fn launch(program: &Program, place: &Place) -> Result<Process, Failure> {
     let command = program.serve_command(place, &properties_of(place));
-    Process::spawn(&command, place.cpu, &place.directory.join("output.log"))
+    Process::spawn(&command, place.cpu, network::group_of(place), &place.directory.join("output.log"))
 }
 
 fn settings(place: &Place) -> String {

@@ -5,12 +5,14 @@ mod catch_up;
 pub mod failover;
 mod latency;
 mod many_partitions;
+pub mod own_producer;
 pub mod producers;
+mod saturation;
 
 use std::time::Duration;
 
 use self::failover::Fault;
-use self::producers::Producers;
+use self::producers::{Client, Producer, Producers};
 use super::produce::{self, Limit, Shape};
 use crate::failure::{Failure, Within};
 use crate::leg::Measurement;
@@ -19,8 +21,8 @@ use crate::pages::{self, Ballast};
 use crate::raw::cluster::{self as requests, wait_until};
 use crate::raw::topics;
 use crate::scratch::Scratch;
-use crate::servers::Server;
 use crate::servers::cluster::{Cluster, NODE_IDS};
+use crate::servers::{Ending, Server};
 use crate::{machine, verify};
 
 const REPLICAS: u64 = NODE_IDS.len() as u64;
@@ -38,10 +40,12 @@ pub enum Load {
         /// The rate.
         records_per_second: u32,
     },
-    /// Ends a node while two producers write.
+    /// Ends a node while producers write.
     Failover(Fault),
     /// Restarts every node while two producers write.
     RollingRestart,
+    /// Keeps all cores and the disk busy while a producer writes.
+    Saturation,
     /// Adds a replica to a partition.
     CatchUp {
         /// The size of the partition.
@@ -69,6 +73,11 @@ pub struct Leg<'a> {
 }
 
 impl Load {
+    /// True if it needs a network namespace.
+    pub fn drops_packets(self) -> bool {
+        matches!(self, Load::Failover(Fault { ending: Ending::Unplugged, .. }))
+    }
+
     /// Runs the load once.
     pub fn measure(self, leg: &mut Leg<'_>) -> Result<Measurement, Failure> {
         match self {
@@ -79,6 +88,7 @@ impl Load {
             }
             Load::Failover(fault) => failover::run(leg, fault),
             Load::RollingRestart => failover::rolling_restart(leg),
+            Load::Saturation => saturation::run(leg),
             Load::CatchUp { bytes } => catch_up::run(leg, bytes),
             Load::ManyPartitions { partitions } => many_partitions::run(leg, partitions),
         }
@@ -119,6 +129,11 @@ impl Leg<'_> {
                 Ok(requests::partition(&mut connection, &self.topic)?.is_some_and(|it| it.isr.len() == it.replicas))
             })
         })
+    }
+
+    fn start_producer(&self, client: Client) -> Result<Producer, Failure> {
+        let producers = self.producers.ok_or_else(|| Failure::new("the producer programs are not prepared"))?;
+        producers.start(client, &self.cluster.bootstrap_servers(), &self.topic, self.scratch.directory())
     }
 
     fn meter(&self) -> Result<Meter, Failure> {

@@ -22,6 +22,8 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub struct Partition {
     /// The leader, or -1.
     pub leader: i32,
+    /// The leader epoch.
+    pub leader_epoch: i32,
     /// The ISR.
     pub isr: Vec<i32>,
     /// The number of replicas.
@@ -58,7 +60,12 @@ pub fn partitions(connection: &mut Connection, topic: &str) -> Result<Vec<Partit
     let response = connection.call(METADATA_VERSION, &request)?;
     let partitions = response.topics.into_iter().flat_map(|topic| topic.partitions);
     Ok(partitions
-        .map(|it| Partition { leader: it.leader_id, isr: it.isr_nodes, replicas: it.replica_nodes.len() })
+        .map(|it| Partition {
+            leader: it.leader_id,
+            leader_epoch: it.leader_epoch,
+            isr: it.isr_nodes,
+            replicas: it.replica_nodes.len(),
+        })
         .collect())
 }
 
@@ -77,18 +84,25 @@ pub fn reassign(connection: &mut Connection, topic: &str, replicas: &[i32]) -> R
 
 /// Waits until the quorum has a leader and returns its id. The controller id in Metadata is only a random broker.
 pub fn active_controller(connection: &mut Connection) -> Result<i32, Failure> {
+    Ok(quorum_leader(connection)?.0)
+}
+
+/// The active controller and its epoch.
+pub fn quorum_leader(connection: &mut Connection) -> Result<(i32, i32), Failure> {
     let topic = describe_quorum_request::Topic {
         topic_name: "__cluster_metadata".into(),
         partitions: vec![describe_quorum_request::Partition::default()],
         ..Default::default()
     };
     let request = DescribeQuorumRequest { topics: vec![topic], ..Default::default() };
-    let mut leader = -1;
+    let mut leader = (-1, -1);
     wait_until("the quorum has a leader", || {
         let response = connection.call(DESCRIBE_QUORUM_VERSION, &request)?;
         let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-        leader = partitions.find(|partition| partition.error_code == 0).map_or(-1, |partition| partition.leader_id);
-        Ok(leader >= 0)
+        leader = partitions
+            .find(|partition| partition.error_code == 0)
+            .map_or((-1, -1), |it| (it.leader_id, it.leader_epoch));
+        Ok(leader.0 >= 0)
     })?;
     Ok(leader)
 }

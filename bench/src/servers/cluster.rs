@@ -54,7 +54,7 @@ impl Cluster {
         Connection::open(self.node(id).address())
     }
 
-    /// Ends a node and waits for its exit.
+    /// Ends a node, and waits for its exit if the process ends.
     pub fn end(&mut self, id: i32, ending: Ending) -> Result<(), Failure> {
         self.nodes[index_of(id)].end(ending)
     }

@@ -1,10 +1,13 @@
 //! A child process: started with its output in a file, pinned if asked for, killed when it is dropped.
 
 use std::fs::{self, File};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::failure::{Failure, Within};
 
@@ -22,10 +25,13 @@ pub struct Process {
 
 impl Process {
     /// Starts the command; `cpu` pins it through `taskset`, which becomes the program itself.
-    pub fn spawn(command: &Command, cpu: Option<usize>, output: &Path) -> Result<Process, Failure> {
+    pub fn spawn(command: &Command, cpu: Option<usize>, group: Option<u32>, output: &Path) -> Result<Process, Failure> {
         let file = File::create(output).within(output.display())?;
         let errors = file.try_clone().within(output.display())?;
         let mut command = pinned(command, cpu);
+        if let Some(group) = group {
+            command.gid(group);
+        }
         command.stdin(Stdio::null()).stdout(file).stderr(errors);
         let child = command.spawn().within(command.get_program().display())?;
         Ok(Process { child, output: output.to_owned() })
@@ -44,15 +50,15 @@ impl Process {
         }
     }
 
+    /// Sends a signal.
+    pub fn signal(&self, signal: Signal) -> Result<(), Failure> {
+        kill_process(Pid::from_child(&self.child), signal).map_err(std::io::Error::from).within("sending a signal")
+    }
+
     /// Asks it to stop and waits for its end.
     pub fn stop(&mut self, limit: Duration) -> Result<(), Failure> {
         let deadline = Instant::now() + limit;
-        let id = i32::try_from(self.child.id()).ok().and_then(rustix::process::Pid::from_raw);
-        if let Some(id) = id {
-            rustix::process::kill_process(id, rustix::process::Signal::TERM)
-                .map_err(std::io::Error::from)
-                .within("stopping it")?;
-        }
+        self.signal(Signal::TERM)?;
         while self.child.try_wait()?.is_none() {
             if Instant::now() > deadline {
                 return Err(Failure::new(format!("it has not stopped after {} s", limit.as_secs())));

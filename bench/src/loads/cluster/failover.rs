@@ -1,4 +1,4 @@
-//! The longest wait for an acknowledgement when a node ends. A librdkafka producer and a Java producer write to the
+//! The longest wait for an acknowledgement when a node ends or goes silent. Several producers write to the
 //! same partition through the same fault. Afterwards every acknowledged record must be in the log.
 
 use std::collections::HashSet;
@@ -22,8 +22,10 @@ const MARGIN: Duration = Duration::from_secs(1);
 pub struct Fault {
     /// The node.
     pub victim: Victim,
-    /// SIGKILL or SIGTERM.
+    /// What happens to it.
     pub ending: Ending,
+    /// The producers that write meanwhile.
+    pub clients: &'static [Client],
 }
 
 /// The role of the node that ends.
@@ -52,17 +54,18 @@ pub fn run(leg: &mut Leg<'_>, fault: Fault) -> Result<Measurement, Failure> {
     let (replicas, victim) = fault.victim.placement(controller);
     let witness = replicas[2];
     leg.with_topic(&replicas, |leg| {
-        let mut is_ended = false;
-        let measured = under_load(leg, |leg| {
+        let (mut is_ended, mut recovery_seconds) = (false, 0.0);
+        let measured = under_load(leg, fault.clients, |leg| {
             if requests::active_controller(&mut leg.cluster.connect(witness)?)? != controller {
                 return Err(Failure::new("the active controller changed before the fault"));
             }
             leg.cluster.end(victim, fault.ending)?;
             is_ended = true;
-            await_recovery(leg, witness, victim)
+            let begin = Instant::now();
+            await_recovery(leg, witness, victim).inspect(|_| recovery_seconds = begin.elapsed().as_secs_f64())
         });
         let restarted = if is_ended { leg.cluster.restart(victim).and_then(|()| leg.await_full_isr()) } else { Ok(()) };
-        measured.and_then(|measurement| restarted.map(|()| measurement))
+        measured.and_then(|measurement| restarted.map(|()| Measurement { recovery_seconds, ..measurement }))
     })
 }
 
@@ -70,7 +73,7 @@ pub fn run(leg: &mut Leg<'_>, fault: Fault) -> Result<Measurement, Failure> {
 pub fn rolling_restart(leg: &mut Leg<'_>) -> Result<Measurement, Failure> {
     leg.with_topic(&NODE_IDS, |leg| {
         let mut took = Duration::ZERO;
-        let measurement = under_load(leg, |leg| {
+        let measurement = under_load(leg, Client::DEFAULTS, |leg| {
             let begin = Instant::now();
             for id in NODE_IDS {
                 leg.cluster.end(id, Ending::Clean)?;
@@ -84,26 +87,31 @@ pub fn rolling_restart(leg: &mut Leg<'_>) -> Result<Measurement, Failure> {
     })
 }
 
-/// Runs both producers through a disturbance, which returns the leader after it.
+/// Runs the producers through a disturbance, which returns the leader after it.
 fn under_load(
     leg: &mut Leg<'_>,
+    clients: &[Client],
     disturb: impl FnOnce(&mut Leg<'_>) -> Result<i32, Failure>,
 ) -> Result<Measurement, Failure> {
-    let producers = leg.producers.ok_or_else(|| Failure::new("the producer programs are not prepared"))?;
-    let start = |client| producers.start(client, &leg.cluster.bootstrap_servers(), &leg.topic, leg.scratch.directory());
-    let mut running = [start(Client::Librdkafka)?, start(Client::Java)?];
+    let mut running = clients.iter().map(|&client| leg.start_producer(client)).collect::<Result<Vec<_>, _>>()?;
     running.iter_mut().try_for_each(|producer| producer.await_ready())?;
     running.iter_mut().try_for_each(|producer| producer.measure())?;
     thread::sleep(MARGIN);
     let leader = disturb(leg)?;
     thread::sleep(MARGIN);
-    let [librdkafka, java] = running.map(|producer| producer.finish());
-    let (librdkafka, java) = (librdkafka?, java?);
+    let summaries = running.into_iter().map(|producer| producer.finish()).collect::<Result<Vec<_>, _>>()?;
     let values = verify::values(&mut leg.cluster.connect(leader)?, &leg.topic).within("verification")?;
-    check_present(&values, Client::Librdkafka, librdkafka.records)?;
-    check_present(&values, Client::Java, java.records)?;
-    let longest_waits = LongestWaits { librdkafka: librdkafka.longest_wait, java: java.longest_wait };
-    Ok(Measurement { records: librdkafka.records + java.records, longest_waits, ..Measurement::default() })
+    let (mut records, mut longest_waits) = (0, LongestWaits::default());
+    for (&client, summary) in clients.iter().zip(summaries) {
+        check_present(&values, client, summary.records)?;
+        records += summary.records;
+        match client {
+            Client::Librdkafka | Client::TunedLibrdkafka => longest_waits.librdkafka = summary.longest_wait,
+            Client::Java | Client::TunedJava => longest_waits.java = summary.longest_wait,
+            Client::Vltava => longest_waits.vltava = summary.longest_wait,
+        }
+    }
+    Ok(Measurement { records, longest_waits, ..Measurement::default() })
 }
 
 /// Waits until the partition has a leader and an ISR without the victim. Returns the leader.

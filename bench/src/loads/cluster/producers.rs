@@ -1,4 +1,4 @@
-//! Runs the programs in `bench/producers`: librdkafka's producer and Apache Kafka's, both with default settings.
+//! Runs the producer programs: librdkafka's and Apache Kafka's in `bench/producers`, and `own_producer.rs`.
 //!
 //! Each sends records at a fixed rate. A record's value is the client's name and a number from 0. The program prints
 //! `ready` after one second's records are acknowledged. A line on its standard input starts the measurement. At the end
@@ -28,14 +28,36 @@ pub enum Client {
     Librdkafka,
     /// Apache Kafka's Java client.
     Java,
+    /// librdkafka with the settings that `docs/cluster.md` recommends.
+    TunedLibrdkafka,
+    /// The Java client with the settings that `docs/cluster.md` recommends.
+    TunedJava,
+    /// `vltava-client`.
+    Vltava,
 }
 
 impl Client {
+    /// The third-party clients with default settings.
+    pub const DEFAULTS: &[Client] = &[Client::Librdkafka, Client::Java];
+    /// The clients that leave a silent broker within seconds.
+    pub const TUNED: &[Client] = &[Client::Vltava, Client::TunedLibrdkafka, Client::TunedJava];
+
+    fn settings(self) -> &'static [&'static str] {
+        match self {
+            Client::TunedLibrdkafka => {
+                &["socket.timeout.ms=1500", "socket.connection.setup.timeout.ms=1000", "enable.idempotence=true"]
+            }
+            Client::TunedJava => &["request.timeout.ms=1500", "socket.connection.setup.timeout.ms=1000"],
+            Client::Librdkafka | Client::Java | Client::Vltava => &[],
+        }
+    }
+
     /// Its name, which is also the prefix of its record values.
     pub fn name(self) -> &'static str {
         match self {
-            Client::Librdkafka => "librdkafka",
-            Client::Java => "java",
+            Client::Librdkafka | Client::TunedLibrdkafka => "librdkafka",
+            Client::Java | Client::TunedJava => "java",
+            Client::Vltava => "vltava-client",
         }
     }
 }
@@ -58,13 +80,15 @@ impl Producers {
 
     /// Starts a producer. Its standard error goes to a file in `directory`.
     pub fn start(&self, client: Client, servers: &str, topic: &str, directory: &Path) -> Result<Producer, Failure> {
+        let source = |name| Path::new(BENCH).join("producers").join(name);
         let (mut command, program) = match client {
-            Client::Librdkafka => (Command::new(&self.python), "producer.py"),
-            Client::Java => (self.kafka.client_command(), "Producer.java"),
+            Client::Librdkafka | Client::TunedLibrdkafka => (Command::new(&self.python), source("producer.py")),
+            Client::Java | Client::TunedJava => (self.kafka.client_command(), source("Producer.java")),
+            Client::Vltava => (Command::new(std::env::current_exe()?), PathBuf::from("producer")),
         };
         let errors = directory.join(format!("{}.log", client.name()));
-        command.arg(Path::new(BENCH).join("producers").join(program));
-        command.args([servers, topic, client.name(), &RECORDS_PER_SECOND.to_string()]);
+        command.arg(program);
+        command.args([servers, topic, client.name(), &RECORDS_PER_SECOND.to_string()]).args(client.settings());
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(File::create(&errors).within(errors.display())?);
         let mut child = command.spawn().within(command.get_program().display())?;
         let (sender, lines) = mpsc::channel();

@@ -1,11 +1,12 @@
 //! The benchmarks on three nodes, in the order in which one cluster serves them.
 
-use super::super::Must::{Nothing, Times};
-use super::super::{Figure, Load, Row};
+use super::super::Must::{AtMost, Nothing, Times};
+use super::super::{Figure, Load, Must, Row};
 use super::{LARGE_BATCH, USUAL_BATCH, higher, lower};
 use super::{broker_cpu_per_gigabyte, broker_cpu_per_record, megabytes_of_memory, megabytes_per_second};
 use crate::loads::cluster;
 use crate::loads::cluster::failover::{Fault, Victim};
+use crate::loads::cluster::producers::Client;
 use crate::loads::produce::Shape;
 use crate::servers::Ending;
 
@@ -19,7 +20,7 @@ pub const ROWS: &[Row] = &[
         "Three nodes that were just started and get no request for five seconds",
         &[
             lower("memory of the largest node", "MB", Times(15.0), megabytes_of_memory),
-            lower("idle CPU of a node", "ms/s", Nothing, |leg| leg.idle_cpu_seconds * 1e3),
+            lower("idle CPU of a node", "ms/s", AtMost(5.0), |leg| leg.idle_cpu_seconds * 1e3),
         ],
         cluster::Load::Idle,
     ),
@@ -43,7 +44,7 @@ pub const ROWS: &[Row] = &[
     row(
         "cluster-kill-leader",
         "kill -9 of the leader while default librdkafka and Java producers each send 200 records a second",
-        AFTER_KILL,
+        &longest_waits(Times(20.0)),
         fault(Victim::Leader, Ending::Killed),
     ),
     row("cluster-kill-follower", "The same for a follower", AFTER_KILL, fault(Victim::Follower, Ending::Killed)),
@@ -73,6 +74,48 @@ pub const ROWS: &[Row] = &[
         cluster::Load::RollingRestart,
     )),
     row(
+        "cluster-freeze-leader",
+        "SIGSTOP to the leader while vltava-client writes, and librdkafka and Java with the recommended timeouts",
+        AFTER_SILENCE,
+        silence(Victim::Leader, Ending::Frozen),
+    ),
+    row(
+        "cluster-freeze-controller",
+        "The same for the active controller, which also leads the partition",
+        AFTER_SILENCE,
+        silence(Victim::Controller, Ending::Frozen),
+    ),
+    row(
+        "cluster-drop-leader",
+        "The leader's packets are dropped, with the same producers",
+        AFTER_SILENCE,
+        silence(Victim::Leader, Ending::Unplugged),
+    ),
+    row(
+        "cluster-drop-controller",
+        "The same for the active controller, which also leads the partition",
+        AFTER_SILENCE,
+        silence(Victim::Controller, Ending::Unplugged),
+    ),
+    once(row(
+        "cluster-freeze-defaults",
+        "SIGSTOP to the leader while librdkafka and Java write with default settings",
+        &longest_waits(Nothing),
+        fault(Victim::Leader, Ending::Frozen),
+    )),
+    once(row(
+        "cluster-drop-defaults",
+        "The same when the leader's packets are dropped",
+        &longest_waits(Nothing),
+        fault(Victim::Leader, Ending::Unplugged),
+    )),
+    once(row(
+        "cluster-saturated",
+        "Other threads keep all cores and the disk busy for 120 times the length of a timed run: ten minutes by default",
+        &[lower("leader changes", "count", AtMost(0.0), |leg| leg.leader_changes.into())],
+        cluster::Load::Saturation,
+    )),
+    row(
         "cluster-catch-up",
         "A reassignment adds a replica to a partition of 2 GB, until that replica is in the ISR",
         &[higher("throughput", "MB/s", Times(1.2), megabytes_per_second)],
@@ -93,8 +136,15 @@ const MANY_PARTITIONS: &[Figure] = &[
     lower("idle CPU of a node", "ms/s", Times(10.0), |leg| leg.idle_cpu_seconds * 1e3),
     lower("kill until all have leaders", "ms", Times(5.0), |leg| leg.recovery_seconds * 1e3),
 ];
-const AFTER_KILL: &[Figure] = &longest_waits(10.0);
-const AFTER_SIGTERM: &[Figure] = &longest_waits(1.0);
+const AFTER_KILL: &[Figure] = &longest_waits(Times(10.0));
+const AFTER_SIGTERM: &[Figure] = &longest_waits(Times(1.0));
+const TUNED_WAITS: [Figure; 2] = longest_waits(AtMost(5_000.0));
+const AFTER_SILENCE: &[Figure] = &[
+    lower("time until a new leader", "ms", AtMost(1_500.0), |leg| leg.recovery_seconds * 1e3),
+    lower("longest wait of vltava-client", "ms", AtMost(2_000.0), |leg| leg.longest_waits.vltava.as_secs_f64() * 1e3),
+    TUNED_WAITS[0],
+    TUNED_WAITS[1],
+];
 
 const fn row(name: &'static str, what: &'static str, figures: &'static [Figure], load: cluster::Load) -> Row {
     Row { name, what, figures, most_rounds: ROUNDS, load: Load::Cluster(load) }
@@ -110,7 +160,11 @@ const fn produce(batch_bytes: usize) -> cluster::Load {
 }
 
 const fn fault(victim: Victim, ending: Ending) -> cluster::Load {
-    cluster::Load::Failover(Fault { victim, ending })
+    cluster::Load::Failover(Fault { victim, ending, clients: Client::DEFAULTS })
+}
+
+const fn silence(victim: Victim, ending: Ending) -> cluster::Load {
+    cluster::Load::Failover(Fault { victim, ending, clients: Client::TUNED })
 }
 
 const fn throughput(times_faster: f64, times_cheaper: f64) -> [Figure; 2] {
@@ -120,9 +174,9 @@ const fn throughput(times_faster: f64, times_cheaper: f64) -> [Figure; 2] {
     ]
 }
 
-const fn longest_waits(times: f64) -> [Figure; 2] {
+const fn longest_waits(must: Must) -> [Figure; 2] {
     [
-        lower("longest wait of librdkafka", "ms", Times(times), |leg| leg.longest_waits.librdkafka.as_secs_f64() * 1e3),
-        lower("longest wait of Java", "ms", Times(times), |leg| leg.longest_waits.java.as_secs_f64() * 1e3),
+        lower("longest wait of librdkafka", "ms", must, |leg| leg.longest_waits.librdkafka.as_secs_f64() * 1e3),
+        lower("longest wait of Java", "ms", must, |leg| leg.longest_waits.java.as_secs_f64() * 1e3),
     ]
 }
