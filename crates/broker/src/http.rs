@@ -55,7 +55,13 @@ impl Probes {
         if !self.has_started.load(Ordering::Acquire) || !has_caught_up || !is_serving(node) {
             return Err("waiting for the controller quorum".to_owned());
         }
+        let unreached = node.detector.not_reached_by();
         match replicas_out_of_sync(node) {
+            0 if !unreached.is_empty() => {
+                return Err(format!(
+                    "nodes {unreached:?} have not reached this node: check DNS and advertised.listeners"
+                ));
+            }
             0 => self.was_ready.store(true, Ordering::Release),
             count => return Err(format!("replicas outside the ISR: {count}")),
         }

@@ -16,6 +16,7 @@ mod cluster;
 mod compaction;
 mod controller_link;
 mod coordinator;
+mod detector;
 mod directories;
 mod fetch_sessions;
 mod fetchers;

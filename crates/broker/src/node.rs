@@ -19,6 +19,7 @@ use crate::cluster::Cluster;
 use crate::compaction::Compaction;
 use crate::controller_link::ControllerLink;
 use crate::coordinator::{GroupCoordinators, MarkerWriter, TransactionCoordinators};
+use crate::detector::FailureDetector;
 use crate::directories::Directories;
 use crate::fetch_sessions::FetchSessions;
 use crate::fetchers::Fetchers;
@@ -71,6 +72,7 @@ pub(crate) struct Node {
     pub(crate) kraft: Kraft,
     pub(crate) controller: Arc<ControllerLink>,
     pub(crate) liveness: Arc<Liveness>,
+    pub(crate) detector: Arc<FailureDetector>,
     pub(crate) lost_brokers: LostBrokers,
     pub(crate) peers: Peers,
     pub(crate) directories: Arc<Directories>,

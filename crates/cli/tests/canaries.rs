@@ -89,6 +89,7 @@ const CANARIES: &[Canary] = &[
     ("old-image-published", "broker", "lib", "simulation::scenarios::restarted_broker"),
     ("lost-log-counts-as-clean", "broker", "lib", "simulation::scenarios::broker_that_lost"),
     ("forwarded-requests-share-permissions", "broker", "lib", "simulation::scenarios::forwarded_request"),
+    ("lease-never-expires", "broker", "lib", "simulation::scenarios::detection::isolated_nodes"),
     ("hint-elects-uncleanly", "broker", "lib", "simulation::scenarios::false_suspicion"),
     ("no-fsync-at-isr-shrink", "broker", "lib", "simulation::scenarios::last_replica"),
     ("follower-skips-fsync", "broker", "lib", "simulation::scenarios::synced_records"),

@@ -20,6 +20,7 @@ mod log_files;
 mod measuring;
 mod memory;
 mod open_files;
+mod proxied;
 mod restart;
 mod terminal;
 mod transcripts;

@@ -27,6 +27,9 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "vltava.advertised.listeners.verify" Bool = Is("false"), Any, Medium, ReadOnly, Yes;
         "Whether the start fails if a name in `advertised.listeners` does not resolve. If the key is not set, such a \
         name gives a warning. An explicit `false` skips the lookup."
+    "vltava.failure.detection.timeout.ms" Int = Is("800"), AtLeast(0), Medium, ReadOnly, Yes;
+        "How long a Vltava node may be silent before the others replace it, in milliseconds. Nodes send eight probes \
+        in this time. Set it to at least ten round trips between the nodes. 0 leaves only Apache Kafka's timeouts."
     "vltava.quorum.unanimous.bootstrap" Bool = Is("false"), Any, Medium, ReadOnly, Yes;
         "Whether a controller with an empty metadata log needs the votes of all voters to become leader. A new cluster \
         then starts only when all its controllers run, and controllers that lost their disks cannot outvote one that \

@@ -38,6 +38,21 @@ pub fn prepare(stream: &TcpStream, send_buffer: Option<usize>, receive_buffer: O
     Ok(())
 }
 
+/// Makes a connection fail when the peer's kernel has acknowledged nothing for `limit`, also while it is idle. A slow
+/// response or transfer is not affected. It does nothing outside Linux.
+pub fn fail_when_half_open(stream: &TcpStream, limit: Duration) -> io::Result<()> {
+    #[cfg(target_os = "linux")]
+    {
+        let (socket, second) = (socket2::SockRef::from(stream), Duration::from_secs(1));
+        socket.set_tcp_keepalive(
+            &socket2::TcpKeepalive::new().with_time((limit / 2).max(second)).with_interval(second),
+        )?;
+        socket.set_tcp_user_timeout(Some(limit))?;
+    }
+    let _ = (stream, limit);
+    Ok(())
+}
+
 /// Is the slice in memory, so that sending it will not wait for the disk? `true` also where nobody can tell.
 pub fn is_cached(slice: &FileSlice) -> bool {
     #[cfg(target_os = "linux")]

@@ -24,6 +24,11 @@ const FIRST_BACKOFF: Duration = Duration::from_millis(2);
 const ERRORS_BEFORE_WARNING: u32 = 10;
 /// A fetcher whose partitions all back off for longer closes its connection, so that the leader stops waiting for it.
 const MAX_CONNECTED_BACKOFF: Duration = Duration::from_millis(200);
+/// A fetch that gets no byte for this long after its wait is repeated on a new connection. The time doubles with each
+/// such timeout in a row, up to `replica.socket.timeout.ms`, so that a slow leader can still respond.
+const MAX_SILENCE: Duration = Duration::from_secs(3);
+/// When a response is this late, the failure detector checks whether the leader can be reached.
+const CHECK_AFTER: Duration = Duration::from_millis(500);
 
 /// Fetches partitions from one leader.
 pub(super) struct Fetcher {
@@ -36,6 +41,7 @@ pub(super) struct Fetcher {
     throttled: BTreeSet<Key>,
     throttled_until: Duration,
     connection: Option<Connection>,
+    max_silence: Duration,
 }
 
 /// Why one partition of a response was not applied.
@@ -60,10 +66,12 @@ impl Fetcher {
             throttled: BTreeSet::new(),
             throttled_until: Duration::ZERO,
             connection: None,
+            max_silence: MAX_SILENCE,
         }
     }
 
     pub(super) async fn run(mut self) {
+        self.parts.detector.introduced().await;
         let mut failures = 0;
         loop {
             self.apply_changes();
@@ -151,6 +159,10 @@ impl Fetcher {
 
     async fn back_off(&mut self, error: &PeerError, failures: u32) {
         self.connection = None;
+        self.parts.detector.check(self.leader);
+        if *error == PeerError::TimedOut {
+            self.max_silence = (self.max_silence * 2).min(self.parts.options.socket_timeout);
+        }
         if matches!(error, PeerError::Closed | PeerError::Refused) {
             self.parts.lost.lost(self.leader, *error == PeerError::Refused);
         }
@@ -175,11 +187,28 @@ impl Fetcher {
         }
         let (max_wait, socket_timeout) = (self.parts.options.max_wait, self.parts.options.socket_timeout);
         let max_wait = next_retry.map_or(max_wait, |due| max_wait.min(due + Duration::from_millis(1)));
-        let exchange = tasks::timeout(max_wait + socket_timeout, self.exchange(&fetch, max_wait)).await;
-        let Some(response) = exchange.ok_or(PeerError::TimedOut)?? else {
+        let (parts, leader, began) = (self.parts.clone(), self.leader, tasks::now());
+        let overdue = async {
+            tasks::sleep_until(began + max_wait + CHECK_AFTER.min(socket_timeout)).await;
+            parts.detector.check(leader);
+            tasks::sleep_until(began + max_wait + socket_timeout).await;
+        };
+        let response = tokio::select! {
+            biased;
+            response = self.exchange(&fetch, max_wait) => response?,
+            () = overdue => return Err(PeerError::TimedOut),
+        };
+        let Some(response) = response else {
             self.connection = None;
             return Ok(());
         };
+        let late = tasks::now().saturating_duration_since(began + max_wait);
+        if late >= CHECK_AFTER {
+            parts.detector.reached(leader);
+        }
+        if late < MAX_SILENCE {
+            self.max_silence = MAX_SILENCE;
+        }
         match ErrorCode::from_code(response.error_code) {
             ErrorCode::None => self.session.accepted(response.session_id),
             ErrorCode::FetchSessionIdNotFound | ErrorCode::InvalidFetchSessionEpoch if fetch.session_epoch != 0 => {
@@ -197,7 +226,7 @@ impl Fetcher {
         fetch: &SessionFetch<Key>,
         max_wait: Duration,
     ) -> Result<Option<FetchResponse>, PeerError> {
-        let (parts, mailbox) = (&self.parts, &self.mailbox);
+        let (parts, mailbox, silence) = (&self.parts, &self.mailbox, max_wait + self.max_silence);
         let connection = match &mut self.connection {
             Some(connection) if fetch.session_epoch != 0 || !connection.is_expiring() => connection,
             // An expiring connection stays open until its successor is, or the leader would suspect this follower.
@@ -206,6 +235,7 @@ impl Fetcher {
                 let connection = tokio::select! {
                     biased;
                     connection = parts.peers.connect(Role::Broker, &address) => connection?,
+                    () = tasks::sleep(self.max_silence) => return Err(PeerError::TimedOut),
                     () = has_new_partitions(mailbox) => return Ok(None),
                 };
                 parts.lost.found(self.leader);
@@ -220,7 +250,7 @@ impl Fetcher {
         connection.send(version, &request).await?;
         tokio::select! {
             biased;
-            response = connection.receive::<FetchRequest>(version) => return response.map(Some),
+            response = connection.receive_unless_silent::<FetchRequest>(version, silence) => return response.map(Some),
             () = has_new_partitions(mailbox) => {}
         }
         // A parked fetch would hide the new partitions. Vltava releases it when another request arrives.
@@ -228,8 +258,8 @@ impl Fetcher {
             return Ok(None);
         }
         connection.send(0, &ApiVersionsRequest::default()).await?;
-        let response = connection.receive::<FetchRequest>(version).await?;
-        connection.receive::<ApiVersionsRequest>(0).await?;
+        let response = connection.receive_unless_silent::<FetchRequest>(version, silence).await?;
+        connection.receive_unless_silent::<ApiVersionsRequest>(0, silence).await?;
         Ok(Some(response))
     }
 

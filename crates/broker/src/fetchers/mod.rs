@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 use types::{LeaderEpoch, NodeId, Uuid};
 
 use crate::cluster::Cluster;
+use crate::detector::FailureDetector;
 use crate::directories::Directories;
 use crate::metrics::Replication;
 use crate::partition::{Durability, Partition};
@@ -65,6 +66,7 @@ pub(crate) struct FetcherParts {
     pub(crate) durability: Durability,
     pub(crate) cluster: Cluster,
     pub(crate) peers: Peers,
+    pub(crate) detector: Arc<FailureDetector>,
     pub(crate) lost: LostBrokers,
     pub(crate) directories: Arc<Directories>,
     pub(crate) metrics: Arc<Replication>,

@@ -1,7 +1,7 @@
 //! Fences a broker whose process has ended, without waiting for its session to expire.
 //!
-//! A broker keeps two connections to the active controller: its metadata fetch and its heartbeats. If it closes all of
-//! them and opens none within a grace period, the controller gets a hint to fence it. A wrong hint costs elections but
+//! A broker keeps connections to the active controller for its metadata fetch, heartbeats and probes. If it closes all
+//! of them and opens none within a grace period, the controller gets a hint to fence it. A wrong hint costs elections but
 //! no records, because a hint never causes an unclean election.
 
 use std::collections::BTreeMap;
@@ -11,9 +11,10 @@ use std::time::Duration;
 use metadata::Command;
 use metadata::controller::FenceBroker;
 use parking_lot::Mutex;
-use types::NodeId;
+use quorum::Input;
+use types::{LeaderEpoch, NodeId};
 
-use super::{ActiveController, Kraft};
+use super::{ActiveController, Kraft, QuorumMessage};
 use crate::cluster::Cluster;
 use crate::peers::LostBrokers;
 use crate::tasks;
@@ -68,6 +69,13 @@ impl Liveness {
             let _ =
                 self.kraft.ask_controller(Command::FenceBroker(FenceBroker { broker_id, broker_epoch }), None).await;
         }
+    }
+}
+
+impl Kraft {
+    /// A hint that the leader of this epoch is down. A voter starts the pre-vote, and an observer looks for a successor.
+    pub(crate) fn leader_lost(&self, leader_id: NodeId, epoch: LeaderEpoch) {
+        self.post(QuorumMessage::Input(Input::LeaderLost { epoch, leader_id }));
     }
 }
 

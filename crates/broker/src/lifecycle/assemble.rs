@@ -25,6 +25,7 @@ use crate::compaction::Compaction;
 use crate::controller_link::ControllerLink;
 use crate::coordinator::{ClusterTopics, GroupCoordinators, MarkerWriter, TransactionCoordinators};
 use crate::coordinator::{group_options, transaction_options};
+use crate::detector::FailureDetector;
 use crate::directories::Directories;
 use crate::fetch_sessions::FetchSessions;
 use crate::fetchers::{FetcherOptions, FetcherParts, Fetchers};
@@ -74,6 +75,7 @@ pub(crate) fn assemble(
     let (cluster, kraft) = (Cluster::new(ControllerOptions::default().supported_features), Kraft::new(clock.clone()));
     let (peers, quotas) = (Peers::new(id, transport), Arc::new(Quotas::new(&settings)));
     let request_timeout = tasks::millis(settings.get_int("request.timeout.ms"));
+    let detector = Arc::new(FailureDetector::new(&settings, &identity.cluster_id, &clock, &cluster, &kraft, &peers));
     let mut node = Node {
         id,
         cluster_id: identity.cluster_id.as_str().into(),
@@ -91,6 +93,7 @@ pub(crate) fn assemble(
         memory,
         controller: Arc::new(ControllerLink::new(kraft.clone(), cluster.clone(), &peers, request_timeout)),
         liveness: Arc::new(Liveness::new(id, kraft.clone(), cluster.clone())),
+        detector,
         lost_brokers: LostBrokers::new(cluster.clone()),
         peers: peers.clone(),
         cluster,
@@ -148,7 +151,7 @@ fn durability(settings: &Settings) -> Durability {
 
 fn broker(node: &Node, peers: &Peers, background: &Group) -> Broker {
     let (settings, clock, cluster) = (&node.settings, &node.clock, &node.cluster);
-    let partitions = Arc::new(Partitions::default());
+    let partitions = Arc::new(Partitions::with_lease(node.detector.lease.clone()));
     let commit_timeout = tasks::millis(settings.get_int("offsets.commit.timeout.ms"));
     let of_groups = group_options(settings, &LiveConfig::default(), &ClusterImage::new());
     let groups =
@@ -184,6 +187,7 @@ fn broker(node: &Node, peers: &Peers, background: &Group) -> Broker {
         durability: durability(settings),
         cluster: cluster.clone(),
         peers: peers.clone(),
+        detector: node.detector.clone(),
         lost: node.lost_brokers.clone(),
         directories: node.directories.clone(),
         metrics: node.metrics.replication.clone(),

@@ -38,6 +38,7 @@ const CERTIFICATES_CHECK: Duration = Duration::from_secs(86_400);
 
 /// Starts what must run before the node joins the cluster.
 pub(super) fn start_services(node: &Arc<Node>, group: &Group, isr_changes: UnboundedReceiver<Arc<Partition>>) {
+    group.spawn(node.detector.clone().run());
     group.spawn(node.liveness.clone().fence_lost_brokers_on_activation(node.lost_brokers.clone()));
     for keys in node.doors.iter().filter_map(|door| door.bearer().and_then(Bearer::keys)) {
         group.spawn(async move { keys.keep_current().await });

@@ -289,7 +289,14 @@ async fn heartbeat(node: &Node, want_shut_down: bool, timeout: Duration) -> Resu
         next_offset: 0,
     };
     let report = if want_shut_down { None } else { log_reports::report(node) };
+    let setting = |key: &str| tasks::millis(node.settings.get_int(key));
+    let session = setting("broker.session.timeout.ms").max(2 * setting("broker.heartbeat.interval.ms"));
+    let session_end = node.clock.monotonic() + session;
     match node.controller.ask_within(timeout, Command::heartbeat(heartbeat, report)).await? {
+        Answer::BrokerHeartbeat(Ok(reply)) if !reply.is_fenced => {
+            node.detector.lease.renew_by_heartbeat(session_end);
+            Ok(reply)
+        }
         Answer::BrokerHeartbeat(result) => result.map_err(|refusal| refusal.code),
         _ => Err(ErrorCode::UnknownServerError),
     }

@@ -1,6 +1,7 @@
 //! `Activity`: what has happened in any partition since a periodic task last looked. An idle broker skips those tasks,
 //! so it does no work per partition.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::Notify;
@@ -8,6 +9,8 @@ use tokio::sync::Notify;
 /// The reasons for which periodic tasks must visit the partitions.
 #[derive(Debug, Default)]
 pub(crate) struct Activity {
+    /// Writes check this themselves, so no task visits the partitions when it expires.
+    pub(super) lease: Arc<super::Lease>,
     /// A follower of this broker may be behind.
     pub(crate) lag: Flag,
     /// A high watermark may have moved.

@@ -13,6 +13,8 @@ use super::Partition;
 pub(super) struct Placement {
     is_in_isr: AtomicBool,
     has_adding_replicas: AtomicBool,
+    has_eligible_replicas: AtomicBool,
+    allows_unclean_election: AtomicBool,
     is_throttled_as_leader: AtomicBool,
     is_throttled_as_follower: AtomicBool,
     awaits_first_fetch: AtomicBool,
@@ -21,7 +23,9 @@ pub(super) struct Placement {
 impl Partition {
     /// Applies the partition's registration on this broker; `None` if the replica is being removed.
     pub(crate) fn set_placement(&self, node: NodeId, registration: Option<&Registration>) {
-        let Placement { is_in_isr, has_adding_replicas, .. } = &self.placement;
+        let Placement { is_in_isr, has_adding_replicas, has_eligible_replicas, .. } = &self.placement;
+        has_eligible_replicas
+            .store(registration.is_some_and(|it| !it.eligible_leader_replicas.is_empty()), Ordering::Relaxed);
         is_in_isr.store(registration.is_some_and(|it| it.isr.contains(&node)), Ordering::Relaxed);
         has_adding_replicas.store(registration.is_some_and(|it| !it.adding_replicas.is_empty()), Ordering::Relaxed);
     }
@@ -40,6 +44,17 @@ impl Partition {
     /// Is a reassignment adding replicas to the partition?
     pub(crate) fn has_adding_replicas(&self) -> bool {
         self.placement.has_adding_replicas.load(Ordering::Relaxed)
+    }
+
+    /// Applies `unclean.leader.election.enable`.
+    pub(crate) fn set_allows_unclean_election(&self, allows: bool) {
+        self.placement.allows_unclean_election.store(allows, Ordering::Relaxed);
+    }
+
+    /// Can the controller elect a replica outside the ISR, uncleanly or as an eligible leader replica (KIP-966)?
+    pub(super) fn can_elect_outside_isr(&self) -> bool {
+        self.placement.allows_unclean_election.load(Ordering::Relaxed)
+            || self.placement.has_eligible_replicas.load(Ordering::Relaxed)
     }
 
     pub(crate) fn is_throttled_as_leader(&self) -> bool {

@@ -200,6 +200,9 @@ impl Partition {
             Role::Follower { .. } => Err(AppendError::NotLeader),
             Role::Leader(current, _) if term.is_some_and(|term| term != *current) => Err(AppendError::NotLeader),
             Role::Leader(_, leader) if needs_isr && !leader.has_enough_in_sync() => Err(not_enough(leader)),
+            Role::Leader(_, leader) if term.is_none() && !self.has_lease(leader, needs_isr) => {
+                Err(AppendError::NotLeader)
+            }
             Role::Leader(current, leader) => Ok((*current, leader.epoch())),
         }
     }

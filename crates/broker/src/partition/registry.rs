@@ -75,6 +75,10 @@ pub(crate) struct Partitions {
 }
 
 impl Partitions {
+    pub(crate) fn with_lease(lease: Arc<super::Lease>) -> Partitions {
+        Partitions { activity: Arc::new(Activity { lease, ..Activity::default() }), ..Partitions::default() }
+    }
+
     /// What has happened in any partition.
     pub(crate) fn activity(&self) -> &Arc<Activity> {
         &self.activity

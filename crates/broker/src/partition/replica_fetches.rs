@@ -6,22 +6,43 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use replication::FollowerFetch;
 use tokio::sync::Notify;
-use types::{ErrorCode, LeaderEpoch, NO_EPOCH};
+use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NodeId};
 
 use super::{Partition, ReadError};
+
+/// The time that a follower has for appending a response before it no longer counts for the leader's lease.
+const LEASE_GRACE: Duration = Duration::from_secs(2);
+
+/// The last fetch of a session.
+#[derive(Clone, Copy, Debug)]
+struct LastFetch {
+    follower: NodeId,
+    at: Duration,
+    counts_until: Duration,
+}
 
 /// The slots of one fetch session whose partitions have changed.
 #[derive(Debug, Default)]
 pub(crate) struct ChangedSlots {
     slots: Mutex<BTreeSet<u64>>,
     notify: Notify,
+    last_fetch: Mutex<Option<LastFetch>>,
 }
 
 impl ChangedSlots {
+    /// Notes a fetch for the leader's lease. It may have waited in a socket for any time, so it only shows that the
+    /// follower still followed after its previous fetch.
+    pub(crate) fn note_fetch(&self, follower: NodeId, max_wait: Duration, now: Duration) {
+        let mut last = self.last_fetch.lock();
+        let counts_until = last.map_or(Duration::ZERO, |previous| previous.at + 2 * max_wait + LEASE_GRACE);
+        *last = Some(LastFetch { follower, at: now, counts_until });
+    }
+
     pub(crate) fn take(&self) -> BTreeSet<u64> {
         std::mem::take(&mut self.slots.lock())
     }
@@ -43,6 +64,12 @@ pub(super) struct Subscribers {
 }
 
 impl Subscribers {
+    /// Is the partition in a session in which this follower has fetched recently?
+    pub(super) fn is_fetched_by(&self, follower: NodeId, now: Duration) -> bool {
+        let counts = |fetch: LastFetch| fetch.follower == follower && now < fetch.counts_until;
+        self.sessions.lock().iter().any(|(session, _)| session.last_fetch.lock().is_some_and(counts))
+    }
+
     pub(super) fn mark_high_watermark(&self) {
         if self.wants_high_watermark.load(Ordering::Relaxed) {
             self.mark();

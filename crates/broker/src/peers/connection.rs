@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Waker};
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::Instant;
@@ -101,6 +102,22 @@ impl Connection {
     pub(crate) async fn receive<R: Request>(&mut self, version: i16) -> Result<R::Response, PeerError> {
         let decoded = frame::decode_response(self.receive_frame().await?, R::API, version);
         decoded.map(|(_, response)| response).map_err(|error| PeerError::Malformed(error.to_string()))
+    }
+
+    /// Like `receive`, but fails when a period of `limit` passes in which no byte arrives.
+    pub(crate) async fn receive_unless_silent<R: Request>(
+        &mut self,
+        version: i16,
+        limit: Duration,
+    ) -> Result<R::Response, PeerError> {
+        loop {
+            let before = self.link.partial_bytes();
+            match tasks::timeout(limit, self.receive::<R>(version)).await {
+                Some(result) => return result,
+                None if self.link.partial_bytes() == before => return Err(PeerError::TimedOut),
+                None => {}
+            }
+        }
     }
 
     async fn receive_frame(&mut self) -> Result<Bytes, PeerError> {

@@ -36,7 +36,7 @@ pub(crate) const SOFTWARE_NAME: &str = "vltava-node";
 pub(crate) const VLTAVA_TAG: u32 = 0x5654;
 
 /// The two roles of a node, each with its own listeners.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Role {
     Broker,
     Controller,
@@ -114,6 +114,11 @@ pub(crate) trait Link: Send {
 
     /// Receives the next frame, without its length.
     fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<Result<Bytes, PeerError>>;
+
+    /// The bytes that have arrived of an incomplete frame.
+    fn partial_bytes(&self) -> usize {
+        0
+    }
 
     /// Frees the receive buffer of an idle link.
     fn release_buffer(&mut self) {}

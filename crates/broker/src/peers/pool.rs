@@ -1,14 +1,25 @@
 //! `Pool`: connections for one purpose, each with one request at a time, so that no request waits behind another.
+//!
+//! A connection that was idle for a while is tested before it is used. A request is not repeated merely because it is
+//! late: its first copy could still arrive, and a late transaction marker would end the wrong transaction.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use wire::Request;
+use tokio::time::Instant;
+use wire::{ApiVersionsRequest, Request};
 
 use super::{Address, Connection, PeerError, Peers, Role};
+use crate::tasks;
+
+/// A connection that was idle for longer is tested. Heartbeats are more frequent.
+const MAX_UNTESTED_IDLE: Duration = Duration::from_millis(2_500);
+/// A connection that fails to respond in this time is taken for half-open.
+const TEST_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Connections for one purpose.
 pub(crate) struct Pool {
@@ -19,7 +30,8 @@ pub(crate) struct Pool {
 }
 
 struct Slot {
-    idle: Vec<Connection>,
+    /// With the time of its last response, the latest at the end.
+    idle: Vec<(Connection, Instant)>,
     permits: Arc<Semaphore>,
 }
 
@@ -39,7 +51,7 @@ impl Pool {
     /// Takes an idle connection or opens one. The caller limits the time.
     pub(crate) async fn lease(&self, address: &Address) -> Result<Lease, PeerError> {
         let permit = self.permits(address).acquire_owned().await.map_err(|_| PeerError::Closed)?;
-        let connection = match self.take_idle(address) {
+        let connection = match self.take_working(address).await {
             Some(connection) => connection,
             None => self.peers.connect(self.role, address).await?,
         };
@@ -50,7 +62,7 @@ impl Pool {
     pub(crate) fn release(&self, mut lease: Lease) {
         lease.connection.release_buffer();
         if let Some(slot) = self.slots.lock().get_mut(&lease.address) {
-            slot.idle.push(lease.connection);
+            slot.idle.push((lease.connection, tasks::now()));
         }
     }
 
@@ -67,7 +79,7 @@ impl Pool {
         if !slots.contains_key(address) {
             // Forget the addresses of nodes that are gone.
             slots.retain(|_, slot| {
-                slot.idle.retain_mut(Connection::is_usable);
+                slot.idle.retain_mut(|(connection, _)| connection.is_usable());
                 !slot.idle.is_empty() || Arc::strong_count(&slot.permits) > 1
             });
         }
@@ -75,10 +87,18 @@ impl Pool {
         slots.entry(address.clone()).or_insert_with(empty).permits.clone()
     }
 
-    fn take_idle(&self, address: &Address) -> Option<Connection> {
+    async fn take_working(&self, address: &Address) -> Option<Connection> {
+        let (mut connection, used) = self.take_idle(address)?;
+        if tasks::now() - used > MAX_UNTESTED_IDLE {
+            tasks::timeout(TEST_TIMEOUT, connection.ask_version(0, &ApiVersionsRequest::default())).await?.ok()?;
+        }
+        Some(connection)
+    }
+
+    fn take_idle(&self, address: &Address) -> Option<(Connection, Instant)> {
         let mut slots = self.slots.lock();
         let idle = &mut slots.get_mut(address)?.idle;
-        std::iter::from_fn(|| idle.pop()).find_map(|mut connection| connection.is_usable().then_some(connection))
+        std::iter::from_fn(|| idle.pop()).find_map(|mut idle| idle.0.is_usable().then_some(idle))
     }
 }
 

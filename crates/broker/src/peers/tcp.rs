@@ -144,10 +144,17 @@ impl Link for TcpLink {
             self.buffer.reserve(room);
             let mut window = (&mut self.buffer).limit(room);
             match ready!(tokio_util::io::poll_read_buf(Pin::new(&mut self.stream), context, &mut window)) {
+                Err(error) if error.kind() == std::io::ErrorKind::TimedOut => {
+                    return Poll::Ready(Err(PeerError::TimedOut));
+                }
                 Ok(0) | Err(_) => return Poll::Ready(Err(PeerError::Closed)),
                 Ok(_) => {}
             }
         }
+    }
+
+    fn partial_bytes(&self) -> usize {
+        self.buffer.len()
     }
 
     fn release_buffer(&mut self) {

@@ -17,6 +17,7 @@ use crate::partition::{Partition, TopicRules};
 pub(super) struct TopicConfig {
     pub(super) options: Arc<LogOptions>,
     pub(super) rules: Arc<TopicRules>,
+    allows_unclean_election: bool,
     throttled_as_leader: Throttled,
     throttled_as_follower: Throttled,
 }
@@ -68,13 +69,15 @@ impl TopicConfig {
         TopicConfig {
             options: Arc::new(options_of_log),
             rules: Arc::new(rules(&options)),
+            allows_unclean_election: options.unclean_leader_election_enable,
             throttled_as_leader: Throttled::of(&options.leader_replication_throttled_replicas, settings.node_id()),
             throttled_as_follower: Throttled::of(&options.follower_replication_throttled_replicas, settings.node_id()),
         }
     }
 
-    /// Marks a replica as throttled or not.
+    /// Marks a replica as throttled or not, and as open to unclean elections or not.
     pub(super) fn apply_throttles(&self, partition: &Partition) {
+        partition.set_allows_unclean_election(self.allows_unclean_election);
         let number = partition.number();
         partition.set_throttled(self.throttled_as_leader.includes(number), self.throttled_as_follower.includes(number));
     }

@@ -115,7 +115,9 @@ impl Finish {
         if !pause.is_zero() {
             response.set_throttle_time_ms(pause.as_millis() as i32);
         }
-        self.node.metrics.requests.count_errors(self.api, &response);
+        if self.is_counted() {
+            self.node.metrics.requests.count_errors(self.api, &response);
+        }
         match wire::frame::response_frame_within(self.longest, self.correlation_id, self.api, version, &response) {
             Ok(encoded) => {
                 self.measure(pause);
@@ -132,7 +134,15 @@ impl Finish {
         }
     }
 
+    /// The probes between nodes would hide the ApiVersions requests of clients.
+    fn is_counted(&self) -> bool {
+        self.api != ApiKey::ApiVersions || !self.session.peer().is_peer()
+    }
+
     fn measure(&self, pause: Duration) {
+        if !self.is_counted() {
+            return;
+        }
         let took = self.node.clock.monotonic().saturating_sub(self.started);
         let answered = Answered { version: self.version, bytes: self.bytes, took, worked: self.worked, pause };
         self.node.metrics.requests.answered_to(self.session.peer().is_peer(), self.api, &answered);

@@ -2,6 +2,7 @@
 //! throughout.
 
 mod best_log;
+mod detection;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -329,7 +330,9 @@ fn follower_joins_the_isr_only_with_all_committed_records() {
 
 #[test]
 fn high_watermark_waits_for_a_follower_whose_addition_is_pending() {
-    let mut world = cluster(&shape(1), &[A, B], &[]);
+    // The failure detector would replace the leader during the cuts.
+    let settings = vec![("vltava.failure.detection.timeout.ms", "0")];
+    let mut world = cluster(&Shape { settings, ..shape(1) }, &[A, B], &[]);
     world.drop_from_isr(B, "second");
     world.network.heal();
     // The controller adds the follower, and the leader does not learn of it.

@@ -5,10 +5,12 @@
 
 mod event_loop;
 mod group;
+mod isolated;
 mod watched;
 
 pub(crate) use event_loop::{Wakeup, spawn_loop};
 pub(crate) use group::Group;
+pub(crate) use isolated::run_isolated;
 pub(crate) use watched::Watched;
 
 use std::future::Future;

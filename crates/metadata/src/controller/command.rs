@@ -26,6 +26,8 @@ pub enum Command {
     BrokerHeartbeat(BrokerHeartbeat),
     /// A hint that a broker is down before its session expires.
     FenceBroker(FenceBroker),
+    /// These brokers cannot reach each other, and all others can. The answer is `NoOp`.
+    SetBrokenLinks(BrokenLinks),
     /// A broker will never come back.
     UnregisterBroker(NodeId),
     /// A controller registers.
@@ -153,6 +155,10 @@ pub(super) fn carry_out(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, comman
         }
         Command::BrokerHeartbeat(it) => Answer::BrokerHeartbeat(broker_heartbeat::heartbeat(draft, soft, now, it)),
         Command::FenceBroker(it) => Answer::FenceBroker(Ok(hints::fence_on_hint(draft, soft, now, it))),
+        Command::SetBrokenLinks(it) => {
+            reachability::update(draft, soft, it);
+            Answer::NoOp(Ok(()))
+        }
         Command::UnregisterBroker(id) => Answer::UnregisterBroker(unregister_broker::unregister(draft, soft, id)),
         Command::RegisterController(it) => Answer::RegisterController(register_controller::register(draft, it)),
         Command::CreateTopics(it) => Answer::CreateTopics(create_topics::create(draft, it)),

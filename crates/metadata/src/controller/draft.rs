@@ -7,6 +7,7 @@ use super::best_log::Reports;
 use super::hints::best_replicas;
 use super::options::ControllerOptions;
 use super::partition_change::PartitionChange;
+use super::reachability::BrokenLinks;
 use crate::Refusal;
 use crate::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
 use crate::image::{Broker, ClusterImage, ConfigResource, Partition, Topic};
@@ -18,6 +19,7 @@ pub(super) const UNCLEAN_LEADER_ELECTION: &str = "unclean.leader.election.enable
 pub(super) struct Draft<'c> {
     image: ClusterImage,
     records: Vec<MetadataRecord>,
+    pub broken_links: BrokenLinks,
     options: &'c ControllerOptions,
     /// Brokers that may be alive although they are fenced (`hints.rs`).
     suspects: Vec<NodeId>,
@@ -38,6 +40,7 @@ impl<'c> Draft<'c> {
         Draft {
             image: image.clone(),
             records: Vec::new(),
+            broken_links: BrokenLinks::default(),
             options,
             suspects,
             reports: Reports::default(),

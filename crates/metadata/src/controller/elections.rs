@@ -47,6 +47,7 @@ pub(super) struct Candidates<'e> {
     pub image: &'e ClusterImage,
     pub partition: &'e Partition,
     pub replicas: &'e [NodeId],
+    pub unreachable: &'e [NodeId],
     pub isr: &'e [NodeId],
     pub eligible: &'e [NodeId],
     pub never: [Option<NodeId>; 2],
@@ -96,7 +97,8 @@ pub(super) fn elect(election: Election, candidates: &Candidates<'_>) -> Elected 
         Election::Online | Election::Unclean | Election::Forced => None,
     };
     let clean = preferred.into_iter().chain(std::iter::once(&candidates.partition.leader)).chain(candidates.replicas);
-    if let Some(leader) = clean.copied().find(|replica| candidates.can_and_may(replica)) {
+    let clean = clean.copied().filter(|replica| candidates.can_and_may(replica));
+    if let Some(leader) = clean.min_by_key(|replica| candidates.unreachable.contains(replica)) {
         return Elected { leader, unclean: false };
     }
     let last_resort = || candidates.replicas.iter().copied().find(|replica| candidates.can(*replica));

@@ -1,4 +1,4 @@
-//! Hints: reports that a broker is down before its session has expired, for example because its connections closed.
+//! Hints: reports that a broker is down before its session has expired, because its connections closed or it is silent.
 //!
 //! A hint may be false. It fences the broker at once, but it never causes an unclean election. Until its session would
 //! have expired the broker is a *suspect*, and a partition that it could lead without data loss waits for it. Only an
@@ -24,6 +24,7 @@ use types::NodeId;
 use super::draft::Draft;
 use super::elections::elect_for_leaderless_partitions;
 use super::fencing::{FenceBroker, fence};
+use super::reachability::BrokenLinks;
 use super::soft::Soft;
 use crate::image::{Broker, ClusterImage, Partition};
 
@@ -32,12 +33,13 @@ const BURST_WINDOW: Duration = Duration::from_secs(1);
 /// How long hints about a broker are ignored after a false one.
 const FALSE_HINT_PENALTY: Duration = Duration::from_secs(60);
 
-/// The controller's in-memory state about hints. Each map has at most one entry per registered broker.
+/// The controller's in-memory state about hints. Each map has at most one entry per registered broker or pair.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Hints {
     /// The suspects, each with the moment at which its session would have expired.
     suspects: BTreeMap<NodeId, Duration>,
     latest: BTreeMap<NodeId, Hinted>,
+    pub broken_links: BrokenLinks,
 }
 
 /// The latest hint about one incarnation of a broker.
@@ -56,7 +58,7 @@ impl Hints {
         let partitions = image.topics().flat_map(|topic| topic.partitions.values());
         let awaited = partitions.filter(|partition| !partition.has_leader()).flat_map(|it| best_replicas(it));
         let fenced = awaited.filter(|id| image.broker(*id).is_some_and(|broker| broker.fenced));
-        Hints { suspects: fenced.map(|id| (id, session_end)).collect(), latest: BTreeMap::new() }
+        Hints { suspects: fenced.map(|id| (id, session_end)).collect(), ..Hints::default() }
     }
 
     pub fn suspects(&self) -> Vec<NodeId> {

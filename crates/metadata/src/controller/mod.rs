@@ -41,6 +41,7 @@ mod options;
 mod partition_change;
 mod placement;
 mod random;
+mod reachability;
 mod reassignment;
 mod register_broker;
 mod register_controller;
@@ -84,6 +85,7 @@ pub use elect_leaders::{ElectLeaders, ElectedPartition, ElectedTopic, ElectionTy
 pub use fencing::FenceBroker;
 pub use incremental_alter_configs::{ConfigChange, ConfigOperation, IncrementalAlterConfigs, ResourceChanges};
 pub use options::ControllerOptions;
+pub use reachability::BrokenLinks;
 pub use reassignment::{OngoingReassignment, TopicPartitions, list_partition_reassignments};
 pub use register_broker::{MAX_BROKERS, RegisterBroker};
 pub use register_controller::RegisterController;
@@ -140,6 +142,7 @@ impl Ledger for Controller {
     fn decide(&self, soft: &mut Soft, now: Now, ticket: Ticket, command: Command) -> Decision<MetadataRecord, Answer> {
         let mut draft = Draft::new(&self.image, &self.options, soft.hints.suspects());
         draft.reports = soft.reports.clone();
+        draft.broken_links = soft.hints.broken_links.clone();
         let answer = command::carry_out(&mut draft, soft, now, command);
         // A cluster begins with what it was formatted with.
         if !matches!(answer, Answer::Activate(_))
@@ -163,6 +166,7 @@ impl Ledger for Controller {
     fn expire(&self, soft: &mut Soft, now: Now) -> Decision<MetadataRecord, Answer> {
         let mut draft = Draft::new(&self.image, &self.options, soft.hints.suspects());
         draft.reports = soft.reports.clone();
+        draft.broken_links = soft.hints.broken_links.clone();
         hints::release_expired_suspects(&mut draft, soft, now);
         fencing::fence_one_stale_broker(&mut draft, soft, now);
         elections::elect_from_time_to_time(&mut draft, soft, now);

@@ -32,6 +32,8 @@ pub(super) struct PartitionChange<'d> {
     pub never: Option<NodeId>,
     /// A broker that lost what it had: it is no eligible leader any more.
     pub unclean_shutdown: Option<NodeId>,
+    /// Replicas that are the last clean choice (`reachability.rs`).
+    pub unreachable: Vec<NodeId>,
     pub isr: Vec<NodeId>,
     pub replicas: Vec<NodeId>,
     pub removing_replicas: Vec<NodeId>,
@@ -58,6 +60,7 @@ impl<'d> PartitionChange<'d> {
             election: if unclean { Election::Unclean } else { Election::Online },
             never: None,
             unclean_shutdown: None,
+            unreachable: draft.broken_links.unreachable_followers(partition),
             isr: partition.isr.clone(),
             replicas: partition.replicas.clone(),
             removing_replicas: partition.removing_replicas.clone(),
@@ -126,6 +129,7 @@ impl<'d> PartitionChange<'d> {
             image: self.image,
             partition: self.partition,
             replicas: &self.replicas,
+            unreachable: &self.unreachable,
             isr: &self.isr,
             eligible: &self.eligible,
             never: [self.never, self.unclean_shutdown],

@@ -3,7 +3,7 @@
 //! Behaviour: a version from the future is answered with a version-0 body, UNSUPPORTED_VERSION and the range of this API, so
 //! that the client can ask again. From version 3 the client names itself; a name outside Kafka's pattern is refused.
 //! Version notes: up to 3 a feature whose lowest version is 0 is left out of the supported features (KAFKA-17011).
-//! Authorization: none.
+//! Authorization: none, except for the probes between nodes (`probe.rs`).
 
 use types::ErrorCode;
 use wire::api_versions_response::{ApiKey as Range, FinalizedFeature, SupportedFeature};
@@ -17,6 +17,9 @@ use crate::request::{Context, Outcome};
 const CLIENT_SOFTWARE_NAME: &str = "vltava-client";
 
 pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> ApiVersionsResponse {
+    if crate::detector::tag::is_in(&request.unknown_tags) {
+        return super::probe::handle(&context, &request);
+    }
     let version = context.version();
     if version >= 3 && !(is_plain(&request.client_software_name) && is_plain(&request.client_software_version)) {
         let error_code = ErrorCode::InvalidRequest.code();

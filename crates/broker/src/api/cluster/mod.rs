@@ -8,5 +8,6 @@ pub(crate) mod describe_cluster;
 pub(crate) mod describe_log_dirs;
 pub(crate) mod elect_leaders;
 pub(crate) mod list_partition_reassignments;
+mod probe;
 pub(crate) mod unregister_broker;
 pub(crate) mod update_features;

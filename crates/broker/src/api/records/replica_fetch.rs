@@ -59,6 +59,7 @@ pub(super) async fn handle(context: Context, request: FetchRequest) -> Outcome<F
 
     let (arrivals, began) = (context.session.arrivals(), tasks::now());
     let changed = session.changed.clone();
+    changed.note_fetch(follower, max_wait, node.clock.monotonic());
     let (mut parked, mut respond_by) = (None, began + max_wait);
     let can_interrupt = context.session.software() == Some(SOFTWARE_NAME);
     // An Apache Kafka follower also forgets partitions that it throttles, even in the ISR.

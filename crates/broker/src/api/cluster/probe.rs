@@ -1,0 +1,34 @@
+//! A probe of the failure detector, in a tagged field of ApiVersions. The response lists no APIs.
+//!
+//! Authorization: ClusterAction on the cluster.
+
+use types::ErrorCode;
+use wire::{ApiVersionsRequest, ApiVersionsResponse, ProbeRequest, ProbeResponse};
+
+use crate::detector::tag;
+use crate::peers::Role;
+use crate::request::Context;
+
+pub(crate) fn handle(context: &Context, request: &ApiVersionsRequest) -> ApiVersionsResponse {
+    let response = respond(context, request)
+        .unwrap_or_else(|code| ProbeResponse { error_code: code.code(), ..Default::default() });
+    ApiVersionsResponse { unknown_tags: tag::write(&response), ..Default::default() }
+}
+
+fn respond(context: &Context, request: &ApiVersionsRequest) -> Result<ProbeResponse, ErrorCode> {
+    context.require_cluster_action()?;
+    let request = &tag::read::<ProbeRequest>(&request.unknown_tags).ok_or(ErrorCode::InvalidRequest)?;
+    let node = &context.node;
+    // An outdated address can lead to another node.
+    if request.cluster_id != node.cluster_id {
+        return Err(ErrorCode::InconsistentClusterId);
+    }
+    if request.target_id != node.id || request.node_id == node.id {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    if !context.session.is_for_controllers() {
+        return node.detector.probed(Role::Broker, request);
+    }
+    context.session.peer().shows_presence(|| node.liveness.attach(request.node_id));
+    node.detector.probed(Role::Controller, request)
+}

@@ -1,0 +1,56 @@
+//! Leadership goes to replicas that their followers can reach.
+//!
+//! The failure detector reports which brokers cannot connect to which. An election takes a replica that a member of the
+//! ISR cannot reach only if there is no other clean choice, and a leader that too few followers reach hands over to
+//! another member of the ISR. If enough followers remain, those that cannot reach the leader leave the ISR instead.
+//! Nobody is fenced, so a wrong report costs only an election or an ISR change.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use types::NodeId;
+
+use super::draft::Draft;
+use super::soft::Soft;
+use crate::image::Partition;
+
+/// The pairs of brokers of which the first gets no response at the advertised address of the second. The value says
+/// whether that has lasted long enough to replace a leader.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BrokenLinks(pub Arc<BTreeMap<(NodeId, NodeId), bool>>);
+
+impl BrokenLinks {
+    /// The followers that a member of the ISR could not fetch from.
+    pub(super) fn unreachable_followers(&self, partition: &Partition) -> Vec<NodeId> {
+        let is_unreachable = |to: NodeId| partition.isr.iter().any(|&from| self.0.contains_key(&(from, to)));
+        partition.replicas.iter().copied().filter(|&id| id != partition.leader && is_unreachable(id)).collect()
+    }
+
+    fn has_lost_leader(&self, follower: NodeId, partition: &Partition) -> bool {
+        self.0.get(&(follower, partition.leader)) == Some(&true)
+    }
+
+    /// The size of the ISR that this replica could keep as the leader.
+    fn isr_under(&self, leader: NodeId, partition: &Partition) -> usize {
+        partition.isr.iter().filter(|&&from| !self.0.contains_key(&(from, leader))).count()
+    }
+}
+
+/// Replaces the known links, and the leaders that would be left alone or below `min.insync.replicas`.
+pub(super) fn update(draft: &mut Draft<'_>, soft: &mut Soft, links: BrokenLinks) {
+    soft.hints.broken_links = links.clone();
+    draft.broken_links = links.clone();
+    for (topic_id, number) in draft.partitions_where(|it| it.isr.iter().any(|&id| links.has_lost_leader(id, it))) {
+        let Some(topic) = draft.image().topic_by_id(topic_id).cloned() else { continue };
+        let Some(partition) = topic.partitions.get(&number) else { continue };
+        let required = draft.min_in_sync_replicas(&topic).max(2);
+        let mut change = draft.change(&topic, number, partition);
+        change.unreachable = partition.isr.clone();
+        change.unreachable.retain(|&id| links.isr_under(id, partition) < required);
+        if !change.unreachable.contains(&partition.leader) {
+            change.isr.retain(|&id| !links.has_lost_leader(id, partition));
+        }
+        let record = change.into_record();
+        draft.push_partition_change(record);
+    }
+}
