@@ -81,13 +81,33 @@ fn every_crate_depends_on_lower_levels_only() {
     assert_eq!(seen, levels.len());
 }
 
+/// With `autotests = false`, cargo silently ignores a file that `tests/main.rs` does not declare.
+#[test]
+fn each_crate_has_one_test_binary_with_all_its_test_files() {
+    let list = |folder: &Path| std::fs::read_dir(folder).into_iter().flatten().map(|it| it.expect("an entry").path());
+    let is_source = |path: &Path| {
+        path.extension().is_some_and(|it| it == "rs") || ["mod.rs", "main.rs"].iter().any(|it| path.join(it).exists())
+    };
+    for tests in list(&Path::new(env!("CARGO_MANIFEST_DIR")).join("..")).map(|folder| folder.join("tests")) {
+        let sources: Vec<_> = list(&tests).filter(|path| is_source(path) && !path.ends_with("main.rs")).collect();
+        let Ok(main) = std::fs::read_to_string(tests.join("main.rs")) else {
+            assert!(sources.len() <= 1, "make these modules of one binary: {sources:?}");
+            continue;
+        };
+        for source in sources {
+            let line = format!("mod {};", source.file_stem().expect("a name").display());
+            assert!(main.contains(&line), "add `{line}` to {}/main.rs", tests.display());
+        }
+    }
+}
+
 /// The top-level modules of `broker`, from the lowest layer up. A module imports only from the layers before its own.
 const BROKER_LAYERS: &[&[&str]] = &[
     &["tasks", "format_scram", "live_config", "memory", "metrics", "pace", "authentication", "authorization", "quotas"],
     &["cluster", "partition"],
     &["activity", "peers", "directories", "fetch_sessions"],
     &["kraft", "log_manager"],
-    &["controller_link", "format"],
+    &["controller_link", "detector", "format"],
     &["coordinator", "fetchers", "isr", "moves", "producer_ids"],
     &["compaction", "publish", "scrub"],
     &["node"],

@@ -11,7 +11,7 @@ use crate::hostile::stage::{PATIENCE, code};
 
 /// The topic of those who mean no harm.
 pub const OTHERS: &str = "others";
-const PAUSE: Duration = Duration::from_millis(10);
+const PAUSE: Duration = Duration::from_millis(50);
 
 /// On a thread of its own, so that no row holds it up.
 pub struct Bystander {
