@@ -109,7 +109,7 @@ impl GroupRecord {
     }
 
     /// The group it is about.
-    pub(crate) fn group_id(&self) -> Option<&Str> {
+    pub fn group_id(&self) -> Option<&Str> {
         match self {
             GroupRecord::OffsetCommit { key, .. } | GroupRecord::TransactionalOffsetCommit { key, .. } => {
                 Some(&key.group)

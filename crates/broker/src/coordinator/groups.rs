@@ -18,6 +18,12 @@ use super::group_log::GroupLog;
 use super::host::Host;
 use super::hosted::{Hosted, Terms};
 use super::topics::ClusterTopics;
+use super::uncommitted::Part;
+
+/// The parts of a group's state. The end of a transaction can change the offsets of any group.
+const MEMBERS: &str = "members";
+const OFFSETS: &str = "offsets";
+const TRANSACTIONS: &str = "transactions";
 
 impl Hosted for GroupCoordinator {
     type Options = GroupOptions;
@@ -25,7 +31,35 @@ impl Hosted for GroupCoordinator {
     type Counts = GroupCounts;
 
     const HOLDS: &'static str = "groups";
-    const READS_BELOW_MIN_ISR: bool = true;
+
+    fn takes_below_min_isr(_: &Command) -> bool {
+        true
+    }
+
+    fn writes(record: &GroupRecord) -> Option<Part> {
+        match record {
+            GroupRecord::OffsetCommit { key, .. } | GroupRecord::TransactionalOffsetCommit { key, .. } => {
+                Some(Part::of(OFFSETS, &key.group))
+            }
+            GroupRecord::EndTransaction { .. } => Some(Part::of(TRANSACTIONS, "")),
+            _ => record.group_id().map(|group| Part::of(MEMBERS, group)),
+        }
+    }
+
+    fn reads(command: &Command) -> Option<Vec<Part>> {
+        let group = match command {
+            Command::Heartbeat(heartbeat) => &heartbeat.group_id,
+            Command::ConsumerHeartbeat(heartbeat) => &heartbeat.group_id,
+            Command::StreamsHeartbeat(heartbeat) => &heartbeat.group_id,
+            Command::FetchOffsets(fetch) => {
+                let parts =
+                    fetch.groups.iter().flat_map(|it| [MEMBERS, OFFSETS].map(|kind| Part::of(kind, &it.group_id)));
+                return Some(parts.chain([Part::of(TRANSACTIONS, "")]).collect());
+            }
+            _ => return None,
+        };
+        Some(vec![Part::of(MEMBERS, group)])
+    }
 
     fn gone() -> Answer {
         Answer::Done(ErrorCode::NotCoordinator)

@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use batch::Batches;
@@ -12,6 +13,7 @@ use tokio::sync::{Notify, oneshot};
 use types::{ErrorCode, LeaderEpoch, Offset};
 
 use super::hosted::{Counted, Hosted, Terms};
+use super::uncommitted::{Part, Uncommitted};
 use crate::partition::{Partition, Term, Unacknowledged};
 use crate::tasks;
 
@@ -24,6 +26,8 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
 /// How often the pause doubles while the ISR is below `min.insync.replicas`.
 const MAX_DOUBLINGS_BELOW_MIN_ISR: u32 = 2;
+/// The most responses that wait for the log. Further requests fail with COORDINATOR_NOT_AVAILABLE.
+pub(super) const MAX_HELD_BACK: usize = 20_000;
 /// An fsync that takes this long counts as failed.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Bytes read at once while loading.
@@ -40,6 +44,8 @@ pub(crate) struct Host<L: Hosted> {
     sooner: Arc<Notify>,
     world: L::World,
     counted: Arc<Counted<L::Counts>>,
+    /// The length of `held_back`.
+    backlog: AtomicUsize,
     state: Mutex<State<L>>,
 }
 
@@ -49,7 +55,8 @@ struct State<L: Hosted> {
     options: L::Options,
     next_ticket: Ticket,
     /// Who waits, by ticket.
-    waiting: HashMap<Ticket, oneshot::Sender<L::Answer>>,
+    waiting: HashMap<Ticket, Waiter<L>>,
+    uncommitted: Uncommitted,
     /// Answers that are known but wait for the log to be committed up to an offset.
     held_back: VecDeque<(Offset, Ticket, L::Answer)>,
     /// A task waits for the log to be committed.
@@ -60,6 +67,13 @@ struct State<L: Hosted> {
     told_meanwhile: Vec<L::Command>,
     /// How often in a row the log has not taken what was decided, or could not be read.
     refusals: u32,
+}
+
+#[derive(Debug)]
+struct Waiter<L: Hosted> {
+    sender: oneshot::Sender<L::Answer>,
+    /// See [`Hosted::reads`].
+    reads: Option<Vec<Part>>,
 }
 
 #[derive(Debug)]
@@ -107,13 +121,24 @@ impl<L: Hosted> Host<L> {
             options,
             next_ticket: DRIVER + 1,
             waiting: HashMap::new(),
+            uncommitted: Uncommitted::default(),
             held_back: VecDeque::new(),
             releasing: false,
             armed: None,
             told_meanwhile: Vec::new(),
             refusals: 0,
         };
-        Host { partition, term, clock, commit_timeout, sooner, world, counted, state: Mutex::new(state) }
+        Host {
+            partition,
+            term,
+            clock,
+            commit_timeout,
+            sooner,
+            world,
+            counted,
+            backlog: AtomicUsize::new(0),
+            state: Mutex::new(state),
+        }
     }
 
     /// What orders are carried out with.
@@ -146,8 +171,8 @@ impl<L: Hosted> Host<L> {
     /// Rebuilds the ledger from its log. Where that cannot be read it is tried again: somebody may set it right, and nobody else leads.
     pub(super) fn load(self: &Arc<Host<L>>) {
         let began = self.clock.monotonic();
-        let ledger = match self.replay() {
-            Ok(ledger) => ledger,
+        let (ledger, uncommitted) = match self.replay() {
+            Ok(replayed) => replayed,
             Err(error) => {
                 let mut state = self.state.lock();
                 if matches!(state.phase, Phase::Loading) && self.epoch().is_some() {
@@ -159,8 +184,9 @@ impl<L: Hosted> Host<L> {
         };
         let took = self.clock.monotonic().saturating_sub(began);
         self.counted.loads.record(took.as_micros() as u64);
-        let state = self.state.lock();
+        let mut state = self.state.lock();
         if matches!(state.phase, Phase::Loading) {
+            state.uncommitted = uncommitted;
             tracing::debug!(partition = %self.partition, "loaded {}", L::HOLDS);
             self.begin(state, ledger);
         }
@@ -176,7 +202,8 @@ impl<L: Hosted> Host<L> {
         told.into_iter().for_each(|command| self.tell(command));
     }
 
-    fn replay(&self) -> Result<L, String> {
+    fn replay(&self) -> Result<(L, Uncommitted), String> {
+        let (mut uncommitted, committed) = (Uncommitted::default(), self.safe_end());
         let mut ledger = L::default();
         let mut offset = self.partition.log_start();
         let end = self.partition.log_end();
@@ -195,11 +222,14 @@ impl<L: Hosted> Host<L> {
                 if next > offset {
                     let records = L::decode(&whole).map_err(|error| error.to_string())?;
                     records.iter().for_each(|record| ledger.apply(record));
+                    if next > committed {
+                        records.iter().for_each(|record| uncommitted.wrote(L::writes(record), next));
+                    }
                     offset = next;
                 }
             }
         }
-        Ok(ledger)
+        Ok((ledger, uncommitted))
     }
 
     /// Asks the ledger. Decision, append and application happen before this returns; only the answer may take longer.
@@ -207,7 +237,16 @@ impl<L: Hosted> Host<L> {
         self.ask_with(command, &Terms::default())
     }
 
-    /// The same, with terms for the log.
+    /// Fails while too many responses wait for the log.
+    pub(super) fn check_backlog(&self) -> Result<(), ErrorCode> {
+        if self.backlog.load(Ordering::Relaxed) < MAX_HELD_BACK {
+            Ok(())
+        } else {
+            Err(ErrorCode::CoordinatorNotAvailable)
+        }
+    }
+
+    /// Like [`Host::ask`], with terms for the log.
     pub(super) fn ask_with(self: &Arc<Host<L>>, command: L::Command, terms: &Terms) -> Result<Asked<L>, ErrorCode> {
         // Also those who wait for the state wait for the disk, if the one who has it does.
         self.partition.with_patience(|| self.ask_now(command, terms))
@@ -221,16 +260,16 @@ impl<L: Hosted> Host<L> {
             Phase::Ready(_) => {}
         }
         // What cannot be written anyway is refused before anything is decided.
-        self.partition.term_to_append(Some(self.term), !L::READS_BELOW_MIN_ISR).map_err(|error| {
-            match error.code() {
+        self.partition.term_to_append(Some(self.term), !L::takes_below_min_isr(&command)).map_err(
+            |error| match error.code() {
                 ErrorCode::NotLeaderOrFollower => ErrorCode::NotCoordinator,
                 _ => ErrorCode::CoordinatorNotAvailable,
-            }
-        })?;
+            },
+        )?;
         let ticket = state.next_ticket;
         state.next_ticket += 1;
         let (sender, answer) = oneshot::channel();
-        state.waiting.insert(ticket, sender);
+        state.waiting.insert(ticket, Waiter { sender, reads: L::reads(&command) });
         let now = self.now();
         self.decide(&mut state, terms, |ledger, soft| ledger.decide(soft, now, ticket, command));
         Ok(Asked { ticket, answer })
@@ -298,8 +337,7 @@ impl<L: Hosted> Host<L> {
                 decision.records.iter().for_each(|record| ledger.apply(record));
                 ledger.count(soft, &self.counted.decisions);
                 L::log_events(soft, &self.counted.decisions, self.clock.monotonic());
-                let end = self.partition.log_end();
-                state.held_back.extend(decision.answers.into_iter().map(|(ticket, answer)| (end, ticket, answer)));
+                self.hold_back(state, decision);
                 self.release(state);
                 self.arm(state);
             }
@@ -307,12 +345,29 @@ impl<L: Hosted> Host<L> {
                 // What did not happen does not count.
                 ledger.count(soft, &L::Counts::default());
                 for (ticket, answer) in decision.answers {
-                    if let Some(sender) = state.waiting.remove(&ticket) {
+                    if let Some(Waiter { sender, .. }) = state.waiting.remove(&ticket) {
                         let _ = sender.send(L::refuse(answer, code));
                     }
                 }
             }
             Err(code) => self.start_over(state, decision, code),
+        }
+    }
+
+    /// Queues the responses behind the log's end, except those that depend on committed records only.
+    fn hold_back(&self, state: &mut State<L>, decision: Decision<L::Record, L::Answer>) {
+        let (end, committed) = (self.partition.log_end(), self.safe_end());
+        if end > committed {
+            decision.records.iter().for_each(|record| state.uncommitted.wrote(L::writes(record), end));
+        }
+        for (ticket, answer) in decision.answers {
+            let reads = state.waiting.get(&ticket).and_then(|waiter| waiter.reads.as_deref());
+            if reads.is_none_or(|parts| state.uncommitted.end_of(parts) > committed) {
+                state.held_back.push_back((end, ticket, answer));
+            } else if let Some(Waiter { sender, .. }) = state.waiting.remove(&ticket) {
+                // The client may have disconnected.
+                let _ = sender.send(answer);
+            }
         }
     }
 
@@ -350,11 +405,12 @@ impl<L: Hosted> Host<L> {
             let Some((_, ticket, answer)) = state.held_back.pop_front() else { break };
             if ticket == DRIVER {
                 L::carry_out(self, answer);
-            } else if let Some(sender) = state.waiting.remove(&ticket) {
+            } else if let Some(Waiter { sender, .. }) = state.waiting.remove(&ticket) {
                 // The client may have hung up.
                 let _ = sender.send(answer);
             }
         }
+        self.backlog.store(state.held_back.len(), Ordering::Relaxed);
         if let (Some(&(end, ..)), false) = (state.held_back.front(), state.releasing) {
             state.releasing = true;
             let host = self.clone();
@@ -378,13 +434,14 @@ impl<L: Hosted> Host<L> {
             // The records may still commit. Side effects stay queued for that; clients get an error and retry.
             for (end, ticket, answer) in std::mem::take(&mut state.held_back) {
                 match state.waiting.remove(&ticket) {
-                    Some(sender) => drop(sender.send(L::refuse(answer, ErrorCode::RequestTimedOut))),
+                    Some(Waiter { sender, .. }) => drop(sender.send(L::refuse(answer, ErrorCode::RequestTimedOut))),
                     None if ticket == DRIVER => state.held_back.push_back((end, ticket, answer)),
                     None => {}
                 }
             }
         }
         state.releasing = false;
+        state.uncommitted.committed(self.safe_end());
         self.release(&mut state);
     }
 
@@ -405,7 +462,7 @@ impl<L: Hosted> Host<L> {
         let abandoned = L::abandon(&mut soft, code);
         let refused = decision.answers.into_iter().map(|(ticket, answer)| (ticket, L::refuse(answer, code)));
         for (ticket, answer) in abandoned.into_iter().chain(refused) {
-            if let Some(sender) = state.waiting.remove(&ticket) {
+            if let Some(Waiter { sender, .. }) = state.waiting.remove(&ticket) {
                 let _ = sender.send(answer);
             }
         }
@@ -445,7 +502,7 @@ impl<L: Hosted> Host<L> {
         let mut state = self.state.lock();
         if let Phase::Ready(mut ready) = std::mem::replace(&mut state.phase, Phase::Gone) {
             for (ticket, answer) in L::abandon(&mut ready.1, ErrorCode::NotCoordinator) {
-                if let Some(sender) = state.waiting.remove(&ticket) {
+                if let Some(Waiter { sender, .. }) = state.waiting.remove(&ticket) {
                     let _ = sender.send(answer);
                 }
             }
@@ -500,6 +557,6 @@ impl<L: Hosted + PartialEq> Host<L> {
     /// Does the ledger know what its log says, and nothing else?
     pub(super) fn is_as_logged(&self) -> bool {
         let replayed = self.replay();
-        matches!((&self.state.lock().phase, replayed), (Phase::Ready(ready), Ok(replayed)) if ready.0 == replayed)
+        matches!((&self.state.lock().phase, replayed), (Phase::Ready(ready), Ok((replayed, _))) if ready.0 == replayed)
     }
 }

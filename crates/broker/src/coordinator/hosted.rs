@@ -12,6 +12,7 @@ use storage::{Origin, VerificationGuard};
 use types::ErrorCode;
 
 use super::host::Host;
+use super::uncommitted::Part;
 
 /// A ledger over the partitions of one internal topic.
 pub(crate) trait Hosted:
@@ -31,8 +32,19 @@ pub(crate) trait Hosted:
 
     /// What it holds, for the log.
     const HOLDS: &'static str;
-    /// Does it take commands while its ISR is below `min.insync.replicas`? Those that write fail then.
-    const READS_BELOW_MIN_ISR: bool;
+
+    /// Does it take this command while its ISR is below `min.insync.replicas`? A write fails then.
+    fn takes_below_min_isr(command: &Self::Command) -> bool;
+
+    /// The part of the state that a record changes; `None` for any.
+    fn writes(_record: &Self::Record) -> Option<Part> {
+        None
+    }
+
+    /// The parts of the state that the response to a command depends on, its own writes included; `None` for all.
+    fn reads(_command: &Self::Command) -> Option<Vec<Part>> {
+        None
+    }
 
     /// The answer of a coordinator that is gone.
     fn gone() -> Self::Answer;

@@ -22,6 +22,7 @@ mod remote_markers;
 mod tests;
 mod topics;
 mod transactions;
+mod uncommitted;
 
 pub(crate) use host::Asked;
 pub(crate) use hosted::{Hosted, Terms};
@@ -111,6 +112,7 @@ impl<L: Hosted> Coordinators<L> {
     /// Asks the coordinator of a partition, with terms for its log.
     pub(crate) fn ask_at(&self, number: i32, command: L::Command, terms: &Terms) -> Result<Asked<L>, ErrorCode> {
         let host = self.hosts.read().get(&number).cloned().ok_or(ErrorCode::NotCoordinator)?;
+        host.check_backlog()?;
         host.ask_with(command, terms)
     }
 

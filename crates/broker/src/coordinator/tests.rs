@@ -18,6 +18,7 @@ use transactions::{
 use types::{CONSUMER_OFFSETS, ErrorCode, Str, TRANSACTION_STATE, TopicPartition, Uuid};
 
 use super::crash_tests::commit;
+use super::host::MAX_HELD_BACK;
 use super::{ClusterTopics, GroupCoordinators, MarkerWriter, Terms, TransactionCoordinators};
 use crate::cluster::Cluster;
 use crate::partition::{Durability, Partition, PartitionContext, Partitions, SyncTurns, Term, TopicRules};
@@ -241,6 +242,56 @@ async fn offsets_go_with_their_topic_though_the_disk_was_full() {
     simulated.set_full(false);
     sleep(3 * PAUSES).await;
     assert_eq!(committed(), Some(None));
+}
+
+/// Adds a follower to the ISR that never fetches.
+fn stall_follower(partition: &Arc<Partition>) {
+    partition.become_leader(LeaderView { replicas: vec![1, 2], in_sync: vec![1, 2], partition_epoch: 2, ..view(1) });
+}
+
+#[tokio::test(start_paused = true)]
+async fn stalled_follower_delays_only_responses_that_depend_on_uncommitted_records() {
+    let world = World::on(&Disk::memory());
+    let partition = world.partition(CONSUMER_OFFSETS);
+    world.groups.lead(partition.clone(), lead(&partition, 1));
+    let is_prompt = async |command| {
+        let asked = world.groups.ask_at(0, command, &Terms::default()).unwrap();
+        tokio::time::timeout(COMMIT_TIMEOUT / 10, asked.answer()).await.is_ok()
+    };
+    let fetch = |group: &str| {
+        let group = groups::FetchGroup { group_id: group.into(), member_id: None, member_epoch: -1, topics: None };
+        groups::Command::FetchOffsets(groups::FetchOffsets { groups: vec![group], require_stable: false })
+    };
+    let heartbeat = groups::Heartbeat {
+        group_id: "busy".into(),
+        generation: 1,
+        member_id: "m".into(),
+        instance_id: None,
+        may_hold: false,
+    };
+    assert!(is_prompt(commit("busy", 0, 1, None)).await && is_prompt(commit("idle", 0, 1, None)).await);
+    stall_follower(&partition);
+    assert!(!is_prompt(commit("busy", 0, 2, None)).await);
+    assert!(!is_prompt(fetch("busy")).await, "an uncommitted offset was returned");
+    assert!(is_prompt(fetch("idle")).await);
+    assert!(is_prompt(groups::Command::Heartbeat(heartbeat)).await);
+
+    // The held responses have a limit and a deadline.
+    let taken = (0..).take_while(|_| world.groups.ask_at(0, fetch("busy"), &Terms::default()).is_ok());
+    assert_eq!(taken.take(MAX_HELD_BACK).count(), MAX_HELD_BACK - 2);
+    sleep(COMMIT_TIMEOUT).await;
+    assert!(is_prompt(fetch("idle")).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn transactions_are_described_below_the_minimum_isr() {
+    let world = World::on(&Disk::memory());
+    let (state, id) = (world.partition(TRANSACTION_STATE), Str::from("id"));
+    world.transactions.lead(state.clone(), lead(&state, 1));
+    world.begin(&id, 7).await;
+    state.set_rules(Arc::new(TopicRules { produce: ProduceRules::default(), min_in_sync: 2, deletes: true }));
+    state.become_leader(LeaderView { replicas: vec![1, 2], ..view(2) });
+    assert_eq!(world.state(&id).await, TransactionState::Empty);
 }
 
 /// Before version 2 of transactions the next one has the same epoch.

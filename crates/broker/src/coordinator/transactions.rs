@@ -19,7 +19,10 @@ impl Hosted for TransactionCoordinator {
     type Counts = ();
 
     const HOLDS: &'static str = "transactions";
-    const READS_BELOW_MIN_ISR: bool = false;
+
+    fn takes_below_min_isr(command: &Command) -> bool {
+        matches!(command, Command::Describe(_) | Command::List(_))
+    }
 
     fn gone() -> Answer {
         Answer::Done(ErrorCode::NotCoordinator)
