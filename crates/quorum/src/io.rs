@@ -12,7 +12,7 @@ use crate::batches::Batches;
 use crate::checkpoint::SnapshotId;
 use crate::control::ControlRecord;
 use crate::endpoints::Destination;
-use crate::log_view::SnapshotFacts;
+use crate::log_view::{EpochEnd, SnapshotFacts};
 use crate::message::{Request, Response};
 use crate::state::QuorumState;
 use crate::voters::VoterSet;
@@ -100,6 +100,9 @@ pub enum Input {
         /// The leader of that epoch.
         leader_id: NodeId,
     },
+    /// Whether the log can be written. While it cannot, this replica resigns and does not stand, unless it is the
+    /// only voter.
+    Writable(bool),
     /// The node is to be stopped: leadership is handed over, nothing new begins. `may_stop()` says when that is done.
     Shutdown,
 }
@@ -242,6 +245,19 @@ pub enum Alarm {
     /// The majority of the voters did not fetch.
     #[error("resigning as leader of epoch {0}: a majority of the voters did not fetch in time")]
     QuorumLost(LeaderEpoch),
+    /// A peer has the same cluster id, but other committed records.
+    #[error(
+        "the metadata log of node {node_id} has another origin or other committed records than this node's \
+         (committed there: {theirs}; here: {own})"
+    )]
+    UnrelatedLog {
+        /// The peer.
+        node_id: NodeId,
+        /// The end of its committed records.
+        theirs: EpochEnd,
+        /// The end of this replica's.
+        own: EpochEnd,
+    },
     /// This replica is the only voter of its quorum, and a leader of another quorum has the same cluster id.
     #[error(
         "this node is the only voter of its own metadata quorum, but node {leader_id} leads another quorum with the \

@@ -134,7 +134,7 @@ impl Quorum {
     /// Then no other node of its quorum can lead this or a later epoch: a voter from an earlier voter set needs this
     /// replica's vote, and has an older log. Such a leader belongs to another quorum with the same cluster id. Equal
     /// offsets and epochs do not mean equal records there, so fetching from it would join two unrelated logs.
-    fn has_committed_alone(&self) -> bool {
+    pub(crate) fn has_committed_alone(&self) -> bool {
         self.sole_voter_epoch == Some(self.log.last_epoch()) && self.membership.voters().is_only(&self.options.local)
     }
 

@@ -23,6 +23,7 @@ mod batches;
 mod checkpoint;
 mod connections;
 mod control;
+mod eligibility;
 mod endpoints;
 mod failover;
 mod io;
@@ -31,6 +32,7 @@ mod log_view;
 mod membership;
 pub mod message;
 mod options;
+mod origin;
 mod persist;
 mod quorum;
 mod random;
@@ -47,10 +49,12 @@ pub use checkpoint::{
     CheckpointName, DELETED_SUFFIX, Framing, InvalidCheckpoint, PARTIAL_SUFFIX, Part, SUFFIX, SnapshotId, Stage,
 };
 pub use control::{ControlRecord, InvalidControlRecord, LeaderChange};
+pub use eligibility::{Abstention, Completeness};
 pub use endpoints::{Destination, Endpoint, Endpoints, MAX_ENDPOINTS};
 pub use io::{Alarm, Input, Output};
 pub use log_view::{EpochEnd, EpochStart, LogFacts, SnapshotFacts};
 pub use options::{CAUGHT_UP_WITHIN_MS, MAX_OBSERVERS, MAX_WAITING_FETCHES, OBSERVER_SESSION_MS, QuorumOptions};
+pub use origin::LogIdentity;
 pub use quorum::Quorum;
 pub use replica::ReplicaKey;
 pub use role::RoleName;

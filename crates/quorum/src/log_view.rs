@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use types::{LeaderEpoch, Offset};
 
 use crate::checkpoint::SnapshotId;
+use crate::origin::LogIdentity;
 use crate::voters::VoterSet;
 
 /// Where an epoch begins in the log.
@@ -19,13 +20,19 @@ pub struct EpochStart {
     pub start_offset: Offset,
 }
 
-/// Where an epoch ends in a log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Where an epoch ends in a log. Ordered by the epoch first, as the logs of candidates are.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EpochEnd {
     /// The epoch: the one asked for, or the largest below it that the log has.
     pub epoch: LeaderEpoch,
     /// The offset behind its last record.
     pub end_offset: Offset,
+}
+
+impl std::fmt::Display for EpochEnd {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "offset {} in epoch {}", self.end_offset, self.epoch)
+    }
 }
 
 /// A snapshot on disk.
@@ -54,6 +61,10 @@ pub struct LogFacts {
     pub kraft_versions: Vec<(Offset, i16)>,
     /// The voter sets by the offset of their record, likewise; those of the bootstrap checkpoint have the offset −1.
     pub voters: Vec<(Offset, VoterSet)>,
+    /// The last `Quorum::log_identity` that was stored.
+    pub identity: Option<LogIdentity>,
+    /// Positions up to which the log was committed before this start, in any order.
+    pub committed: Vec<EpochEnd>,
 }
 
 /// What a leader says about the place from which a replica wants to go on.
@@ -124,6 +135,20 @@ impl LogView {
             return None;
         }
         self.epochs.iter().rfind(|entry| entry.start_offset < end_offset).map(|entry| entry.epoch)
+    }
+
+    pub(crate) fn epochs(&self) -> &[EpochStart] {
+        &self.epochs
+    }
+
+    pub(crate) fn end(&self) -> EpochEnd {
+        EpochEnd { epoch: self.last_epoch(), end_offset: self.end_offset }
+    }
+
+    /// `end_offset` with the epoch of the record before it, if the log or the latest snapshot shows that.
+    pub(crate) fn position_at(&self, end_offset: Offset) -> Option<EpochEnd> {
+        let snapshot = self.latest_snapshot().filter(|id| id.end_offset == end_offset);
+        Some(EpochEnd { epoch: self.epoch_before(end_offset).or(snapshot.map(|id| id.epoch))?, end_offset })
     }
 
     /// The end of the largest epoch not above `epoch`.

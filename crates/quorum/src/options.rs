@@ -35,8 +35,7 @@ pub struct QuorumOptions {
     /// With an empty log, this replica needs the votes of all voters (`vltava.quorum.unanimous.bootstrap`). A voter
     /// with records rejects it, so voters that lost their disks cannot start the log again.
     pub unanimous_bootstrap: bool,
-    /// This replica is known to have lost its log. Until it has fetched up to a leader's high watermark, it wins no
-    /// election and votes for no candidate with an empty log.
+    /// This replica is known to have lost its log. It supports no candidate with an empty log, itself included.
     pub has_lost_log: bool,
     /// `controller.quorum.voters`; used while the log holds no voters.
     pub static_voters: VoterSet,

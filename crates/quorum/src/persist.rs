@@ -43,7 +43,7 @@ impl Quorum {
     }
 
     /// Does this replica's log have to be durable before it fetches on?
-    fn must_sync(&self) -> bool {
+    pub(crate) fn must_sync(&self) -> bool {
         self.options.can_become_voter || self.is_voter()
     }
 
@@ -78,6 +78,8 @@ impl Quorum {
         assert!(high_watermark <= self.log.end_offset(), "nothing is committed that this log does not have");
         if self.committed.is_none_or(|committed| committed < high_watermark) {
             self.committed = Some(high_watermark);
+            self.history.committed =
+                self.history.committed.max(self.log.position_at(high_watermark).unwrap_or_default());
             out.push(Output::Commit { high_watermark });
         }
     }

@@ -22,6 +22,7 @@ use types::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
 use crate::checkpoint::SnapshotId;
 use crate::connections::{Asked, Connections};
+use crate::eligibility::Eligibility;
 use crate::endpoints::{Destination, Endpoints};
 use crate::failover::Failover;
 use crate::io::{Alarm, Input, Output};
@@ -29,6 +30,7 @@ use crate::log_view::{LogFacts, LogView};
 use crate::membership::Membership;
 use crate::message::{Request, Response};
 use crate::options::QuorumOptions;
+use crate::origin::History;
 use crate::random::Random;
 use crate::replica::ReplicaKey;
 use crate::role::{Role, RoleName};
@@ -50,8 +52,8 @@ pub(crate) struct Election {
 #[derive(Debug)]
 pub struct Quorum {
     pub(crate) options: QuorumOptions,
-    /// This replica lost its log, and has not fetched up to a leader's high watermark since.
-    pub(crate) lacks_lost_records: bool,
+    pub(crate) history: History,
+    pub(crate) eligibility: Eligibility,
     /// The last epoch in which this replica committed records as the only voter, since it started.
     pub(crate) sole_voter_epoch: Option<LeaderEpoch>,
     pub(crate) election: Election,
@@ -109,6 +111,7 @@ impl Quorum {
             connections: Connections::new(options.request_timeout_ms, options.retry_backoff_ms),
             random: Random::new(options.seed ^ ((options.local.id as u64) << 32)),
             committed: view.latest_snapshot().map(|id| id.end_offset),
+            history: History::new(log, &view),
             log: view,
             installing: None,
             sole_voter_epoch: None,
@@ -120,7 +123,7 @@ impl Quorum {
             announced: (types::NO_EPOCH, None),
             polled_at: now.monotonic,
             unsettled: false,
-            lacks_lost_records: options.has_lost_log,
+            eligibility: Eligibility::new(&options, log),
             options,
         };
         quorum.resume(now, out);
@@ -160,6 +163,7 @@ impl Quorum {
     /// Handles what is due in the role of now, until nothing changes any more.
     fn poll(&mut self, now: Now, out: &mut Vec<Output>) {
         self.unsettled = true;
+        self.complete_if_caught_up();
         for _ in 0..MAX_TRANSITIONS_PER_STEP {
             let before = self.transitions;
             match self.role.name() {
@@ -394,6 +398,7 @@ impl Machine for Quorum {
             }
             Input::Resign { epoch } => self.on_resign(epoch),
             Input::LeaderLost { epoch, leader_id } => self.on_leader_lost(now, epoch, leader_id),
+            Input::Writable(is_writable) => self.on_writable(is_writable),
             Input::Shutdown => self.shutting_down = true,
         }
         self.poll(now, out);

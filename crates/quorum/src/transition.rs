@@ -8,6 +8,7 @@ use machine::Now;
 use types::{LeaderEpoch, NodeId};
 
 use crate::control::{ControlRecord, LeaderChange};
+use crate::eligibility::Completeness;
 use crate::endpoints::Endpoints;
 use crate::io::{Alarm, Output};
 use crate::quorum::{Election, Quorum};
@@ -112,7 +113,7 @@ impl Quorum {
     /// A candidate with the votes of a majority leads.
     pub(crate) fn lead_if_elected(&mut self, now: Now, out: &mut Vec<Output>) {
         let Role::Candidate(candidate) = &self.role else { return };
-        if !candidate.votes.is_won() || self.installing.is_some() {
+        if !candidate.votes.is_won() || self.installing.is_some() || self.abstention().is_some() {
             return;
         }
         let granting_voters = candidate.votes.granting();
@@ -124,6 +125,7 @@ impl Quorum {
         self.election = Election { leader_id: Some(local), voted: None, ..self.election };
         self.leader_endpoints = self.options.endpoints.clone();
         self.end_failover();
+        self.eligibility.completeness = Completeness::Complete;
         let epoch_start_offset = self.log.end_offset();
         let leader = Leader::new(now, &self.options, &self.membership, self.election.epoch, epoch_start_offset);
         self.enter(Role::Leader(Box::new(leader)), out);
@@ -167,7 +169,7 @@ impl Quorum {
     fn new_votes(&self) -> Votes {
         let votes = Votes::new(self.membership.voters(), self.options.local.id);
         match self.log_end_offset() {
-            _ if self.lacks_lost_records => votes.unwinnable(),
+            _ if self.abstention().is_some() => votes.unwinnable(),
             0 if self.options.unanimous_bootstrap => votes.unanimous(),
             _ => votes,
         }

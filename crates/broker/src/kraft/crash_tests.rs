@@ -147,7 +147,8 @@ impl World {
                 metadata.committed(end_offset);
                 let records = self.written.iter().map(|name| topic(name)).collect();
                 let checkpoint = Checkpoint { records, ..Checkpoint::default() };
-                metadata.store_snapshot(SnapshotId { end_offset, epoch }, &checkpoint, LEVEL, NOW_MS, KEEP_BYTES)?;
+                metadata.write_snapshot(SnapshotId { end_offset, epoch }, &checkpoint, LEVEL, NOW_MS)?;
+                metadata.trim_to(SnapshotId { end_offset, epoch }, KEEP_BYTES)?;
                 // As a node does from time to time.
                 let removal = log.retain(NOW_MS).map_err(|error| error.to_string())?;
                 removal.map_or(Ok(()), |removal| removal.run()).map_err(|error| error.to_string())

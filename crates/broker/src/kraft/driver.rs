@@ -1,8 +1,10 @@
 //! The event loop that owns the metadata log. It drives the quorum's state machine, runs the controller while this node
 //! leads, and offers each committed image to the publisher.
 //!
-//! Commands that queue up are decided one after the other and then share one fsync. A log that cannot be written ends
-//! the node, because it must not continue from a state that is not on disk.
+//! Commands that queue up are decided one after the other and then share one fsync. A log that has failed ends the
+//! node, because it must not continue from a state that is not on disk. `disk.rs` handles slow and full disks.
+
+mod disk;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -12,15 +14,15 @@ use machine::{Machine, Now, Ticket};
 use metadata::controller::{Activate, Bootstrap, BrokerHeartbeat, ControllerOptions};
 use metadata::{ClusterImage, Command};
 use observe::Seldom;
-use quorum::message::{FetchedRecords, Response, SnapshotBytes};
-use quorum::{Alarm, Batches, ControlRecord, Input, Output, Quorum, QuorumOptions, SnapshotId};
+use quorum::message::{FetchedRecords, LogSummary, Response, SnapshotBytes};
+use quorum::{Alarm, Batches, Input, Output, Quorum, QuorumOptions, SnapshotId};
 use records::MetadataRecord;
 use runtime::{Clock, Disk};
 use storage::{Log, LogDirectory};
 use tokio::sync::oneshot;
 use types::{ErrorCode, LeaderEpoch, Offset, Uuid};
 
-use super::checkpoint::Checkpoint;
+use self::disk::DiskState;
 use super::controller::Active;
 use super::log::{AppendFailure, MetadataLog};
 use super::network::Network;
@@ -69,6 +71,10 @@ pub(crate) struct Driver {
     log: MetadataLog,
     machine: Quorum,
     network: Arc<Network>,
+    disk: DiskState,
+    /// The machine's outputs that are not carried out yet, and the inputs that wait for them.
+    outputs: VecDeque<Output>,
+    results: VecDeque<Input>,
     /// The epoch that this node leads, and its first offset.
     leading: Option<(LeaderEpoch, Offset)>,
     active: Option<Active>,
@@ -108,6 +114,9 @@ impl Driver {
             machine: Quorum::start(parts.quorum.clone(), log.quorum_state()?, &replayed.facts, now, &mut out),
             network: Arc::new(Network::new(parts.kraft.clone(), parts.peers.clone(), parts.lost.clone(), timeout)),
             log,
+            disk: DiskState::new(&parts.kraft, replayed.facts.identity),
+            outputs: VecDeque::new(),
+            results: VecDeque::new(),
             leading: None,
             active: None,
             lost_epoch: None,
@@ -125,8 +134,11 @@ impl Driver {
             stop_by: None,
             parts,
         };
+        driver.read_checksums();
         driver.carry_out(out)?;
-        driver.notes.tell(&driver.machine, driver.parts.kraft.status());
+        if !driver.disk.is_blocked {
+            driver.notes.tell(&driver.machine, driver.parts.kraft.status());
+        }
         Ok(driver)
     }
 
@@ -147,17 +159,32 @@ impl Driver {
 
     /// Runs one round. Returns the time until the next timer, or `None` when the driver has ended.
     fn step(&mut self) -> Option<Duration> {
-        if let Err(error) = self.round() {
+        let result = if self.is_ending() { self.poll_disk() } else { self.round() };
+        if let Err(error) = result {
             tracing::error!(%error, "the metadata log failed; shutting down this node");
             (self.parts.failed)(error);
             return None;
         }
         let now = self.parts.clock.monotonic();
-        if self.stop_by.is_some_and(|stop_by| stop_by <= now || self.machine.may_stop()) {
-            return None;
+        if self.is_ending() {
+            // No worker may write after the directory is closed.
+            return self.disk.is_busy().then_some(MAX_WAIT);
         }
-        let timers = [self.machine.deadline(), self.active.as_ref().and_then(Active::deadline), self.stop_by];
+        let timers = [
+            self.machine_deadline(),
+            self.disk_deadline(),
+            self.active.as_ref().and_then(Active::deadline),
+            self.stop_by,
+        ];
         Some(timers.into_iter().flatten().min().map_or(MAX_WAIT, |next| next.saturating_sub(now)).min(MAX_WAIT))
+    }
+
+    fn is_ending(&self) -> bool {
+        self.stop_by.is_some_and(|stop_by| stop_by <= self.parts.clock.monotonic() || self.machine.may_stop())
+    }
+
+    fn machine_deadline(&self) -> Option<Duration> {
+        self.machine.deadline().filter(|_| !self.disk.is_blocked)
     }
 
     fn now(&self) -> Now {
@@ -165,11 +192,12 @@ impl Driver {
     }
 
     fn round(&mut self) -> Result<(), String> {
+        self.poll_disk()?;
         let messages = std::mem::take(&mut self.parts.kraft.0.inbox.lock().quorum);
         for message in messages {
             self.take_message(message)?;
         }
-        if self.machine.deadline().is_some_and(|deadline| deadline <= self.parts.clock.monotonic()) {
+        if self.machine_deadline().is_some_and(|deadline| deadline <= self.parts.clock.monotonic()) {
             self.input(Input::Tick)?;
         }
         // No quorum input comes between the decisions and their append, so the offsets that they assume hold.
@@ -178,6 +206,10 @@ impl Driver {
         self.decide_queued();
         self.expire_if_due();
         self.write()?;
+        if self.disk.is_blocked {
+            return Ok(());
+        }
+        self.store_committed();
         self.offer_committed();
         self.notes.tell(&self.machine, self.parts.kraft.status());
         if let Some(active) = &mut self.active {
@@ -187,22 +219,28 @@ impl Driver {
     }
 
     fn take_message(&mut self, message: QuorumMessage) -> Result<(), String> {
-        let input = match message {
-            QuorumMessage::Request(listener, request, reply) => {
+        if self.disk.is_blocked && !matches!(message, QuorumMessage::Input(Input::Shutdown)) {
+            return Ok(());
+        }
+        let (input, sender) = match message {
+            QuorumMessage::Request(listener, request, sender, reply) => {
                 self.next_ticket += 1;
                 self.requests.insert(self.next_ticket, reply);
-                Input::Request { ticket: self.next_ticket, listener, request }
+                (Input::Request { ticket: self.next_ticket, listener, request }, sender)
             }
             QuorumMessage::Upgrade { level, validate_only, reply } => {
                 self.next_ticket += 1;
                 self.requests.insert(self.next_ticket, reply);
-                Input::UpgradeKRaftVersion { ticket: self.next_ticket, level, validate_only }
+                (Input::UpgradeKRaftVersion { ticket: self.next_ticket, level, validate_only }, None)
             }
-            QuorumMessage::Input(input) => input,
+            QuorumMessage::Response(input, sender) => (input, sender),
+            QuorumMessage::Input(input) => (input, None),
         };
         match &input {
             Input::Response { reply: Ok(Response::Fetch(fetch)), .. } if fetch.error.is_none() => {
-                self.catch_up_to = self.catch_up_to.or(fetch.high_watermark);
+                let is_related = !sender.as_ref().is_some_and(|sender| self.machine.is_unrelated(sender));
+                let is_usable = is_related && fetch.diverging.is_none();
+                self.catch_up_to = self.catch_up_to.or(fetch.high_watermark.filter(|_| is_usable));
             }
             &Input::LeaderLost { epoch, leader_id } if self.lost_epoch != Some(epoch) => {
                 self.lost_epoch = Some(epoch);
@@ -218,27 +256,72 @@ impl Driver {
             }
             _ => {}
         }
-        self.input(input)
+        self.input_from(sender.as_ref(), input)
     }
 
     fn input(&mut self, input: Input) -> Result<(), String> {
+        self.input_from(None, input)
+    }
+
+    fn input_from(&mut self, sender: Option<&LogSummary>, input: Input) -> Result<(), String> {
+        if self.disk.is_blocked {
+            self.results.push_back(input);
+            return Ok(());
+        }
         let mut out = Vec::new();
         let (now, step) = (self.now(), Step::before(&self.machine, &input));
-        self.machine.step(now, input, &mut out);
+        self.machine.step_from(now, sender, input, &mut out);
         step.log(&self.machine, &out, &self.role_lines, now.monotonic);
         self.carry_out(out)
     }
 
     /// Carries out the machine's outputs in order, and then the inputs that result from them.
     fn carry_out(&mut self, out: Vec<Output>) -> Result<(), String> {
-        let mut results = Vec::new();
-        for output in out {
-            results.extend(self.carry_out_one(output)?);
+        self.outputs.extend(out);
+        match self.drain_outputs() {
+            Ok(()) => self.disk.is_blocked = false,
+            Err(AppendFailure::Full(_)) if self.is_one_of_several_voters() => {
+                self.disk.is_blocked = true;
+                self.deactivate();
+                self.requests.clear();
+                return self.disk_is_full();
+            }
+            Err(failure) => return Err(failure.into()),
         }
-        results.into_iter().try_for_each(|input| self.input(input))
+        self.results.pop_front().map_or(Ok(()), |input| self.input(input))
     }
 
-    fn carry_out_one(&mut self, output: Output) -> Result<Option<Input>, String> {
+    /// Stops at the first write that fails, which stays in the queue.
+    fn drain_outputs(&mut self) -> Result<(), AppendFailure> {
+        // A sole voter is always complete, and its log shows the origin.
+        if !self.is_sole_voter() {
+            self.store_identity()?;
+        }
+        self.share_summary();
+        while let Some(output) = self.outputs.pop_front() {
+            let is_write = matches!(output, Output::Persist(_) | Output::AppendControl { .. } | Output::Append(_));
+            let retry = is_write.then(|| output.clone());
+            match self.carry_out_one(output) {
+                Ok(result) => self.results.extend(result),
+                Err(failure) => {
+                    retry.into_iter().for_each(|output| self.outputs.push_front(output));
+                    return Err(failure);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn share_summary(&mut self) {
+        *self.parts.kraft.0.summary.lock() = self.machine.log_summary();
+    }
+
+    fn read_checksums(&mut self) {
+        self.machine.read_checksums(|offset| self.log.epoch_checksum(offset));
+        self.share_summary();
+    }
+
+    fn carry_out_one(&mut self, output: Output) -> Result<Option<Input>, AppendFailure> {
         match output {
             Output::Persist(state) => self.log.persist(&state)?,
             Output::AppendControl { base_offset, epoch, records } => {
@@ -250,12 +333,7 @@ impl Driver {
                 self.uncommitted.retain(|(offset, _)| *offset < end_offset);
                 self.notes.truncated(end_offset);
             }
-            Output::Sync { end_offset, epoch } => {
-                if !types::canary::planted("metadata-not-synced") {
-                    self.log.sync()?;
-                }
-                return Ok(Some(Input::LogSynced { end_offset, epoch }));
-            }
+            Output::Sync { end_offset, epoch } => return Ok(self.sync(end_offset, epoch)?),
             Output::Send { correlation, to, request } => self.network.send(correlation, to, request),
             Output::Respond { ticket, response } => {
                 if let Some(reply) = self.requests.remove(&ticket).filter(|reply| !reply.is_closed()) {
@@ -289,7 +367,7 @@ impl Driver {
                     tracing::warn!(%error, snapshot = %id, "cannot write a chunk of a metadata snapshot");
                 }
             }
-            Output::InstallSnapshot(id) => return self.install_snapshot(id).map(Some),
+            Output::InstallSnapshot(id) => return Ok(Some(self.install_snapshot(id)?)),
             Output::AbandonSnapshot(id) => self.log.abandon_snapshot(id),
             Output::Alarm(alarm) => self.report(&alarm)?,
         }
@@ -309,6 +387,9 @@ impl Driver {
             Alarm::ForeignLeader { .. } => FOREIGN.say(now, |left_out| {
                 tracing::error!(target: "quorum", left_out, "{alarm}; this node does not follow it. {}", foreign::REMEDY);
             }),
+            Alarm::UnrelatedLog { .. } | Alarm::TruncationBelowHighWatermark { .. } => FOREIGN.say(now, |left_out| {
+                tracing::error!(target: "quorum", left_out, "{alarm}; this node keeps its own log. {}", foreign::UNRELATED_REMEDY);
+            }),
             Alarm::QuorumLost(_) => tracing::warn!(target: "quorum", "{alarm}"),
             _ => UNEXPECTED.say(now, |left_out| {
                 tracing::warn!(target: "quorum", event = %alarm, left_out, "unexpected event in the metadata quorum");
@@ -317,7 +398,7 @@ impl Driver {
         Ok(())
     }
 
-    fn append_fetched(&mut self, batches: &Batches) -> Result<(), String> {
+    fn append_fetched(&mut self, batches: &Batches) -> Result<(), AppendFailure> {
         let fetched = fetched::decode(&batches.bytes)?;
         self.log.append_fetched(&batches.bytes)?;
         self.since_snapshot += batches.bytes.len() as u64;
@@ -353,6 +434,7 @@ impl Driver {
 
     fn commit(&mut self, high_watermark: Offset) -> Result<(), String> {
         self.log.committed(high_watermark);
+        self.read_checksums();
         let uncommitted = self.uncommitted.len();
         while let Some((offset, record)) = self.uncommitted.pop_front_if(|(offset, _)| *offset < high_watermark) {
             self.committed.apply(&record).map_err(|error| format!("record {offset} of the metadata log: {error}"))?;
@@ -412,6 +494,7 @@ impl Driver {
 
     fn announce_controller(&self) {
         let leader = self.machine.leader_id().filter(|&id| id != self.parts.quorum.local_id());
+        let leader = leader.filter(|_| !self.disk.is_blocked && !self.machine.rejects_leader());
         let endpoint = self.machine.leader_endpoints().of(&self.parts.quorum.listener);
         self.parts.kraft.active().set(match (&self.active, leader.zip(endpoint)) {
             (Some(active), _) => ActiveController::Here(active.epoch),
@@ -481,6 +564,7 @@ impl Driver {
     /// Appends what the controller has decided.
     fn write(&mut self) -> Result<(), String> {
         let now = self.now();
+        let can_resign = !self.is_sole_voter();
         let Some(active) = &mut self.active else { return Ok(()) };
         let (epoch, drafts) = (active.epoch, active.take_drafts());
         if drafts.is_empty() {
@@ -490,7 +574,12 @@ impl Driver {
         let end_offset = match self.log.append_records(&drafts, epoch, now.wall_ms) {
             Ok(end_offset) => end_offset,
             Err(AppendFailure::Broken(reason)) => return Err(reason),
-            Err(AppendFailure::Full) => {
+            // The commands fail with NOT_CONTROLLER, so that they are retried at the successor.
+            Err(AppendFailure::Full(_)) if can_resign => {
+                self.deactivate();
+                return self.disk_is_full();
+            }
+            Err(AppendFailure::Full(_)) => {
                 tracing::warn!(
                     "the disk of the metadata log is full: metadata changes are rejected until disk space is freed"
                 );
@@ -530,34 +619,6 @@ impl Driver {
         self.since_snapshot = 0;
         self.notes.installed_snapshot();
         Ok(downloaded.installed)
-    }
-
-    fn snapshot_if_due(&mut self) -> Result<(), String> {
-        if self.since_snapshot < self.parts.snapshot_bytes || self.committed.in_transaction() {
-            return Ok(());
-        }
-        let Some(point) = self.machine.snapshot_point(self.committed_end) else { return Ok(()) };
-        let now = self.now();
-        let quorum = point.voters.map_or_else(Vec::new, |voters| {
-            vec![ControlRecord::KRaftVersion(point.kraft_version), ControlRecord::Voters(voters)]
-        });
-        let records = self.committed.published().to_records();
-        let checkpoint = Checkpoint { quorum, records, last_contained_ms: now.wall_ms };
-        let level = self.committed.metadata_version().level();
-        // After a failure, too, the next attempt comes after as many bytes again.
-        self.since_snapshot = 0;
-        let (facts, start) =
-            match self.log.store_snapshot(point.id, &checkpoint, level, now.wall_ms, self.parts.keep_bytes) {
-                Ok(stored) => stored,
-                Err(error) => {
-                    tracing::warn!(%error, "cannot write a metadata snapshot; continuing without it");
-                    return Ok(());
-                }
-            };
-        tracing::info!(end_offset = point.id.end_offset, bytes = facts.size_bytes, "wrote a metadata snapshot");
-        self.notes.snapshot(facts.size_bytes, now.monotonic);
-        self.input(Input::SnapshotStored(facts))?;
-        start.map_or(Ok(()), |start_offset| self.input(Input::LogStartAdvanced { start_offset }))
     }
 }
 

@@ -15,11 +15,20 @@ const MARKER_FILE: &str = "vltava-foreign-quorum";
 pub(super) const REMEDY: &str = "The two metadata logs cannot be merged. If this node was formatted with --standalone by \
     mistake, empty its log directories and format them with --no-initial-controllers";
 
+/// What to do about two nodes with different committed records.
+pub(super) const UNRELATED_REMEDY: &str = "One of the nodes was formatted with --standalone by mistake, or a majority \
+    of the voters lost metadata. Stop the nodes that have the wrong log, move their __cluster_metadata-0 out of the log \
+    directory, and start them while the others run";
+
+/// What to do about a voter that waits for a node that is gone.
+pub(super) const ABSTENTION_REMEDY: &str = "If no leader is elected, start all voters. If one is lost for good, see \
+    'Lost or mismatched metadata' in docs/cluster.md";
+
 impl MetadataLog {
     /// Writes the marker file, and returns the message with which the node stops.
     pub(super) fn mark_foreign_quorum(&self, alarm: &Alarm) -> String {
         let cause = alarm.to_string();
-        match self.write_file(MARKER_FILE, cause.as_bytes()) {
+        match self.write_file(MARKER_FILE, cause.as_bytes()).map_err(String::from) {
             Ok(()) => self.foreign_quorum_message(&cause),
             Err(error) => format!("{cause}. {REMEDY}. Do not restart it before that: {error}"),
         }

@@ -11,7 +11,7 @@ use quorum::{
     Stage,
 };
 use records::MetadataRecord;
-use runtime::Disk;
+use runtime::{Disk, Open};
 use storage::inspect::{Damage, believed_to, first_damage};
 use storage::{Log, LogDirectory, StorageError};
 use types::{CLUSTER_METADATA, LeaderEpoch, Offset, TimestampMs, TopicPartition};
@@ -25,12 +25,15 @@ const REPLAY_CHUNK: u32 = 8 * 1024 * 1024;
 const BATCH_BYTES: usize = 4 * 1024 * 1024;
 /// The most bytes that a record takes in a batch beside its value.
 const RECORD_OVERHEAD: usize = 24;
+/// A disk that was full counts as writable when this temporary file fits on it.
+const PROBE_FILE: &str = "vltava-probe";
+const PROBE_BYTES: u64 = 1024 * 1024;
 
 /// Why records could not be appended.
 #[derive(Debug)]
 pub(super) enum AppendFailure {
     /// The disk is full; the log is as it was, and freeing space is enough to go on.
-    Full,
+    Full(String),
     /// The log cannot be used any more.
     Broken(String),
 }
@@ -41,7 +44,23 @@ impl From<String> for AppendFailure {
     }
 }
 
+impl From<StorageError> for AppendFailure {
+    fn from(error: StorageError) -> AppendFailure {
+        match error {
+            StorageError::DiskFull { .. } => AppendFailure::Full(error.to_string()),
+            _ => AppendFailure::Broken(error.to_string()),
+        }
+    }
+}
+
+impl From<AppendFailure> for String {
+    fn from((AppendFailure::Full(reason) | AppendFailure::Broken(reason)): AppendFailure) -> String {
+        reason
+    }
+}
+
 /// The metadata log.
+#[derive(Clone)]
 pub(super) struct MetadataLog {
     pub(super) disk: Disk,
     pub(super) path: PathBuf,
@@ -90,16 +109,23 @@ impl MetadataLog {
     }
 
     /// Writes `quorum-state` durably.
-    pub(super) fn persist(&self, state: &QuorumState) -> Result<(), String> {
+    pub(super) fn persist(&self, state: &QuorumState) -> Result<(), AppendFailure> {
         self.write_file(QUORUM_STATE_FILE, state.to_json().as_bytes())
     }
 
     /// Writes a file in the log's directory durably.
-    pub(super) fn write_file(&self, name: &str, content: &[u8]) -> Result<(), String> {
+    pub(super) fn write_file(&self, name: &str, content: &[u8]) -> Result<(), AppendFailure> {
         let path = self.path.join(name);
         let made = self.disk.create_dir_all_durably(&self.path);
         made.map_err(|error| format!("cannot create {}: {error}", self.path.display()))?;
-        self.directory.write_durably(&path, content).map_err(|error| error.to_string())
+        Ok(self.directory.write_durably(&path, content)?)
+    }
+
+    /// Can the log grow? This allocates a file, because free space does not show a quota.
+    pub(super) fn has_free_space(&self) -> bool {
+        let path = self.path.join(PROBE_FILE);
+        let allocated = self.disk.open(&path, Open::Create).and_then(|file| file.allocate(PROBE_BYTES));
+        self.disk.remove_file(&path).and(allocated).is_ok()
     }
 
     /// Appends control records in one batch.
@@ -109,7 +135,7 @@ impl MetadataLog {
         epoch: LeaderEpoch,
         records: &[ControlRecord],
         now_ms: TimestampMs,
-    ) -> Result<(), String> {
+    ) -> Result<(), AppendFailure> {
         self.append(&control_batch(base, epoch, records.iter(), now_ms)?, epoch)
     }
 
@@ -122,7 +148,7 @@ impl MetadataLog {
     ) -> Result<Offset, AppendFailure> {
         let base = self.end();
         let appended = self.append_batches(drafts, epoch, now_ms);
-        if matches!(appended, Err(AppendFailure::Full)) && self.end() > base {
+        if matches!(appended, Err(AppendFailure::Full(_))) && self.end() > base {
             self.truncate(base)?;
         }
         appended
@@ -142,7 +168,7 @@ impl MetadataLog {
             let mut needed: usize = values.iter().map(|value| value.len() + RECORD_OVERHEAD).sum();
             for value in values {
                 if builder.size() + needed.max(value.len()) > BATCH_BYTES && !builder.is_empty() {
-                    self.append_or_full(&builder.build().map_err(|error| error.to_string())?, epoch)?;
+                    self.append(&builder.build().map_err(|error| error.to_string())?, epoch)?;
                     builder = BatchBuilder::new(self.end()).leader_epoch(epoch);
                 }
                 builder.append(now_ms, None, Some(&value), &[]);
@@ -150,23 +176,18 @@ impl MetadataLog {
             }
         }
         if !builder.is_empty() {
-            self.append_or_full(&builder.build().map_err(|error| error.to_string())?, epoch)?;
+            self.append(&builder.build().map_err(|error| error.to_string())?, epoch)?;
         }
         Ok(self.end())
     }
 
-    fn append_or_full(&self, batch: &Bytes, epoch: LeaderEpoch) -> Result<(), AppendFailure> {
-        match self.directory.insist(|| self.log.append_metadata(batch, epoch)) {
-            Ok(_) => Ok(()),
-            Err(StorageError::DiskFull { .. }) => Err(AppendFailure::Full),
-            Err(error) => Err(AppendFailure::Broken(error.to_string())),
-        }
-    }
-
-    /// Appends fetched batches, each in its own epoch.
-    pub(super) fn append_fetched(&self, bytes: &Bytes) -> Result<(), String> {
+    /// Appends fetched batches, each in its own epoch. A retry skips those that the log has.
+    pub(super) fn append_fetched(&self, bytes: &Bytes) -> Result<(), AppendFailure> {
         Batches::new(bytes).try_for_each(|batch| {
             let batch = batch.map_err(|error| error.to_string())?;
+            if batch.base_offset() < self.end() {
+                return Ok(());
+            }
             self.append(&bytes.slice_ref(batch.bytes()), batch.leader_epoch())
         })
     }
@@ -205,9 +226,9 @@ impl MetadataLog {
         Ok(())
     }
 
-    fn append(&self, batches: &Bytes, epoch: LeaderEpoch) -> Result<(), String> {
+    fn append(&self, batches: &Bytes, epoch: LeaderEpoch) -> Result<(), AppendFailure> {
         let appended = self.directory.insist(|| self.log.append_metadata(batches, epoch));
-        appended.map(|_| ()).map_err(|error| error.to_string())
+        Ok(appended.map(drop)?)
     }
 
     /// Makes the log durable.
@@ -228,26 +249,29 @@ impl MetadataLog {
         self.log.advance_high_watermark(high_watermark);
     }
 
-    /// Writes a snapshot; older ones but the last are removed, and so are segments that a snapshot has made superfluous when
-    /// the log is larger than `keep_bytes`.
-    pub(super) fn store_snapshot(
+    /// Writes a snapshot durably.
+    pub(super) fn write_snapshot(
         &self,
         id: SnapshotId,
         checkpoint: &Checkpoint,
         metadata_version: i16,
         now_ms: TimestampMs,
-        keep_bytes: u64,
-    ) -> Result<(SnapshotFacts, Option<Offset>), String> {
+    ) -> Result<SnapshotFacts, String> {
         let path = self.path.join(id.file_name());
         let content = checkpoint.encode(id.epoch, metadata_version, now_ms)?;
         self.directory.write_durably(&path, &content).map_err(|error| error.to_string())?;
+        Ok(SnapshotFacts { id, size_bytes: content.len() as i64 })
+    }
+
+    /// If the log is larger than `keep_bytes`, deletes the records and snapshots before this one. Returns the new start.
+    pub(super) fn trim_to(&self, id: SnapshotId, keep_bytes: u64) -> Result<Option<Offset>, String> {
         let mut start = None;
         if self.log.size() > keep_bytes {
             self.log.advance_log_start(id.end_offset).map_err(|error| error.to_string())?;
             start = Some(id.end_offset);
             self.remove_snapshots_before(id)?;
         }
-        Ok((SnapshotFacts { id, size_bytes: content.len() as i64 }, start))
+        Ok(start)
     }
 
     fn snapshots(&self, removes_incomplete: bool) -> Result<Vec<SnapshotFacts>, String> {
@@ -302,6 +326,7 @@ impl MetadataLog {
         }
         self.check_start(&replayed)?;
         self.read_log(&mut replayed)?;
+        self.read_identity(&mut replayed)?;
         Ok(replayed)
     }
 
@@ -457,7 +482,8 @@ mod tests {
         metadata.append_records(&[records], 1, 0).unwrap();
         metadata.committed(5);
         let id = SnapshotId { end_offset: 3, epoch: 1 };
-        metadata.store_snapshot(id, &Checkpoint::default(), 30, 0, 0).unwrap();
+        metadata.write_snapshot(id, &Checkpoint::default(), 30, 0).unwrap();
+        metadata.trim_to(id, 0).unwrap();
         assert_eq!(metadata.replay().map(|replayed| replayed.records.len()), Ok(2));
         disk.remove_file(&log.path().join(id.file_name())).unwrap();
         let refusal = metadata.replay().map(|_| ()).unwrap_err();

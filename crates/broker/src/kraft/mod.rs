@@ -17,6 +17,7 @@ mod events;
 mod fetched;
 mod foreign;
 mod history;
+mod identity;
 mod liveness;
 mod log;
 mod network;
@@ -24,12 +25,15 @@ mod roles;
 mod rules;
 mod snapshots;
 mod status;
+mod tagged;
+mod worker;
 
 pub(crate) use driver::{Driver, DriverParts};
 pub(crate) use liveness::{Liveness, Presence};
 pub(crate) use log::{damaged, inspect};
 pub(crate) use network::Contact;
 pub(crate) use rules::KeyTable;
+pub(crate) use tagged::Tagged;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -38,7 +42,7 @@ use std::time::Duration;
 use metadata::{Answer, ClusterImage, Command};
 use parking_lot::Mutex;
 use quorum::Input;
-use quorum::message::{Request, Response};
+use quorum::message::{LogSummary, Request, Response};
 use runtime::{Clock, Permit};
 use tokio::sync::oneshot;
 use types::{ErrorCode, LeaderEpoch, NodeId, Offset, Str, Uuid};
@@ -65,8 +69,10 @@ struct QueuedCommand {
 
 #[derive(Debug)]
 enum QuorumMessage {
-    /// A request, and the listener on which it arrived.
-    Request(Str, Request, oneshot::Sender<Result<Response, ErrorCode>>),
+    /// A request, with the listener on which it arrived and its sender's summary.
+    Request(Str, Request, Option<LogSummary>, oneshot::Sender<Result<Response, ErrorCode>>),
+    /// An `Input::Response`, with its sender's summary.
+    Response(Input, Option<LogSummary>),
     /// An upgrade of `kraft.version`.
     Upgrade {
         level: i16,
@@ -124,6 +130,7 @@ struct Shared {
     publisher: Arc<Wakeup>,
     /// The result of the last request to each voter or bootstrap server.
     contacts: Mutex<BTreeMap<NodeId, Contact>>,
+    summary: Mutex<LogSummary>,
     status: Status,
 }
 
@@ -137,6 +144,7 @@ impl Kraft {
             committed: Mutex::default(),
             publisher: Arc::default(),
             contacts: Mutex::default(),
+            summary: Mutex::default(),
             status: Status::default(),
         }))
     }
@@ -144,6 +152,11 @@ impl Kraft {
     /// The driver's state and counters.
     pub(crate) fn status(&self) -> &Status {
         &self.0.status
+    }
+
+    /// What this node tells other nodes about its metadata log.
+    pub(crate) fn log_summary(&self) -> LogSummary {
+        self.0.summary.lock().clone()
     }
 
     /// Where the active controller is.
@@ -214,8 +227,18 @@ impl Kraft {
     /// Passes a request to the quorum. A response with records or snapshot bytes holds them as `Received`.
     /// BROKER_NOT_AVAILABLE means that the driver has ended or is overloaded.
     pub(crate) async fn ask_quorum(&self, listener: &str, request: Request) -> Result<Response, ErrorCode> {
+        self.ask_quorum_from(listener, request, None).await
+    }
+
+    /// The same for a request that may have come with its sender's summary.
+    pub(crate) async fn ask_quorum_from(
+        &self,
+        listener: &str,
+        request: Request,
+        sender: Option<LogSummary>,
+    ) -> Result<Response, ErrorCode> {
         let (reply, response) = oneshot::channel();
-        self.post(QuorumMessage::Request(listener.into(), request, reply));
+        self.post(QuorumMessage::Request(listener.into(), request, sender, reply));
         response.await.unwrap_or(Err(ErrorCode::BrokerNotAvailable))
     }
 
@@ -234,7 +257,10 @@ impl Kraft {
     fn post(&self, message: QuorumMessage) {
         let mut inbox = self.0.inbox.lock();
         // Inputs come from this node, and their number follows its own requests.
-        if !inbox.is_closed && (inbox.quorum.len() < MAX_QUEUED || matches!(message, QuorumMessage::Input(_))) {
+        if !inbox.is_closed
+            && (inbox.quorum.len() < MAX_QUEUED
+                || matches!(message, QuorumMessage::Input(_) | QuorumMessage::Response(..)))
+        {
             inbox.quorum.push_back(message);
             self.0.driver.wake();
         }

@@ -4,13 +4,14 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorum::message::{self, FetchedRecords, Request, Response};
+use quorum::message::{self, FetchedRecords, LogSummary, Request, Response};
 use quorum::{Destination, Input};
 use types::{ErrorCode, NodeId};
 use wire::{ApiKey, Records};
 
+use super::tagged::TaggedConnection;
 use super::{ActiveController, Kraft, QuorumMessage, fetched};
-use crate::peers::{Address, Connection, LostBrokers, PeerError, Peers, Pool, Role, SOFTWARE_NAME};
+use crate::peers::{Address, LostBrokers, PeerError, Peers, Pool, Role, SOFTWARE_NAME};
 use crate::tasks;
 
 /// The quorum has one request in flight to a node, but requests of its earlier roles can still be parked there.
@@ -66,7 +67,8 @@ impl Network {
         let network = self.clone();
         tasks::spawn(async move {
             let address = Address { host: to.host, port: to.port };
-            let asked = tasks::timeout(network.timeout, network.ask(&address, &request)).await;
+            let mut sender = None;
+            let asked = tasks::timeout(network.timeout, network.ask(&address, &request, &mut sender)).await;
             let result = asked.unwrap_or(Err(PeerError::TimedOut));
             let problem = problem_of(&result);
             let reply = result.unwrap_or_else(|error| match error {
@@ -77,15 +79,21 @@ impl Network {
             let is_misconfigured = matches!(problem, Some(PeerError::Misconfigured(_)))
                 || matches!(reply, Err(ErrorCode::ClusterAuthorizationFailed));
             let reply = if is_misconfigured { Err(ErrorCode::BrokerNotAvailable) } else { reply };
-            network.kraft.post(QuorumMessage::Input(Input::Response { from: to.id, correlation, reply }));
+            network.kraft.post(QuorumMessage::Response(Input::Response { from: to.id, correlation, reply }, sender));
             network.note(Contact { id: to.id, address, problem }, is_misconfigured).await;
         });
     }
 
-    async fn ask(&self, address: &Address, request: &Request) -> Result<Result<Response, ErrorCode>, PeerError> {
+    async fn ask(
+        &self,
+        address: &Address,
+        request: &Request,
+        received: &mut Option<LogSummary>,
+    ) -> Result<Result<Response, ErrorCode>, PeerError> {
         let mut lease = self.pool.lease(address).await?;
         self.kraft.status().requests_sent.add(1);
-        let response = exchange(&mut lease.connection, request).await?;
+        let mut peer = TaggedConnection { plain: &mut lease.connection, own: self.kraft.log_summary(), received };
+        let response = exchange(&mut peer, request).await?;
         self.kraft.status().responses_received.add(1);
         self.pool.release(lease);
         Ok(response)
@@ -157,32 +165,35 @@ fn problem_of(result: &Result<Result<Response, ErrorCode>, PeerError>) -> Option
 }
 
 /// Sends one request in the highest common version. The inner error is the response's top-level error.
-async fn exchange(peer: &mut Connection, request: &Request) -> Result<Result<Response, ErrorCode>, PeerError> {
+async fn exchange(
+    peer: &mut TaggedConnection<'_>,
+    request: &Request,
+) -> Result<Result<Response, ErrorCode>, PeerError> {
     Ok(match request {
         Request::Vote(vote) if vote.pre_vote && peer.version(ApiKey::Vote)? < 2 => Err(ErrorCode::UnsupportedVersion),
-        Request::Vote(it) => message::VoteResponse::from_wire(&peer.ask(&it.to_wire()).await?).map(Response::Vote),
+        Request::Vote(it) => message::VoteResponse::from_wire(&peer.ask(it.to_wire()).await?).map(Response::Vote),
         Request::BeginQuorumEpoch(it) => {
-            let response = peer.ask(&it.to_wire()).await?;
+            let response = peer.ask(it.to_wire()).await?;
             message::BeginQuorumEpochResponse::from_wire(&response).map(Response::BeginQuorumEpoch)
         }
         Request::EndQuorumEpoch(it) => {
-            let response = peer.ask(&it.to_wire()).await?;
+            let response = peer.ask(it.to_wire()).await?;
             message::EndQuorumEpochResponse::from_wire(&response).map(Response::EndQuorumEpoch)
         }
         Request::Fetch(it) => fetch(peer, it).await?,
         Request::FetchSnapshot(it) => {
-            let response = peer.ask(&it.to_wire()).await?;
+            let response = peer.ask(it.to_wire()).await?;
             message::FetchSnapshotResponse::from_wire(&response).map(Response::FetchSnapshot)
         }
         Request::AddVoter(it) => {
-            let response = peer.ask(&it.to_wire(peer.version(ApiKey::AddRaftVoter)?)).await?;
+            let response = peer.plain.ask(&it.to_wire(peer.version(ApiKey::AddRaftVoter)?)).await?;
             Ok(Response::AddVoter(message::AddVoterResponse::from_wire(&response)))
         }
         Request::RemoveVoter(it) => {
-            Ok(Response::RemoveVoter(message::RemoveVoterResponse::from_wire(&peer.ask(&it.to_wire()).await?)))
+            Ok(Response::RemoveVoter(message::RemoveVoterResponse::from_wire(&peer.plain.ask(&it.to_wire()).await?)))
         }
         Request::UpdateVoter(it) => {
-            message::UpdateVoterResponse::from_wire(&peer.ask(&it.to_wire()).await?).map(Response::UpdateVoter)
+            message::UpdateVoterResponse::from_wire(&peer.ask(it.to_wire()).await?).map(Response::UpdateVoter)
         }
         Request::ApiVersions => {
             let request = wire::ApiVersionsRequest {
@@ -190,18 +201,18 @@ async fn exchange(peer: &mut Connection, request: &Request) -> Result<Result<Res
                 client_software_version: env!("CARGO_PKG_VERSION").into(),
                 ..Default::default()
             };
-            message::ApiVersionsResponse::from_wire(&peer.ask(&request).await?).map(Response::ApiVersions)
+            message::ApiVersionsResponse::from_wire(&peer.plain.ask(&request).await?).map(Response::ApiVersions)
         }
         Request::DescribeQuorum => Err(ErrorCode::InvalidRequest),
     })
 }
 
 async fn fetch(
-    peer: &mut Connection,
+    peer: &mut TaggedConnection<'_>,
     request: &message::FetchRequest,
 ) -> Result<Result<Response, ErrorCode>, PeerError> {
     let version = peer.version(ApiKey::Fetch)?;
-    let response = peer.ask_version(version, &request.to_wire(version)).await?;
+    let response = peer.ask(request.to_wire(version)).await?;
     let (mut response, records) = match message::FetchResponse::from_wire(response, version) {
         Ok(read) => read,
         Err(code) => return Ok(Err(code)),

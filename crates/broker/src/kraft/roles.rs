@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use observe::{Seldom, info_up_to};
 use quorum::message::Request;
-use quorum::{Alarm, Input, Output, Quorum, RoleName};
+use quorum::{Abstention, Alarm, Input, Output, Quorum, RoleName};
 use types::{LeaderEpoch, NodeId};
+
+use super::foreign::ABSTENTION_REMEDY;
 
 /// Lines per minute at INFO. A node without a quorum changes its role at every election timeout.
 const MAX_LINES: u32 = 30;
@@ -21,6 +23,7 @@ enum Trigger {
     Response(NodeId),
     LeaderLost,
     Shutdown,
+    Disk,
     Other,
 }
 
@@ -42,6 +45,7 @@ impl Step {
             Input::Response { from, .. } => Trigger::Response(*from),
             Input::LeaderLost { .. } => Trigger::LeaderLost,
             Input::Shutdown => Trigger::Shutdown,
+            Input::Writable(_) => Trigger::Disk,
             _ => Trigger::Other,
         };
         Step { role: machine.role(), epoch: machine.epoch(), trigger }
@@ -52,6 +56,10 @@ impl Step {
         let (role, epoch) = (machine.role(), machine.epoch());
         if (role, epoch) == (self.role, self.epoch) || (machine.is_voter() && machine.voters().ids().count() == 1) {
             return;
+        }
+        // A follower that is a few records behind at a failover is no cause for a warning.
+        if self.role == RoleName::Prospective && role != self.role && epoch == self.epoch {
+            log_abstention(machine, now);
         }
         let has_lost_quorum = out.iter().any(|output| matches!(output, Output::Alarm(Alarm::QuorumLost(_))));
         let (reason, leader) = (self.reason(role, epoch, has_lost_quorum), machine.leader_id());
@@ -67,6 +75,7 @@ impl Step {
         let reason = match (self.role, role, self.trigger) {
             (_, Resigned, _) if has_lost_quorum => "a majority of the voters did not fetch in time",
             (_, Resigned, Trigger::Shutdown) => "the node is shutting down",
+            (_, Resigned, Trigger::Disk) => "the metadata log cannot be written",
             (_, Resigned, _) => "the node was removed from the voters, or its controller resigned",
             (_, Leader, _) => "a majority of the voters voted for this node",
             (_, Candidate, _) => "a majority of the voters granted the pre-vote",
@@ -90,9 +99,20 @@ impl Step {
             (_, _, Trigger::Timer | Trigger::Response(_)) => {
                 "no leader was elected within controller.quorum.election.timeout.ms"
             }
-            (_, _, Trigger::Shutdown | Trigger::Other) => "a request or a log record changed the epoch or the voters",
+            (_, _, Trigger::Shutdown | Trigger::Disk | Trigger::Other) => {
+                "a request or a log record changed the epoch or the voters"
+            }
         };
         reason.to_owned()
+    }
+}
+
+fn log_abstention(machine: &Quorum, now: Duration) {
+    static LINE: Seldom = Seldom::new();
+    if let Some(reason) = machine.abstention().filter(|reason| *reason != Abstention::Unwritable) {
+        LINE.say(now, |_| {
+            tracing::warn!(target: "quorum", "this voter does not stand, or vote for a log that may lack committed records: {reason}. {ABSTENTION_REMEDY}");
+        });
     }
 }
 

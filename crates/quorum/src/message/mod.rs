@@ -10,6 +10,7 @@ mod describe;
 mod end_epoch;
 mod fetch;
 mod fetch_snapshot;
+mod log_summary;
 mod vote;
 mod voter_changes;
 
@@ -19,6 +20,7 @@ pub use describe::{DescribeQuorumResponse, ReplicaStatus};
 pub use end_epoch::{EndQuorumEpochRequest, EndQuorumEpochResponse};
 pub use fetch::{FetchRequest, FetchResponse, FetchedRecords};
 pub use fetch_snapshot::{FetchSnapshotRequest, FetchSnapshotResponse, SnapshotBytes};
+pub use log_summary::LogSummary;
 pub use vote::{VoteRequest, VoteResponse};
 pub use voter_changes::{
     AddVoterRequest, AddVoterResponse, RemoveVoterRequest, RemoveVoterResponse, UpdateVoterRequest, UpdateVoterResponse,
@@ -54,6 +56,20 @@ pub enum Request {
 }
 
 impl Request {
+    pub(crate) fn cluster_id(&self) -> &Option<Str> {
+        match self {
+            Request::Vote(it) => &it.cluster_id,
+            Request::BeginQuorumEpoch(it) => &it.cluster_id,
+            Request::EndQuorumEpoch(it) => &it.cluster_id,
+            Request::Fetch(it) => &it.cluster_id,
+            Request::FetchSnapshot(it) => &it.cluster_id,
+            Request::AddVoter(it) => &it.cluster_id,
+            Request::RemoveVoter(it) => &it.cluster_id,
+            Request::UpdateVoter(it) => &it.cluster_id,
+            Request::DescribeQuorum | Request::ApiVersions => &None,
+        }
+    }
+
     pub(crate) fn asked(&self) -> Option<Asked> {
         match self {
             Request::Vote(vote) if vote.pre_vote => Some(Asked::PreVote),

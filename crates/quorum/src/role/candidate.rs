@@ -8,6 +8,7 @@ use std::time::Duration;
 use machine::Now;
 use types::ErrorCode;
 
+use crate::eligibility::Completeness;
 use crate::io::Output;
 use crate::message::{Response, VoteRequest, VoteResponse};
 use crate::quorum::Quorum;
@@ -67,12 +68,13 @@ impl Quorum {
             return answer(self, ErrorCode::InvalidVoterKey, false);
         }
         let own = (self.log.last_epoch(), self.log.end_offset());
-        // A replica that lost its log knows that the quorum had records, so an empty log is behind.
-        let is_known_behind = self.lacks_lost_records && request.end_offset == 0;
-        let up_to_date = (request.last_epoch, request.end_offset) >= own && !is_known_behind;
+        let up_to_date = self.supports(request) && (request.last_epoch, request.end_offset) >= own;
         let granted = self.role.grants(&self.election, &request.candidate, up_to_date, request.pre_vote);
         if granted && !request.pre_vote && self.election.voted.is_none() {
             self.vote_for(now, request.candidate, out);
+            if request.end_offset == 0 {
+                self.eligibility.leave_new(Completeness::Complete);
+            }
         }
         if granted && request.pre_vote {
             self.yield_to_better_candidate(now, request);

@@ -11,6 +11,7 @@ use types::{ErrorCode, NodeId, Offset};
 
 use crate::batches::Batches;
 use crate::checkpoint::SnapshotId;
+use crate::eligibility::Completeness;
 use crate::endpoints::Destination;
 use crate::io::{Alarm, Output};
 use crate::leadership::{Answer, News};
@@ -73,7 +74,7 @@ impl Quorum {
         let request = if is_voter {
             let needed = if dynamic { voters.needs_update(&local) } else { !told };
             needed.then(|| self.update_request())
-        } else if dynamic && self.options.auto_join && self.options.can_become_voter {
+        } else if dynamic && self.options.auto_join && self.options.can_become_voter && !self.rejects_leader() {
             Some(self.join_request())
         } else {
             None
@@ -161,6 +162,7 @@ impl Quorum {
     /// The leader was reached: its time starts anew.
     fn leader_is_well(&mut self, now: Now) {
         self.end_failover();
+        self.history.rejected_epoch = None;
         let deadline = now.after_ms(self.options.fetch_timeout_ms);
         if let Role::Follower(follower) = &mut self.role {
             follower.fetch_deadline = deadline;
@@ -205,8 +207,9 @@ impl Quorum {
     /// Cuts the log back to where it may agree with the leader's; never below what is committed.
     fn cut_back(&mut self, end: EpochEnd, out: &mut Vec<Output>) -> bool {
         let end_offset = self.log.truncation_for(end);
-        let high_watermark = self.committed.unwrap_or(0);
+        let high_watermark = self.history.committed.end_offset;
         if end.end_offset < 0 || end_offset < high_watermark {
+            self.history.rejected_epoch = Some(self.election.epoch);
             out.push(Output::Alarm(Alarm::TruncationBelowHighWatermark { end_offset, high_watermark }));
             return false;
         }
@@ -233,13 +236,16 @@ impl Quorum {
             self.append_fetched(batches, end_offset, out);
         }
         if let Some(high_watermark) = high_watermark {
-            self.lacks_lost_records &= self.log.end_offset() < high_watermark;
+            if self.log.end_offset() >= high_watermark {
+                self.eligibility.caught_up_at = Some(high_watermark);
+            }
             self.commit(high_watermark.min(self.log.end_offset()), out);
         }
         true
     }
 
     fn append_fetched(&mut self, batches: Batches, end_offset: Offset, out: &mut Vec<Output>) {
+        self.eligibility.leave_new(Completeness::CatchingUp);
         for batch in &batches.batches {
             self.log.append(batch.epoch, batch.last_offset + 1);
             for (offset, record) in (batch.base_offset..=batch.last_offset).zip(&batch.control) {
@@ -252,7 +258,7 @@ impl Quorum {
 
     /// The leader's log does not reach back so far: its snapshot is fetched, if it is of use.
     fn begin_download(&mut self, id: SnapshotId, out: &mut Vec<Output>) -> bool {
-        let committed = self.committed.unwrap_or(0);
+        let committed = self.history.committed.end_offset;
         let fits = id.end_offset > 0 && id.epoch >= 0 && id.epoch <= self.election.epoch;
         if !fits || id.end_offset < committed || !self.log.is_behind(id) {
             out.push(Output::Alarm(Alarm::InvalidSnapshot(id)));
@@ -260,6 +266,7 @@ impl Quorum {
         }
         if let Role::Follower(follower) = &mut self.role {
             follower.download = Some(Download { id, position: 0 });
+            self.eligibility.leave_new(Completeness::CatchingUp);
             out.push(Output::BeginSnapshot(id));
         }
         true

@@ -23,6 +23,8 @@ pub struct Checker {
     /// What each node, since it started, was told to be committed.
     told: BTreeMap<NodeId, Offset>,
     pub commits: u64,
+    /// A node has or had an unrelated log.
+    pub expects_unrelated_logs: bool,
 }
 
 impl Checker {
@@ -37,6 +39,12 @@ impl Checker {
 
     pub fn started(&mut self, node: NodeId) {
         self.told.insert(node, 0);
+    }
+
+    /// The node has lost its epoch with its disk.
+    pub fn lost_disk(&mut self, node: NodeId) {
+        self.epochs.remove(&node);
+        self.votes.retain(|(voter, _), _| *voter != node);
     }
 
     pub fn persisted(&mut self, node: NodeId, before: Option<&QuorumState>, state: &QuorumState) {
@@ -162,6 +170,7 @@ impl Checker {
                 assert_eq!(begin.leader_id, node, "R13: node {node} speaks for itself only");
             }
             Output::Alarm(Alarm::QuorumLost(_)) => {}
+            Output::Alarm(Alarm::UnrelatedLog { .. }) if self.expects_unrelated_logs => {}
             Output::Alarm(alarm) => panic!("among honest nodes nothing is alarming, but at node {node}: {alarm}"),
             _ => {}
         }

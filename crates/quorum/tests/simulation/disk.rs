@@ -1,7 +1,7 @@
 //! A node's disk: promises that are durable when written, and a log whose end is durable only once it was synced.
 
 use bytes::Bytes;
-use quorum::{BatchFacts, Batches, ControlRecord, EpochStart, LogFacts, QuorumState, VoterSet};
+use quorum::{BatchFacts, Batches, ControlRecord, EpochEnd, EpochStart, LogFacts, LogIdentity, QuorumState, VoterSet};
 use types::{LeaderEpoch, Offset};
 
 use crate::simulation::chance::Chance;
@@ -13,6 +13,8 @@ pub struct Batch {
     pub epoch: LeaderEpoch,
     pub control: Vec<ControlRecord>,
     pub data: Vec<u64>,
+    /// When a control batch was written, which stands for its checksum.
+    pub written_at: u64,
 }
 
 impl Batch {
@@ -21,9 +23,12 @@ impl Batch {
     }
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Disk {
     pub state: Option<QuorumState>,
+    pub identity: Option<LogIdentity>,
+    /// Written without an fsync.
+    pub committed: Option<EpochEnd>,
     pub log: Vec<Batch>,
     pub synced_end: Offset,
     /// Counts what makes an earlier sync say nothing about what the log holds now.
@@ -54,6 +59,7 @@ impl Disk {
         let unsynced = self.log.iter().filter(|batch| batch.end_offset() > self.synced_end).count();
         let lost = chance.between(0, unsynced as u64 + 1) as usize;
         self.log.truncate(self.log.len() - lost);
+        self.committed.take_if(|_| chance.happens(30));
         self.truncations += 1;
     }
 
@@ -64,6 +70,8 @@ impl Disk {
         }
         let mut facts =
             LogFacts { end_offset: self.end_offset(), synced_end_offset: self.synced_end, ..LogFacts::default() };
+        facts.identity = self.identity;
+        facts.committed.extend(self.committed);
         if let Some(voters) = &self.bootstrap {
             facts.kraft_versions.push((-1, 1));
             facts.voters.push((-1, voters.clone()));
@@ -83,6 +91,10 @@ impl Disk {
         facts
     }
 
+    pub fn checksum(&self, offset: Offset) -> Option<u64> {
+        self.log.iter().find(|batch| batch.base_offset == offset).map(|batch| batch.written_at + 1)
+    }
+
     /// A few whole batches from an offset.
     pub fn read(&self, offset: Offset, batches: usize) -> Vec<Batch> {
         self.log.iter().filter(|batch| batch.base_offset >= offset).take(batches).cloned().collect()
@@ -95,6 +107,7 @@ pub fn described(batches: &[Batch]) -> Batches {
     let mut facts = Vec::new();
     for batch in batches {
         bytes.extend((batch.data.len() as u64).to_be_bytes());
+        bytes.extend(batch.written_at.to_be_bytes());
         bytes.extend(batch.data.iter().flat_map(|number| number.to_be_bytes()));
         facts.push(BatchFacts {
             base_offset: batch.base_offset,
@@ -119,6 +132,7 @@ pub fn undescribed(batches: &Batches) -> Vec<Batch> {
             base_offset: facts.base_offset,
             epoch: facts.epoch,
             control: facts.control.clone(),
+            written_at: numbers.next().expect("a time"),
             data: numbers.by_ref().take(count).collect(),
         }
     });

@@ -3,6 +3,7 @@
 mod chance;
 mod checker;
 mod disk;
+mod disk_faults;
 mod failover;
 mod nemesis;
 mod world;

@@ -18,9 +18,11 @@ impl World {
                 let data: Vec<u64> = (1..=count).map(|number| self.last_number + number).collect();
                 self.last_number += count;
                 let disk = self.disks.get_mut(&id).expect("a disk");
-                disk.append(Batch { base_offset: disk.end_offset(), epoch, control: Vec::new(), data });
+                disk.append(Batch { base_offset: disk.end_offset(), epoch, control: Vec::new(), data, written_at: 0 });
                 let end_offset = disk.end_offset();
-                self.checker.appended(id, disk);
+                if !self.unrelated.contains(&id) {
+                    self.checker.appended(id, disk);
+                }
                 self.step(id, Input::Appended { epoch, end_offset });
             }
         }
@@ -111,7 +113,7 @@ impl World {
                 })
             };
             if let Some(request) = request {
-                self.ask(ADMINISTRATOR, 0, 0, leader, leader, request);
+                self.ask(ADMINISTRATOR, 0, 0, leader, leader, request, None);
             }
         }
         let pause = self.chance.between(300, 1_500);

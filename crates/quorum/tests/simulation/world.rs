@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use machine::{Machine, Now, Ticket};
-use quorum::message::{ApiVersionsResponse, FetchedRecords, Request, Response};
+use quorum::message::{ApiVersionsResponse, FetchedRecords, LogSummary, Request, Response};
 use quorum::{
     ControlRecord, Endpoints, Input, Output, Quorum, QuorumOptions, ReplicaKey, RoleName, VersionRange, Voter, VoterSet,
 };
@@ -53,6 +53,7 @@ pub enum Event {
         to: NodeId,
         known_as: NodeId,
         request: Request,
+        summary: Option<LogSummary>,
     },
     Tell {
         to: NodeId,
@@ -61,6 +62,7 @@ pub enum Event {
         sender: NodeId,
         correlation: u64,
         reply: Result<Response, ErrorCode>,
+        summary: Option<LogSummary>,
     },
     Synced {
         node: NodeId,
@@ -116,6 +118,8 @@ pub struct World {
     pub clients: bool,
     /// Nodes whose process has ended on a host that still runs: they refuse every connection.
     killed: BTreeSet<NodeId>,
+    /// Nodes whose log is not the cluster's. The checker ignores what they do.
+    pub unrelated: BTreeSet<NodeId>,
 }
 
 pub fn key(id: NodeId) -> ReplicaKey {
@@ -143,6 +147,7 @@ impl World {
             last_number: 0,
             clients: true,
             killed: BTreeSet::new(),
+            unrelated: BTreeSet::new(),
             plan,
         };
         for id in 1..=world.plan.voters + world.plan.others {
@@ -182,18 +187,21 @@ impl World {
     }
 
     /// The node starts from what its disk holds.
-    fn start(&mut self, id: NodeId) {
+    pub fn start(&mut self, id: NodeId) {
+        self.killed.remove(&id);
         let sync_first = self.chance.happens(50);
         let seed = self.chance.next();
         let disk = self.disks.get_mut(&id).expect("every node has a disk");
         let facts = disk.open(sync_first);
         let node = self.nodes.get_mut(&id).expect("a node");
         node.incarnation += 1;
+        node.timer_at = None;
         node.options.seed = seed;
         self.checker.started(id);
         let mut out = Vec::new();
         node.quorum =
             Some(Quorum::start(node.options.clone(), disk.state.clone(), &facts, Now::at_ms(self.now), &mut out));
+        node.quorum.as_mut().expect("it runs").read_checksums(|offset| disk.checksum(offset));
         self.carry_out(id, None, out);
     }
 
@@ -244,13 +252,13 @@ impl World {
     fn happen(&mut self, event: Event) {
         match event {
             Event::Timer { node, at } => self.timer(node, at),
-            Event::Ask { from, incarnation, correlation, to, known_as, request } => {
-                self.ask(from, incarnation, correlation, to, known_as, request);
+            Event::Ask { from, incarnation, correlation, to, known_as, request, summary } => {
+                self.ask(from, incarnation, correlation, to, known_as, request, summary);
             }
-            Event::Tell { to, incarnation, from, sender, correlation, reply } => {
+            Event::Tell { to, incarnation, from, sender, correlation, reply, summary } => {
                 let reachable = !self.blocked.contains(&(sender, to));
                 if reachable && self.is_up(to, incarnation) {
-                    self.step(to, Input::Response { from, correlation, reply });
+                    self.step_from(to, summary, Input::Response { from, correlation, reply });
                 }
             }
             Event::Synced { node, incarnation, truncations, end_offset, epoch } => {
@@ -263,7 +271,7 @@ impl World {
                 }
             }
             Event::Restart(id) => {
-                if self.nodes[&id].quorum.is_none() {
+                if self.nodes[&id].quorum.is_none() && !self.killed.contains(&id) {
                     self.start(id);
                 }
             }
@@ -299,11 +307,20 @@ impl World {
         to: NodeId,
         known_as: NodeId,
         request: Request,
+        summary: Option<LogSummary>,
     ) {
         if self.blocked.contains(&(from, to)) {
             return;
         }
-        let back = |reply| Event::Tell { to: from, incarnation, from: known_as, sender: to, correlation, reply };
+        let back = |reply| Event::Tell {
+            to: from,
+            incarnation,
+            from: known_as,
+            sender: to,
+            correlation,
+            reply,
+            summary: None,
+        };
         if self.nodes.get(&to).is_none_or(|node| node.quorum.is_none()) {
             // The connection is refused, or nothing is heard at all.
             if self.killed.contains(&to) || self.chance.happens(50) {
@@ -325,7 +342,7 @@ impl World {
         };
         let waiting = Waiting { node: to, requester: from, incarnation, correlation, known_as, vote };
         self.waiting.insert(ticket, waiting);
-        self.step(to, Input::Request { ticket, listener: Str::from(LISTENER), request });
+        self.step_from(to, summary, Input::Request { ticket, listener: Str::from(LISTENER), request });
     }
 
     pub fn quorum(&self, id: NodeId) -> Option<&Quorum> {
@@ -333,13 +350,17 @@ impl World {
     }
 
     pub fn step(&mut self, id: NodeId, input: Input) {
+        self.step_from(id, None, input);
+    }
+
+    fn step_from(&mut self, id: NodeId, sender: Option<LogSummary>, input: Input) {
         let now = Now::at_ms(self.now);
         let node = self.nodes.get_mut(&id).expect("a node");
         let Some(quorum) = &mut node.quorum else { return };
         let before = (quorum.role(), quorum.epoch(), quorum.voters().clone());
         let is_tick = matches!(input, Input::Tick);
         let mut out = Vec::new();
-        quorum.step(now, input, &mut out);
+        quorum.step_from(now, sender.as_ref(), input, &mut out);
         if is_tick && before.0 == RoleName::Prospective && before.2.len() > 1 {
             assert_eq!(quorum.epoch(), before.1, "R14: prospective node {id} raised its epoch by itself");
         }
@@ -349,12 +370,17 @@ impl World {
     /// Carries out what a node wants done.
     fn carry_out(&mut self, id: NodeId, voters_before: Option<&VoterSet>, out: Vec<Output>) {
         for output in out {
-            self.checker.output(id, &output);
+            if !self.unrelated.contains(&id) {
+                self.checker.output(id, &output);
+            }
             self.note(id, &output);
             self.carry_out_one(id, voters_before, output);
         }
         let now = self.now;
         let node = self.nodes.get_mut(&id).expect("a node");
+        if let Some((quorum, disk)) = node.quorum.as_ref().zip(self.disks.get_mut(&id)) {
+            (disk.identity, disk.committed) = (Some(quorum.log_identity()), quorum.committed_position());
+        }
         let deadline = node.quorum.as_ref().and_then(Quorum::deadline).map(|at| at.as_millis() as u64);
         if let Some(at) = deadline
             && node.timer_at != Some(at)
@@ -368,28 +394,34 @@ impl World {
 
     fn carry_out_one(&mut self, id: NodeId, voters_before: Option<&VoterSet>, output: Output) {
         let disk = self.disks.get_mut(&id).expect("a disk");
+        if let (Output::Commit { .. }, Some(quorum)) = (&output, &mut self.nodes.get_mut(&id).expect("a node").quorum) {
+            quorum.read_checksums(|offset| disk.checksum(offset));
+        }
+        let mut unchecked = Checker::default();
+        let is_unrelated = self.unrelated.contains(&id);
+        let checker = if is_unrelated { &mut unchecked } else { &mut self.checker };
         match output {
             Output::Persist(state) => {
-                self.checker.persisted(id, disk.state.as_ref(), &state);
+                checker.persisted(id, disk.state.as_ref(), &state);
                 disk.state = Some(state);
             }
             Output::AppendControl { base_offset, epoch, records } => {
                 for record in &records {
                     if let (ControlRecord::Voters(after), Some(before)) = (record, voters_before) {
-                        self.checker.voters_changed(before, after);
+                        checker.voters_changed(before, after);
                     }
                 }
-                disk.append(Batch { base_offset, epoch, control: records, data: Vec::new() });
-                self.checker.appended(id, disk);
+                disk.append(Batch { base_offset, epoch, control: records, data: Vec::new(), written_at: self.now });
+                checker.appended(id, disk);
             }
             Output::Append(batches) => {
                 for batch in undescribed(&batches) {
                     disk.append(batch);
-                    self.checker.appended(id, disk);
+                    checker.appended(id, disk);
                 }
             }
             Output::Truncate { end_offset } => {
-                self.checker.truncated(id, end_offset);
+                checker.truncated(id, end_offset);
                 disk.truncate(end_offset);
             }
             Output::Sync { end_offset, epoch } => {
@@ -400,6 +432,7 @@ impl World {
             }
             Output::Send { correlation, to, request } => {
                 let incarnation = self.nodes[&id].incarnation;
+                let summary = self.quorum(id).map(Quorum::log_summary);
                 let receiver = NodeId::from(to.port - FIRST_PORT);
                 self.transmit(|| Event::Ask {
                     from: id,
@@ -408,18 +441,20 @@ impl World {
                     to: receiver,
                     known_as: to.id,
                     request: request.clone(),
+                    summary: summary.clone(),
                 });
             }
             Output::Respond { ticket, response } => self.respond(id, ticket, response),
+            Output::Commit { .. } if is_unrelated => {}
             Output::Commit { high_watermark } => {
                 let quorum = self.nodes[&id].quorum.as_ref();
                 let leads =
                     quorum.filter(|quorum| quorum.role() == RoleName::Leader || quorum.role() == RoleName::Resigned);
                 let leads = leads.map(|quorum| (quorum.epoch(), quorum.voters()));
-                self.checker.committed(id, high_watermark, leads, &self.disks);
+                checker.committed(id, high_watermark, leads, &self.disks);
             }
             Output::BecameLeader { epoch, epoch_start_offset } => {
-                self.checker.became_leader(id, epoch, epoch_start_offset, disk);
+                checker.became_leader(id, epoch, epoch_start_offset, disk);
             }
             Output::BeginSnapshot(_)
             | Output::AppendSnapshot { .. }
@@ -449,6 +484,7 @@ impl World {
         });
         let Waiting { requester, incarnation, correlation, known_as, .. } = waiting;
         if requester != ADMINISTRATOR {
+            let summary = self.quorum(id).map(Quorum::log_summary);
             self.transmit(|| Event::Tell {
                 to: requester,
                 incarnation,
@@ -456,6 +492,7 @@ impl World {
                 sender: id,
                 correlation,
                 reply: reply.clone(),
+                summary: summary.clone(),
             });
         }
     }

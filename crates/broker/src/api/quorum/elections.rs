@@ -2,33 +2,42 @@
 //!
 //! Version notes: Vote 2 has pre-votes (KIP-996). Authorization: ClusterAction on the cluster.
 
-use quorum::message::{self, Request, Response};
+use quorum::message::{self, LogSummary, Request, Response};
 use wire::{BeginQuorumEpochRequest, BeginQuorumEpochResponse, EndQuorumEpochRequest, EndQuorumEpochResponse};
 use wire::{VoteRequest, VoteResponse};
 
-use super::{ask, failure};
+use super::serve;
 use crate::request::{Context, Outcome};
 
 pub(crate) async fn vote(context: Context, request: VoteRequest) -> Outcome<VoteResponse> {
-    match ask(&context, message::VoteRequest::from_wire(&request).map(Request::Vote)).await {
-        Ok(Response::Vote(response)) => response.to_wire(context.version()).into(),
-        other => failure(other, message::VoteResponse::refused),
-    }
+    let sender = LogSummary::read(&request.unknown_tags);
+    let request = message::VoteRequest::from_wire(&request).map(Request::Vote);
+    serve(&context, sender, request, message::VoteResponse::refused, |response| match response {
+        Response::Vote(response) => Some(response.to_wire(context.version())),
+        _ => None,
+    })
+    .await
 }
 
 pub(crate) async fn begin_epoch(
     context: Context,
     request: BeginQuorumEpochRequest,
 ) -> Outcome<BeginQuorumEpochResponse> {
-    match ask(&context, message::BeginQuorumEpochRequest::from_wire(&request).map(Request::BeginQuorumEpoch)).await {
-        Ok(Response::BeginQuorumEpoch(response)) => response.to_wire(context.version()).into(),
-        other => failure(other, message::BeginQuorumEpochResponse::refused),
-    }
+    let sender = LogSummary::read(&request.unknown_tags);
+    let request = message::BeginQuorumEpochRequest::from_wire(&request).map(Request::BeginQuorumEpoch);
+    serve(&context, sender, request, message::BeginQuorumEpochResponse::refused, |response| match response {
+        Response::BeginQuorumEpoch(response) => Some(response.to_wire(context.version())),
+        _ => None,
+    })
+    .await
 }
 
 pub(crate) async fn end_epoch(context: Context, request: EndQuorumEpochRequest) -> Outcome<EndQuorumEpochResponse> {
-    match ask(&context, message::EndQuorumEpochRequest::from_wire(&request).map(Request::EndQuorumEpoch)).await {
-        Ok(Response::EndQuorumEpoch(response)) => response.to_wire(context.version()).into(),
-        other => failure(other, message::EndQuorumEpochResponse::refused),
-    }
+    let sender = LogSummary::read(&request.unknown_tags);
+    let request = message::EndQuorumEpochRequest::from_wire(&request).map(Request::EndQuorumEpoch);
+    serve(&context, sender, request, message::EndQuorumEpochResponse::refused, |response| match response {
+        Response::EndQuorumEpoch(response) => Some(response.to_wire(context.version())),
+        _ => None,
+    })
+    .await
 }

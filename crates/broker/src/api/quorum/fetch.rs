@@ -2,11 +2,11 @@
 //!
 //! Authorization: ClusterAction on the cluster.
 
-use quorum::message::{self, FetchedRecords, Request, Response, SnapshotBytes};
+use quorum::message::{self, FetchedRecords, LogSummary, Request, Response, SnapshotBytes};
 use types::ErrorCode;
 use wire::{FetchRequest, FetchResponse, FetchSnapshotRequest, FetchSnapshotResponse, Records};
 
-use super::{ask, failure};
+use super::serve;
 use crate::request::{Context, Outcome};
 
 /// The first version of Fetch that can carry the quorum's fields.
@@ -19,6 +19,7 @@ pub(crate) async fn handle(context: Context, request: FetchRequest) -> Outcome<F
     } else {
         message::FetchRequest::from_wire(&request, version)
     };
+    let sender = LogSummary::read(&request.unknown_tags);
     // A parked fetch must not hold the buffer that it came in.
     drop(request);
     let fetch = context.require_cluster_action().and(fetch).map(|mut fetch| {
@@ -28,27 +29,31 @@ pub(crate) async fn handle(context: Context, request: FetchRequest) -> Outcome<F
         fetch.cluster_id = fetch.cluster_id.map(|id| id.detached());
         Request::Fetch(fetch)
     });
-    match ask(&context, fetch).await {
-        Ok(Response::Fetch(response)) => {
+    serve(&context, sender, fetch, message::FetchResponse::refused, |response| match response {
+        Response::Fetch(response) => {
             let records = match &response.records {
                 FetchedRecords::Received(batches) => Some(Records::Bytes(batches.bytes.clone())),
                 _ => None,
             };
-            response.to_wire(version, records).into()
+            Some(response.to_wire(version, records))
         }
-        other => failure(other, message::FetchResponse::refused),
-    }
+        _ => None,
+    })
+    .await
 }
 
 pub(crate) async fn snapshot(context: Context, request: FetchSnapshotRequest) -> Outcome<FetchSnapshotResponse> {
-    match ask(&context, message::FetchSnapshotRequest::from_wire(&request).map(Request::FetchSnapshot)).await {
-        Ok(Response::FetchSnapshot(response)) => {
+    let sender = LogSummary::read(&request.unknown_tags);
+    let request = message::FetchSnapshotRequest::from_wire(&request).map(Request::FetchSnapshot);
+    serve(&context, sender, request, message::FetchSnapshotResponse::refused, |response| match response {
+        Response::FetchSnapshot(response) => {
             let records = match &response.bytes {
                 SnapshotBytes::Received(bytes) => Some(Records::Bytes(bytes.clone())),
                 _ => None,
             };
-            response.to_wire(context.version(), records).into()
+            Some(response.to_wire(context.version(), records))
         }
-        other => failure(other, message::FetchSnapshotResponse::refused),
-    }
+        _ => None,
+    })
+    .await
 }

@@ -5,22 +5,36 @@ pub(crate) mod elections;
 pub(crate) mod fetch;
 pub(crate) mod voters;
 
-use quorum::message::{Request, Response};
+use quorum::message::{LogSummary, Request, Response};
 use types::ErrorCode;
 
+use crate::kraft::Tagged;
 use crate::request::{Context, Outcome};
 
-/// Checks ClusterAction and passes a request to the quorum.
-async fn ask(context: &Context, request: Result<Request, ErrorCode>) -> Result<Response, ErrorCode> {
-    context.require_cluster_action()?;
-    context.node.kraft.ask_quorum(context.session.listener(), request?).await
-}
-
-/// The response with a top-level error. If the driver has ended, the connection closes instead, because Apache
-/// Kafka's nodes expect that error code only from their own network layer.
-fn failure<M>(result: Result<Response, ErrorCode>, rejected: fn(ErrorCode) -> M) -> Outcome<M> {
-    match result.err().unwrap_or(ErrorCode::UnknownServerError) {
-        ErrorCode::BrokerNotAvailable => Outcome::Close,
-        code => Outcome::Respond(rejected(code)),
+/// Checks ClusterAction and passes a request to the quorum. `convert` makes the response, and `rejected` the one with
+/// a top-level error. A peer that sends the summary of its log gets this node's.
+async fn serve<M: Tagged>(
+    context: &Context,
+    sender: Option<LogSummary>,
+    request: Result<Request, ErrorCode>,
+    rejected: fn(ErrorCode) -> M,
+    convert: impl FnOnce(Response) -> Option<M>,
+) -> Outcome<M> {
+    let request = match context.require_cluster_action().and(request) {
+        Ok(request) => request,
+        Err(code) => return Outcome::Respond(rejected(code)),
+    };
+    let (kraft, is_tagged) = (&context.node.kraft, sender.is_some());
+    let mut response = match kraft.ask_quorum_from(context.session.listener(), request, sender).await {
+        Ok(response) => convert(response).unwrap_or_else(|| rejected(ErrorCode::UnknownServerError)),
+        // Apache Kafka's nodes expect this error code only from their own network layer.
+        Err(ErrorCode::BrokerNotAvailable) => return Outcome::Close,
+        // This log says nothing about that of another cluster.
+        Err(code @ ErrorCode::InconsistentClusterId) => return Outcome::Respond(rejected(code)),
+        Err(code) => rejected(code),
+    };
+    if is_tagged {
+        kraft.log_summary().write(response.tags());
     }
+    Outcome::Respond(response)
 }

@@ -2,13 +2,13 @@
 //!
 //! Authorization: Alter on the cluster to add or remove a voter; ClusterAction for a voter's update of its listeners.
 
-use quorum::message::{self, Request, Response};
+use quorum::message::{self, LogSummary, Request, Response};
 use security::{Operation, Resource};
 use types::ErrorCode;
 use wire::{AddRaftVoterRequest, AddRaftVoterResponse, RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 use wire::{UpdateRaftVoterRequest, UpdateRaftVoterResponse};
 
-use super::{ask, failure};
+use super::serve;
 use crate::request::{Context, Outcome};
 
 pub(crate) async fn add(context: Context, request: AddRaftVoterRequest) -> AddRaftVoterResponse {
@@ -26,10 +26,13 @@ pub(crate) async fn remove(context: Context, request: RemoveRaftVoterRequest) ->
 }
 
 pub(crate) async fn update(context: Context, request: UpdateRaftVoterRequest) -> Outcome<UpdateRaftVoterResponse> {
-    match ask(&context, Ok(Request::UpdateVoter(message::UpdateVoterRequest::from_wire(&request)))).await {
-        Ok(Response::UpdateVoter(response)) => response.to_wire().into(),
-        other => failure(other, message::UpdateVoterResponse::refused),
-    }
+    let sender = LogSummary::read(&request.unknown_tags);
+    let request = Ok(Request::UpdateVoter(message::UpdateVoterRequest::from_wire(&request)));
+    serve(&context, sender, request, message::UpdateVoterResponse::refused, |response| match response {
+        Response::UpdateVoter(response) => Some(response.to_wire()),
+        _ => None,
+    })
+    .await
 }
 
 async fn alter(context: &Context, request: Request) -> Result<Response, ErrorCode> {

@@ -1,0 +1,109 @@
+//! Two files beside the metadata log, which let the quorum recognize an unrelated log after a restart.
+//!
+//! `vltava-log-identity` is one line, replaced durably: the version 0, the origin in hexadecimal (0 if unknown), and
+//! `new`, `catching-up` or `complete`.
+//!
+//! `vltava-committed` has the epoch (4 bytes) and end offset (8 bytes) of the committed records, and then the same
+//! bytes inverted. It is overwritten without an fsync, so after a power failure it can be old or invalid.
+
+use std::io::IoSlice;
+
+use batch::Records;
+use quorum::{Completeness, ControlRecord, EpochEnd, LogIdentity};
+use runtime::Open;
+use types::Offset;
+
+use super::log::{AppendFailure, MetadataLog, Replayed};
+
+const IDENTITY_FILE: &str = "vltava-log-identity";
+const COMMITTED_FILE: &str = "vltava-committed";
+/// More than either file has.
+const MAX_FILE_BYTES: usize = 256;
+
+impl MetadataLog {
+    /// Adds the identity and the committed positions to the facts of a replayed log.
+    pub(super) fn read_identity(&self, replayed: &mut Replayed) -> Result<(), String> {
+        let (path, facts) = (self.path.join(IDENTITY_FILE), &mut replayed.facts);
+        if self.disk.exists(&path) {
+            let bytes = self.disk.read_at_most(&path, MAX_FILE_BYTES);
+            let bytes = bytes.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+            let corrupt =
+                || format!("{} is corrupt: delete it, and start this node while the others run", path.display());
+            facts.identity = Some(parse_identity(&String::from_utf8_lossy(&bytes)).ok_or_else(corrupt)?);
+        }
+        let stored = self.disk.read_at_most(&self.path.join(COMMITTED_FILE), MAX_FILE_BYTES);
+        facts.committed.extend(stored.ok().and_then(|bytes| decode_committed(&bytes)));
+        // A controller, also Apache Kafka's, writes records only when the start of its epoch is committed.
+        let last = replayed.records.last().map(|(offset, _)| *offset);
+        let start = facts.epochs.iter().rfind(|it| Some(it.start_offset) < last);
+        let start = start.filter(|it| self.epoch_checksum(it.start_offset).is_some());
+        facts.committed.extend(start.map(|it| EpochEnd { epoch: it.epoch, end_offset: it.start_offset + 1 }));
+        Ok(())
+    }
+
+    pub(super) fn store_identity(&self, identity: LogIdentity) -> Result<(), AppendFailure> {
+        let completeness = match identity.completeness {
+            Completeness::New => "new",
+            Completeness::Complete => "complete",
+            _ => "catching-up",
+        };
+        self.write_file(IDENTITY_FILE, format!("0 {:x} {completeness}\n", identity.origin.unwrap_or(0)).as_bytes())
+    }
+
+    pub(super) fn store_committed(&self, end: EpochEnd) {
+        let file = self.disk.open(&self.path.join(COMMITTED_FILE), Open::Create);
+        // An older position stays true, and the log's own writes report a full or failed disk.
+        let _ = file.and_then(|file| file.write_all_at(&[IoSlice::new(&encode_committed(end))], 0));
+    }
+
+    /// The timestamp and CRC of the batch at `offset`, if an epoch starts with it.
+    pub(super) fn epoch_checksum(&self, offset: Offset) -> Option<u64> {
+        let bytes = self.read(offset, 1).ok()?;
+        let batch = batch::Batches::new(&bytes).next()?.ok()?;
+        if !batch.is_control() || batch.base_offset() != offset || batch.check_crc().is_err() {
+            return None;
+        }
+        let first = Records::new(&bytes.slice_ref(batch.bytes())).ok()?.next()?.ok()?;
+        let record = ControlRecord::read(&first.key?, first.value?).ok()??;
+        let checksum = (batch.max_timestamp() as u64) << 32 | u64::from(batch.header().crc());
+        matches!(record, ControlRecord::LeaderChange(_)).then_some(checksum)
+    }
+}
+
+fn parse_identity(text: &str) -> Option<LogIdentity> {
+    let (origin, completeness) = text.trim().strip_prefix("0 ")?.split_once(' ')?;
+    let completeness = match completeness {
+        "new" => Completeness::New,
+        "catching-up" => Completeness::CatchingUp,
+        "complete" => Completeness::Complete,
+        _ => return None,
+    };
+    Some(LogIdentity { origin: Some(u64::from_str_radix(origin, 16).ok()?).filter(|&it| it != 0), completeness })
+}
+
+fn encode_committed(EpochEnd { epoch, end_offset }: EpochEnd) -> Vec<u8> {
+    [&epoch.to_be_bytes()[..], &end_offset.to_be_bytes(), &(!epoch).to_be_bytes(), &(!end_offset).to_be_bytes()]
+        .concat()
+}
+
+fn decode_committed(bytes: &[u8]) -> Option<EpochEnd> {
+    let (epoch, rest) = bytes.split_first_chunk()?;
+    let end = EpochEnd { epoch: i32::from_be_bytes(*epoch), end_offset: i64::from_be_bytes(*rest.first_chunk()?) };
+    (encode_committed(end) == bytes).then_some(end)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn torn_write_gives_the_old_position_the_new_one_or_none() {
+        let ends = [EpochEnd { epoch: 3, end_offset: 255 }, EpochEnd { epoch: 4, end_offset: 256 }];
+        let [old, new] = ends.map(encode_committed);
+        assert_eq!(decode_committed(&new), Some(ends[1]));
+        for cut in 0..new.len() {
+            assert!(decode_committed(&[&new[..cut], &old[cut..]].concat()).is_none_or(|end| ends.contains(&end)));
+            assert_eq!(decode_committed(&new[..cut]), None);
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! The tagged field in which a Vltava node describes its metadata log. It is part of the quorum's requests and
+//! responses. Apache Kafka ignores it.
+//!
+//! ```text
+//! node id 4 | origin 8 | log end: epoch 4, offset 8 | committed: epoch 4, offset 8 | checksum 8 | count 2 | voter ids
+//! ```
+//!
+//! Zero stands for an unknown origin or checksum. A reader ignores further bytes.
+
+use bytes::{Buf, BufMut};
+use types::NodeId;
+use wire::UnknownTags;
+
+use crate::log_view::EpochEnd;
+use crate::voters::MAX_VOTERS;
+
+const TAG: u32 = 10_020;
+
+/// What the sender of a message knows of its own log.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LogSummary {
+    pub(crate) node_id: NodeId,
+    pub(crate) origin: Option<u64>,
+    pub(crate) end: EpochEnd,
+    pub(crate) committed: EpochEnd,
+    /// The checksum of the first batch of the epoch `committed.epoch`.
+    pub(crate) epoch_checksum: Option<u64>,
+    pub(crate) voters: Vec<NodeId>,
+}
+
+impl LogSummary {
+    /// Adds the field to a message in a flexible version.
+    pub fn write(&self, tags: &mut UnknownTags) {
+        let mut bytes = Vec::new();
+        bytes.put_i32(self.node_id);
+        bytes.put_u64(self.origin.unwrap_or(0));
+        for position in [self.end, self.committed] {
+            bytes.put_i32(position.epoch);
+            bytes.put_i64(position.end_offset);
+        }
+        bytes.put_u64(self.epoch_checksum.unwrap_or(0));
+        bytes.put_u16(self.voters.len() as u16);
+        self.voters.iter().for_each(|&id| bytes.put_i32(id));
+        tags.push(TAG, bytes.into());
+    }
+
+    /// Reads the field. Returns `None` if it is absent or malformed.
+    pub fn read(tags: &UnknownTags) -> Option<LogSummary> {
+        let bytes = &mut &tags.as_slice().iter().find(|(tag, _)| *tag == TAG)?.1[..];
+        let checksum = |bytes: &mut &[u8]| bytes.try_get_u64().ok().map(|value| (value != 0).then_some(value));
+        let position = |bytes: &mut &[u8]| {
+            let (epoch, end_offset) = (bytes.try_get_i32().ok()?, bytes.try_get_i64().ok()?);
+            (epoch >= 0 && end_offset >= 0).then_some(EpochEnd { epoch, end_offset })
+        };
+        let (node_id, origin) = (bytes.try_get_i32().ok()?, checksum(bytes)?);
+        let (end, committed, epoch_checksum) = (position(bytes)?, position(bytes)?, checksum(bytes)?);
+        let count = bytes.try_get_u16().ok().filter(|&count| usize::from(count) <= MAX_VOTERS)?;
+        let voters = (0..count).map(|_| bytes.try_get_i32().ok()).collect::<Option<_>>()?;
+        Some(LogSummary { node_id, origin, end, committed, epoch_checksum, voters })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn summary_is_read_back_and_no_prefix_of_it_is() {
+        let (end, committed) = (EpochEnd { epoch: 4, end_offset: 90 }, EpochEnd { epoch: 3, end_offset: 80 });
+        let summary =
+            LogSummary { node_id: 2, origin: Some(7), end, committed, epoch_checksum: None, voters: vec![1, 2, 3] };
+        let mut tags = UnknownTags::default();
+        summary.write(&mut tags);
+        assert_eq!(LogSummary::read(&tags), Some(summary));
+        let bytes = &tags.as_slice()[0].1;
+        for length in 0..bytes.len() {
+            let mut short = UnknownTags::default();
+            short.push(TAG, bytes.slice(..length));
+            assert_eq!(LogSummary::read(&short), None, "{length} bytes");
+        }
+    }
+}
