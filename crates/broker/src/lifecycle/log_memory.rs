@@ -1,11 +1,13 @@
 //! Takes memory back from logs: producers that have fallen silent are forgotten early, and segments with large indexes are closed early.
 
 use std::cmp::Reverse;
+use std::sync::Arc;
 
 use observe::Seldom;
-use storage::StorageError;
+use storage::{LogMemory, StorageError};
 
 use crate::node::Node;
+use crate::partition::Partition;
 
 /// Clients give a batch up after two to five minutes by default. One that is sent again after more than this would be written twice.
 const SILENT_MS: i64 = 60 * 60 * 1000;
@@ -13,8 +15,18 @@ const SILENT_MS: i64 = 60 * 60 * 1000;
 /// Forgets silent producers where memory gets short, so that new ones need not be refused.
 pub(crate) fn forget_producers(node: &Node) {
     let limit = node.settings.get_long("vltava.producer.memory.bytes") as usize;
-    if node.memory.logs.producer_bytes() > limit / 4 * 3 {
-        node.all_partitions().iter().for_each(|partition| partition.log().expire_producers_after(SILENT_MS));
+    forget_silent(&node.memory.logs, limit, || node.all_partitions());
+}
+
+/// A follower may become the leader, and should then know every producer that the old leader knew. So followers
+/// forget only if the node would otherwise reject new producers.
+pub(crate) fn forget_silent(memory: &LogMemory, limit: usize, partitions: impl Fn() -> Vec<Arc<Partition>>) {
+    if memory.producer_bytes() <= limit / 4 * 3 {
+        return;
+    }
+    let (leaders, followers): (Vec<_>, Vec<_>) = partitions().into_iter().partition(|it| it.is_leader());
+    for partition in leaders.iter().chain(followers.iter().take_while(|_| memory.producer_bytes() >= limit)) {
+        partition.log().expire_producers_after(SILENT_MS);
     }
 }
 

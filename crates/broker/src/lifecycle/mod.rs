@@ -16,7 +16,7 @@ mod background;
 mod exposure;
 mod failures;
 mod identity;
-mod log_memory;
+pub(crate) mod log_memory;
 mod membership;
 mod open;
 pub(crate) mod ports;

@@ -1,6 +1,9 @@
 //! Directed runs of an operator's work on a simulated cluster: throttles, full and replaced disks, upgrades, and reads
 //! from followers. Virtual time lets them check how long something takes.
 
+mod controller_disks;
+mod producer_state;
+
 use std::path::Path;
 use std::time::Duration;
 

@@ -22,6 +22,7 @@ pub struct Checker {
     written: BTreeMap<(Offset, LeaderEpoch), (Batch, LeaderEpoch)>,
     /// What each node, since it started, was told to be committed.
     told: BTreeMap<NodeId, Offset>,
+    lost_disks: Vec<NodeId>,
     pub commits: u64,
     /// A node has or had an unrelated log.
     pub expects_unrelated_logs: bool,
@@ -44,6 +45,7 @@ impl Checker {
     /// The node has lost its epoch with its disk.
     pub fn lost_disk(&mut self, node: NodeId) {
         self.epochs.remove(&node);
+        self.lost_disks.push(node);
         self.votes.retain(|(voter, _), _| *voter != node);
     }
 
@@ -171,6 +173,9 @@ impl Checker {
             }
             Output::Alarm(Alarm::QuorumLost(_)) => {}
             Output::Alarm(Alarm::UnrelatedLog { .. }) if self.expects_unrelated_logs => {}
+            // It has forgotten that it led.
+            Output::Alarm(Alarm::InconsistentLeader { named, .. })
+                if *named == node && self.lost_disks.contains(&node) => {}
             Output::Alarm(alarm) => panic!("among honest nodes nothing is alarming, but at node {node}: {alarm}"),
             _ => {}
         }

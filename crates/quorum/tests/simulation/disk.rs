@@ -59,7 +59,7 @@ impl Disk {
         let unsynced = self.log.iter().filter(|batch| batch.end_offset() > self.synced_end).count();
         let lost = chance.between(0, unsynced as u64 + 1) as usize;
         self.log.truncate(self.log.len() - lost);
-        self.committed.take_if(|_| chance.happens(30));
+        self.committed.take_if(|_| self.truncations.is_multiple_of(3));
         self.truncations += 1;
     }
 

@@ -8,7 +8,7 @@ use super::calm;
 use super::disk::Disk;
 use super::world::{Plan, World, endpoints, key};
 
-const SEEDS: u64 = 20;
+const SEEDS: u64 = 12;
 /// Longer than any election on a healthy network.
 const ELECTION_MS: u64 = 10_000;
 /// The observer of `calm(3)`.

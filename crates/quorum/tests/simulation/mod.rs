@@ -15,7 +15,8 @@ use world::{Plan, World};
 /// How long things fail, and when the last client record is written in the peace that follows.
 const WAR_MS: u64 = 12_000;
 const LAST_RECORD_MS: u64 = 24_000;
-const END_MS: u64 = 28_000;
+/// On the slowest network a follower fetches hardly faster than the clients write, and catches up only after that.
+const END_MS: u64 = 34_000;
 
 /// Swarm: each seed has its own mix of what fails, and some have none of it.
 fn plan(seed: u64, voters: i32, dynamic: bool) -> Plan {

@@ -94,7 +94,7 @@ impl Group {
         origin: Origin,
         options: &LogOptions,
     ) -> Result<(), StorageError> {
-        let (applied, undo) = if open.remembers(options, &header) {
+        let (applied, undo) = if open.remembers(options, &header, origin) {
             let marker = end_marker(&header, &body)?;
             let (applied, undo) = open.producers.apply(&header, marker, origin)?;
             (applied, Some(undo))

@@ -8,6 +8,7 @@ use batch::Header;
 
 use super::Log;
 use super::writer::OpenLog;
+use crate::Origin;
 use crate::error::StorageError;
 use crate::options::LogOptions;
 use crate::producers::Producers;
@@ -109,8 +110,12 @@ impl Drop for Counted {
 impl OpenLog {
     /// Is the producer of this batch to be remembered? A marker cannot be refused. Where there is no room, one that ends nothing here leaves no
     /// trace, provided that a late batch of its producer will be verified, and so refused, by the coordinator.
-    pub(super) fn remembers(&self, options: &LogOptions, batch: &Header) -> bool {
-        let is_dispensable = batch.is_control() && options.transaction_verification && options.memory.is_full();
+    /// A follower remembers every marker, because the leader may have done so.
+    pub(super) fn remembers(&self, options: &LogOptions, batch: &Header, origin: Origin) -> bool {
+        let is_dispensable = batch.is_control()
+            && origin != Origin::Replication
+            && options.transaction_verification
+            && options.memory.is_full();
         batch.has_producer_id() && (!is_dispensable || self.producers.knows(batch.producer_id()))
     }
 }

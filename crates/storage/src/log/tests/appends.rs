@@ -363,6 +363,17 @@ fn markers_bring_no_new_producers_when_memory_is_full_unless_nothing_else_would_
 }
 
 #[test]
+fn follower_remembers_the_epoch_of_a_marker_although_its_memory_is_full() {
+    let bench = Bench::new(LogOptions { memory: LogMemory::new(0, usize::MAX), ..LogOptions::default() });
+    let leader = Bench::new(LogOptions::default());
+    end_transaction(leader.log(), 7, 3, false).unwrap();
+    let fetched = leader.log().read(0, u32::MAX, true, Isolation::LogEnd).unwrap().slice.unwrap().read().unwrap();
+    bench.log().append_as_follower(&fetched, 0).unwrap();
+    assert_eq!(bench.log().active_producers().unwrap().len(), 1);
+    assert!(end_transaction(bench.log(), 7, 2, true).is_err(), "the new leader takes a fenced epoch");
+}
+
+#[test]
 fn small_segments_are_not_closed_while_there_are_too_many() {
     let memory = LogMemory::new(usize::MAX, 5);
     let bench = Bench::new(LogOptions { memory: memory.clone(), segment_ms: 1, ..LogOptions::default() });

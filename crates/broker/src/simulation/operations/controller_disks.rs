@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use types::{LeaderEpoch, NodeId};
 
-use super::{FOREVER_MS, WAIT_MS, cluster, shape};
 use crate::simulation::clients::admin;
+use crate::simulation::scenarios::{FOREVER_MS, WAIT_MS, cluster, shape};
 use crate::simulation::shape::{LOG_DIR, Shape};
 use crate::simulation::world::World;
 
@@ -18,7 +18,8 @@ const FREQUENT_SNAPSHOTS: &[(&str, &str)] =
 /// A cluster with a static quorum, and its active controller.
 fn start(settings: &[(&'static str, &'static str)]) -> (World, NodeId) {
     let (controllers, brokers, settings) = (VOTERS.to_vec(), BROKERS.to_vec(), settings.to_vec());
-    let world = cluster(&Shape { controllers, brokers, settings, has_dynamic_quorum: false, ..shape(2) }, &BROKERS, &[]);
+    let world =
+        cluster(&Shape { controllers, brokers, settings, has_dynamic_quorum: false, ..shape(2) }, &BROKERS, &[]);
     let active = world.active_controller().unwrap();
     (world, active)
 }
