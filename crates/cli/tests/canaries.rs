@@ -58,6 +58,10 @@ const CANARIES: &[Canary] = &[
     ("tombstone-gone-early", "storage", "lib", "log::compaction"),
     // The quorum.
     ("second-vote", "quorum", "quorum", "simulation::"),
+    ("other-origin-followed", "quorum", "quorum", "simulation::"),
+    ("origin-before-commit", "quorum", "quorum", "simulation::"),
+    ("empty-voter-votes", "quorum", "quorum", "simulation::"),
+    ("catching-up-forgotten", "quorum", "quorum", "simulation::"),
     // Groups and transactions.
     ("assignment-before-revocation", "groups", "groups", "consumer::"),
     ("stale-commit-taken", "groups", "groups", "coordinator::"),
