@@ -7,6 +7,8 @@ mod lost;
 mod pool;
 mod security;
 mod tcp;
+#[cfg(test)]
+mod tests;
 
 pub(crate) use brokers::BrokerClient;
 pub(crate) use connection::Connection;

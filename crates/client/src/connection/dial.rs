@@ -28,6 +28,9 @@ use super::versions::Versions;
 use super::{Connection, Peer};
 use crate::config::ClientConfig;
 
+/// A connection between nodes fails when the peer's kernel has acknowledged nothing for this long.
+const RAW_HALF_OPEN_LIMIT: Duration = Duration::from_secs(4);
+
 /// What a connection is for: which server must be at the other end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ServerKind {
@@ -96,7 +99,9 @@ impl Dialer {
     pub(super) async fn connect_raw(&self, address: &str, setup: Duration) -> Result<RawConnection, ConnectFailure> {
         let exchange = self.begin_login().await?.map(|(_, exchange)| exchange);
         let stream = self.tcp(address, setup).await?;
-        stream.set_zero_linger().map_err(|error| ConnectFailure::Unreachable(error.to_string()))?;
+        runtime::socket::fail_when_half_open(&stream, RAW_HALF_OPEN_LIMIT)
+            .and_then(|()| stream.set_zero_linger())
+            .map_err(|error| ConnectFailure::Unreachable(error.to_string()))?;
         greet(self.secure(stream, address).await?, self.kind, &self.config, self.software_name, exchange).await
     }
 

@@ -57,9 +57,10 @@ impl ClusterBuilder {
         ClusterBuilder { is_on_disk: true, ..self }
     }
 
-    /// Puts a proxy in front of every `REPLICATION` listener; see [`TestCluster::replication_proxy`].
+    /// Puts a proxy in front of every `REPLICATION` listener; see [`TestCluster::replication_proxy`]. Failure
+    /// detection is off, so that a leader behind a paused proxy keeps its partitions.
     pub fn proxied(self) -> ClusterBuilder {
-        ClusterBuilder { is_proxied: true, ..self }
+        ClusterBuilder { is_proxied: true, ..self }.set("vltava.failure.detection.timeout.ms", "0")
     }
 
     /// Sets a key on every node.

@@ -21,11 +21,13 @@
 //! | P7 | a process leads only by metadata that holds its own registration |
 //! | P8 | a leader epoch has one leader, which appends only batches of that epoch |
 //! | P11 | without faults all replicas join the ISR and reach the leader's log end |
+//! | P12 | a leader that was replaced takes no write with `acks=1` for longer than its lease |
 //! | D2 | with `vltava.durability=synced`, a follower acknowledges only what it has fsynced |
 //!
 //! S4 fails when a node ends by itself, or a broker closes a connection because it cannot respond.
 
 mod committed;
+mod lease;
 mod quorum;
 mod replicas;
 
@@ -40,6 +42,7 @@ use crate::node::Node;
 
 /// What the checks remember.
 pub(super) struct Invariants {
+    leases: lease::Leases,
     quorum: quorum::Quorum,
     replicas: replicas::Replicas,
 }
@@ -47,6 +50,7 @@ pub(super) struct Invariants {
 impl Invariants {
     pub(super) fn new(history: SharedHistory, is_synced: bool) -> Invariants {
         Invariants {
+            leases: lease::Leases::default(),
             quorum: quorum::Quorum::new(history.clone()),
             replicas: replicas::Replicas::new(history, is_synced),
         }
@@ -58,6 +62,7 @@ impl Invariants {
         let has_new_image = self.quorum.check(node);
         self.quorum.check_snapshots(id, &machines[id as usize - 1].simulated);
         self.replicas.check(machines, node, has_new_image);
+        self.leases.check(node);
     }
 
     /// A node gets an empty disk, which makes it another replica of the metadata log.
