@@ -247,7 +247,7 @@ impl Driver {
                 tracing::info!(
                     target: "quorum", epoch,
                     leader = leader_id,
-                    "the leader of the metadata quorum refuses connections; starting an election"
+                    "the leader of the metadata quorum refuses connections or is silent; starting an election"
                 );
             }
             Input::Shutdown => {

@@ -113,7 +113,8 @@ impl Network {
         }
     }
 
-    /// If the node is the leader and refuses connections, its process has ended, and the election can start now.
+    /// If the node is the leader and refuses connections, its process has ended, and the election can start now. A
+    /// proxy in front of it accepts each connection and closes it instead.
     async fn probe_leader(&self, node: NodeId, mut problem: PeerError) {
         let ActiveController::At { id, epoch, address } = self.kraft.active().get() else { return };
         if id != node {
@@ -131,9 +132,9 @@ impl Network {
                 None => return,
             }
         }
-        if problem == PeerError::Refused {
+        if matches!(problem, PeerError::Refused | PeerError::Closed) {
             self.lost.lost(id, true);
-            self.kraft.post(QuorumMessage::Input(Input::LeaderLost { epoch, leader_id: id }));
+            self.kraft.leader_lost(id, epoch);
         }
     }
 }
