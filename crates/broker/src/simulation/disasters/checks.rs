@@ -110,7 +110,7 @@ impl Disaster {
         };
         if !scattered.is_empty() || !self.world.invariants.corrupt_brokers().is_empty() {
             // The scan for corruption needs this time.
-            self.world.run_for(15_000);
+            self.world.run_for(8_000);
         }
         if !self.world.run_until(WAIT_MS, |world| unrepaired(world).is_none()) {
             self.check_served();

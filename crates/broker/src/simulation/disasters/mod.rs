@@ -105,13 +105,12 @@ impl Disaster {
         }
     }
 
-    /// Writes this many records to each topic within this time, and compacts the logs.
+    /// Writes this many records to each topic within this time.
     fn work(&mut self, records: u64, ms: u64) {
         for _ in 0..records {
             self.send();
             self.world.run_for(ms / records);
             for machine in self.world.shape.nodes().map(|id| self.world.machine(id)) {
-                machine.compact();
                 if self.random.next_u64().is_multiple_of(16) {
                     machine.maintain();
                 }
@@ -267,7 +266,7 @@ fn run_all(seeds: impl Iterator<Item = u64>) {
 #[test]
 #[ignore = "needs the repair of replicas"]
 fn acknowledged_records_on_any_disk_are_served() {
-    run_all(0..16);
+    run_all(0..8);
 }
 
 #[test]

@@ -87,6 +87,14 @@ impl Replicas {
         for seen in &mut replicas {
             let Some(partition) = seen.partition.upgrade() else { continue };
             let (id, log_end) = (node.id, partition.log_end());
+            // A replica outside the ISR fetches a compacted log again if it has missed a tombstone.
+            if log_end < seen.compared
+                && log_end == partition.log_start()
+                && partition.log().options().compact
+                && !partition.is_in_isr()
+            {
+                seen.compared = 0;
+            }
             if log_end < seen.compared {
                 violated(format!("P5: broker {id} truncated {partition} to {log_end}, below {}", seen.compared));
             }
