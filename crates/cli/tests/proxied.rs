@@ -1,4 +1,5 @@
 //! Three nodes that reach each other only through HAProxy, which accepts connections for a node that is down.
+#![allow(clippy::disallowed_methods, reason = "tests touch real files and processes")]
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;

@@ -151,7 +151,7 @@ fn leader_serves_without_controllers_while_all_followers_fetch() {
 
 #[test]
 fn isolated_leader_serves_only_what_no_other_replica_could_lead() {
-    let cases: [(&[NodeId], &[(&str, &str)], _); 4] = [
+    let cases: [(&[NodeId], &[_], _); 4] = [
         (&[A], &[], ErrorCode::None),
         (&[A, B], &[], ErrorCode::None),
         (&[A, B], &[("min.insync.replicas", "2")], ErrorCode::NotLeaderOrFollower),
