@@ -1,6 +1,8 @@
 //! `vltava log dump` and `log verify`: damage is told with file and position, and the rest is still read.
 #![allow(clippy::disallowed_methods, reason = "tests touch real files and processes")]
 
+mod alerts;
+
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 

@@ -43,6 +43,15 @@ impl Partition {
         let from = self.log_end();
         if let Some(reason) = self.reason_to_keep(offset).filter(|_| (0..from).contains(&offset)) {
             self.keep_copy(directory, offset, reason)?;
+            // Compaction may have removed older values in favour of the records that are truncated now.
+            if self.log.options().compact
+                && !self.is_in_isr()
+                && offset > self.log_start()
+                && directory.cleaned_to()?.get(&self.name).is_some_and(|cleaned| *cleaned > offset)
+            {
+                self.keep_copy(directory, self.log_start(), Truncation::Refetched)?;
+                return self.restart_log(directory, self.log_start());
+            }
         }
         let result = self.log.truncate_to(offset);
         if self.log_end() < from {
@@ -75,7 +84,9 @@ impl Partition {
             Truncation::Unconfirmed => {
                 "truncating records that the leader does not have and that may have been committed"
             }
-            Truncation::Refetched => "fetching the log again, because the leader has removed tombstones that it lacks",
+            Truncation::Refetched => {
+                "fetching the log again, because compaction has made it inconsistent with the leader's"
+            }
         };
         tracing::error!(
             target: "replication", partition = %self, offset, log_end, high_watermark, copy = %copy.display(), omitted_bytes,

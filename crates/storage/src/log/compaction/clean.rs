@@ -1,5 +1,6 @@
 //! One run over a log: fill the table, then copy what stays.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use batch::{BatchError, BatchView, DecompressionLimit, walk_keys};
@@ -156,6 +157,14 @@ impl Run<'_> {
         Ok(Cleaned { end: end.max(self.cleanable.first_dirty), stats: self.stats, awaits_replicas })
     }
 
+    /// The offsets that the batches of a segment can have. Retention or a truncation may have removed it.
+    fn offsets_of(&self, segment: &Segment) -> Result<Range<Offset>, Halt> {
+        self.log
+            .segment_range(segment.base_offset)
+            .filter(|it| it.start == segment.base_offset)
+            .ok_or(Halt::Interrupted)
+    }
+
     fn pace(&self, bytes: u64) -> Result<(), Halt> {
         if (self.pace)(bytes) { Ok(()) } else { Err(Halt::Interrupted) }
     }
@@ -193,11 +202,12 @@ impl Run<'_> {
         let from = if start > segment.base_offset { segment.position_before(start)? } else { 0 };
         let mut batches = WholeBatches::new(segment.file()?, from, segment.size()).reading(self.options.io_bytes);
         let mut paced = from;
+        let mut offsets = self.offsets_of(segment)?;
         let mut scratch = Scratch::default();
         loop {
             let batch = match batches.next().map_err(|error| segment.failed("read", error))? {
                 Step::Batch(position, batch) => {
-                    check(segment, position, &batch)?;
+                    check(segment, position, &batch, &mut offsets)?;
                     if position - paced >= self.options.io_bytes as u64 {
                         self.pace(position - paced)?;
                         paced = position;
@@ -313,13 +323,14 @@ impl Run<'_> {
         for segment in group {
             let mut batches = WholeBatches::new(segment.file()?, 0, segment.size()).reading(self.options.io_bytes);
             let mut paced = 0;
+            let mut offsets = self.offsets_of(segment)?;
             loop {
                 let (position, batch) = match batches.next().map_err(|error| segment.failed("read", error))? {
                     Step::Batch(position, batch) => (position, batch),
                     Step::End => break,
                     Step::Broken(position, reason) => return Err(segment.damaged(position, reason).into()),
                 };
-                check(segment, position, &batch)?;
+                check(segment, position, &batch, &mut offsets)?;
                 self.stats.bytes_read += batch.size() as u64;
                 let upgraded = upgrade(&batch)?;
                 let current = upgraded.as_deref().map_or(Ok(batch), BatchView::parse)?;
@@ -351,7 +362,17 @@ impl Run<'_> {
 }
 
 /// A batch that is not what was written must not be copied, and the one that is must not go for it.
-fn check(segment: &Segment, position: u64, batch: &BatchView<'_>) -> Result<(), StorageError> {
+fn check(
+    segment: &Segment,
+    position: u64,
+    batch: &BatchView<'_>,
+    offsets: &mut Range<Offset>,
+) -> Result<(), StorageError> {
+    // The CRC does not cover the base offset, which decides which value of a key is the latest.
+    if !offsets.contains(&batch.base_offset()) || !offsets.contains(&batch.last_offset()) {
+        return Err(segment.damaged(position, format!("base offset {} is out of order", batch.base_offset())));
+    }
+    offsets.start = batch.next_offset();
     batch.check_crc().map_err(|error| segment.damaged(position, error.to_string()))
 }
 
