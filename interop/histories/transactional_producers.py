@@ -20,8 +20,11 @@ HANG_TIMEOUT_SECONDS = 90
 class Worker:
     """Keeps its producer, and so its cached coordinators, until a call fails."""
 
-    def __init__(self, servers: str, topic: str, name: str) -> None:
+    def __init__(self, servers: str, topic: str, number: int) -> None:
+        name = f"worker-{number}"
         self.topic = topic
+        # The response for all topics omits a stopped broker, so librdkafka destroys its handle.
+        self.listed_topic = topic if number % 2 else None
         self.settings = {"bootstrap.servers": servers, "transactional.id": name, "log_level": "0"}
         self.group = Consumer({"group.id": name, "log_level": "0"}).consumer_group_metadata()
         self.producer: Producer | None = None
@@ -40,7 +43,7 @@ class Worker:
         if self.producer is None:
             self.producer = Producer(dict(self.settings))
             self.producer.init_transactions(CALL_TIMEOUT_SECONDS)
-        self.producer.list_topics(self.topic, CALL_TIMEOUT_SECONDS)
+        self.producer.list_topics(self.listed_topic, CALL_TIMEOUT_SECONDS)
         self.producer.begin_transaction()
         self.producer.produce(self.topic, b"x")
         # All other connections are up afterwards, so no state change can end a wait for the group coordinator.
@@ -51,7 +54,7 @@ class Worker:
 
 
 def main(servers: str, topic: str) -> None:
-    workers = [Worker(servers, topic, f"worker-{number}") for number in range(PRODUCERS)]
+    workers = [Worker(servers, topic, number) for number in range(PRODUCERS)]
     with ThreadPoolExecutor(PRODUCERS) as pool:
         for line in sys.stdin:
             faulthandler.dump_traceback_later(HANG_TIMEOUT_SECONDS, exit=True)

@@ -24,6 +24,9 @@ const GRACE: Duration = Duration::from_millis(50);
 /// Apache Kafka backs off first: up to 500 ms for the metadata fetch, and 1 s for a replica fetch.
 const APACHE_GRACE: Duration = Duration::from_millis(1_500);
 
+/// The idle timeout of a librdkafka connection between AddOffsetsToTxn and EndTxn. See `add_offsets_to_txn.rs`.
+const HANG_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// What a login may keep between two messages: SCRAM has the client's nonce three times.
 const LOGIN_BYTES: usize = 28 * 1024;
 
@@ -139,6 +142,10 @@ impl Service for Router {
 
     fn is_behind(&self, session: &Session) -> bool {
         session.is_behind()
+    }
+
+    fn idle_timeout(&self, session: &Session) -> Option<Duration> {
+        session.may_hang().then_some(HANG_TIMEOUT)
     }
 
     fn settle(&self, session: &Arc<Session>) {

@@ -215,6 +215,9 @@ impl<'h, S: Service> Connection<'h, S> {
             // Who takes an answer is not idle.
             if self.ending.is_none() {
                 self.last_heard = Instant::now();
+                if let Some(idle) = self.service.idle_timeout(&self.session) {
+                    self.look_again_by(self.last_heard + idle);
+                }
             }
         }
         self.unsent.sent(left, Instant::now, |kind, after| self.service.sent_late(kind, after));
@@ -469,17 +472,21 @@ impl<'h, S: Service> Connection<'h, S> {
             Some(End::Deaf)
         } else if self.admitted_by.is_some_and(|limit| now >= limit) {
             Some(End::Unknown)
-        } else if self.in_flight.is_empty() && self.bounds.idle.is_some_and(|idle| silence >= idle) {
+        } else if self.in_flight.is_empty() && self.idle_timeout().is_some_and(|idle| silence >= idle) {
             Some(End::Idle)
         } else {
             None
         }
     }
 
+    fn idle_timeout(&self) -> Option<Duration> {
+        self.bounds.idle.into_iter().chain(self.service.idle_timeout(&self.session)).min()
+    }
+
     fn next_look(&self, now: Instant) -> Instant {
         let is_watched =
             self.partial_since.is_some() || self.backlog.is_large() || matches!(self.ending, Some(End::Peer));
-        let next = match self.bounds.idle {
+        let next = match self.idle_timeout() {
             _ if is_watched => now + PARTIAL_CHECK,
             Some(idle) => (self.last_heard + idle).max(now + Duration::from_millis(10)),
             None => now + Duration::from_secs(24 * 3600),

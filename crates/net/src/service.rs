@@ -150,6 +150,11 @@ pub trait Service: Send + Sync + 'static {
     /// Has the last request put off its beginning? No other is started before it has begun, which is in a poll of its reply.
     fn is_behind(&self, session: &Self::Session) -> bool;
 
+    /// An idle timeout for this connection in its present state. It applies if it is shorter than the listener's.
+    fn idle_timeout(&self, _session: &Self::Session) -> Option<Duration> {
+        None
+    }
+
     /// Every request that was at hand has been started. The replies that were not ready are polled again after this, so work that
     /// they put off to do it together can be done here.
     fn settle(&self, session: &Arc<Self::Session>);

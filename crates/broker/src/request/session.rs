@@ -45,6 +45,8 @@ pub(crate) struct Session {
     postponed: AtomicU8,
     /// The last response was throttled for produced bytes or request time.
     was_throttled: AtomicBool,
+    /// The client may be in a wait that only a disconnect ends.
+    may_hang: AtomicBool,
     peer: PeerState,
     rejected_batches: RejectedBatches,
     usage: ClientUsage,
@@ -80,6 +82,7 @@ impl Session {
             arrived: Notify::new(),
             postponed: AtomicU8::new(0),
             was_throttled: AtomicBool::new(false),
+            may_hang: AtomicBool::new(false),
             peer: PeerState::default(),
             rejected_batches: RejectedBatches::default(),
         })
@@ -137,6 +140,19 @@ impl Session {
     /// What the client is, if it has said so (ApiVersions 3 and later).
     pub(crate) fn software(&self) -> Option<&str> {
         self.software.get().map(Introduced::name)
+    }
+
+    /// True for librdkafka and its bindings.
+    pub(crate) fn is_librdkafka(&self) -> bool {
+        self.software().is_some_and(|name| name.contains("rdkafka") || name.starts_with("confluent-kafka-"))
+    }
+
+    pub(crate) fn may_hang(&self) -> bool {
+        self.may_hang.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_may_hang(&self, may_hang: bool) {
+        self.may_hang.store(may_hang, Ordering::Relaxed);
     }
 
     /// How many requests have arrived so far.

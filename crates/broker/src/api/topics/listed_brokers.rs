@@ -16,13 +16,10 @@ use crate::request::Context;
 
 /// Three times librdkafka's `reconnect.backoff.max.ms`.
 const GRACE_PERIOD: Duration = Duration::from_secs(30);
-/// Parts of the client software names of librdkafka and its bindings.
-const LIBRDKAFKA: [&str; 2] = ["rdkafka", "confluent-kafka-"];
 
 pub(super) fn listed_brokers(context: &Context, request: &MetadataRequest) -> Vec<Broker> {
     let cluster = &context.node.cluster;
-    let has_grace = request.topics.as_ref().is_some_and(|topics| !topics.is_empty())
-        && context.session.software().is_some_and(|name| LIBRDKAFKA.iter().any(|part| name.contains(part)));
+    let has_grace = request.topics.as_ref().is_some_and(|topics| !topics.is_empty()) && context.session.is_librdkafka();
     let image = cluster.image();
     let listed =
         image.brokers().values().filter(|it| it.is_active() || has_grace && cluster.left_within(it.id, GRACE_PERIOD));

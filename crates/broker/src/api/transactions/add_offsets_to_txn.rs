@@ -3,6 +3,10 @@
 //! Behaviour: the partition of the offsets topic that holds the group becomes part of the transaction. Clients
 //! send this request before they look for the group's coordinator, so it creates the topic if necessary.
 //! Version notes: 2+ PRODUCER_FENCED. Authorization: Write on the transactional id, Read on the group.
+//!
+//! After this request, librdkafka may wait for a cached group coordinator whose handle it has destroyed, for example in a
+//! new bootstrap. It looks again only when one of its connections opens or closes. So its connection has a short idle
+//! timeout until EndTxn. A client that was merely slow reconnects, and its transaction continues.
 
 use security::{Operation, Resource};
 use transactions::{AddPartitions, Command, Partitions, Producer};
@@ -19,6 +23,7 @@ pub(crate) async fn handle(context: Context, request: AddOffsetsToTxnRequest) ->
         Ok(()) => ErrorCode::None,
         Err(code) => ask::known_since(code, context.version(), 2),
     };
+    context.session.set_may_hang(code.is_none() && context.session.is_librdkafka());
     AddOffsetsToTxnResponse { error_code: code.code(), ..AddOffsetsToTxnResponse::default() }
 }
 

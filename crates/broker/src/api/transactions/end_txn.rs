@@ -13,6 +13,7 @@ use super::ask;
 use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: EndTxnRequest) -> EndTxnResponse {
+    context.session.set_may_hang(false);
     let version = context.version();
     let result = if context.allows(Operation::Write, Resource::transactional_id(&request.transactional_id)) {
         let command = |fresh_producer_id| {
