@@ -122,8 +122,15 @@ pub(crate) fn report(node: &Node) -> Option<LogReport> {
 fn describe(node: &Node, image: &ClusterImage, key: Key, completeness: Completeness) -> Option<ReportedLog> {
     let (topic, number) = (image.topic_by_id(key.0)?, key.1);
     let leader_epoch = topic.partitions.get(&number).filter(|it| !it.has_leader())?.leader_epoch;
-    let without_log =
-        |completeness| ReportedLog { leader_epoch, last_epoch: NO_EPOCH, start_offset: 0, end_offset: 0, completeness };
+    let without_log = |completeness| ReportedLog {
+        leader_epoch,
+        last_epoch: NO_EPOCH,
+        last_epoch_start: 0,
+        high_watermark: 0,
+        start_offset: 0,
+        end_offset: 0,
+        completeness,
+    };
     let directories = &node.directories;
     let Some(replica) = node.broker().partitions.topic_by_id(topic.id).and_then(|it| it.partition(number)) else {
         let may_exist = directories.is_damaged(&topic.name, number) || directories.iter().any(|it| it.is_offline());
@@ -133,9 +140,16 @@ fn describe(node: &Node, image: &ClusterImage, key: Key, completeness: Completen
         return Some(without_log(Completeness::Unreadable));
     }
     let position = replica.position(leader_epoch);
+    // The start matters only if the epoch has no committed record, and looking it up can read a file.
+    let last_epoch_start = match replica.high_watermark() < position.fetch_offset {
+        true => replica.log().epoch_starts().ok()?.last().map_or(-1, |it| it.start_offset),
+        false => -1,
+    };
     (replica.current_leader() == (NO_NODE, leader_epoch)).then_some(ReportedLog {
         leader_epoch,
         last_epoch: position.last_fetched_epoch,
+        last_epoch_start,
+        high_watermark: replica.high_watermark(),
         start_offset: position.log_start,
         end_offset: position.fetch_offset,
         completeness,

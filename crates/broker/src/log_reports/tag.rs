@@ -15,6 +15,8 @@ pub(crate) fn attach(report: &LogReport, request: &mut BrokerHeartbeatRequest) {
         partition,
         leader_epoch: log.leader_epoch,
         last_epoch: log.last_epoch,
+        last_epoch_start: log.last_epoch_start,
+        high_watermark: log.high_watermark,
         start_offset: log.start_offset,
         end_offset: log.end_offset,
         completeness: COMPLETENESS.iter().position(|it| *it == log.completeness).unwrap_or(0) as i8,
@@ -33,10 +35,19 @@ pub(crate) fn read(request: &BrokerHeartbeatRequest) -> Option<LogReport> {
     let (data, mut report) = (LogReportData::from_bytes(bytes.clone(), 0).ok()?, LogReport::default());
     let covered = data.covered_brokers.iter().take(metadata::controller::MAX_BROKERS);
     report.covered = covered.map(|it| (it.id, it.epoch)).collect();
-    for Log { topic_id, partition, leader_epoch, last_epoch, start_offset, end_offset, completeness, .. } in data.logs {
-        let completeness = *COMPLETENESS.get(usize::try_from(completeness).ok()?)?;
-        let log = ReportedLog { leader_epoch, last_epoch, start_offset, end_offset, completeness };
-        report.logs.insert((topic_id, partition), log);
+    for it in data.logs {
+        let Log { leader_epoch, last_epoch, last_epoch_start, high_watermark, start_offset, end_offset, .. } = it;
+        let completeness = *COMPLETENESS.get(usize::try_from(it.completeness).ok()?)?;
+        let log = ReportedLog {
+            leader_epoch,
+            last_epoch,
+            last_epoch_start,
+            high_watermark,
+            start_offset,
+            end_offset,
+            completeness,
+        };
+        report.logs.insert((it.topic_id, it.partition), log);
     }
     Some(report)
 }

@@ -49,6 +49,10 @@ pub struct ReportedLog {
     pub leader_epoch: LeaderEpoch,
     /// The leader epoch of the last batch, or -1.
     pub last_epoch: LeaderEpoch,
+    /// The offset at which that epoch starts. It may be -1 if it is below the high watermark.
+    pub last_epoch_start: Offset,
+    /// The high watermark that the replica knows.
+    pub high_watermark: Offset,
     /// The log start offset.
     pub start_offset: Offset,
     /// The log end offset.
@@ -111,6 +115,16 @@ impl Known<'_> {
         (self.log.last_epoch, self.log.end_offset)
     }
 
+    /// Is this log's later epoch an abandoned branch? A leader can commit records of an earlier epoch without writing
+    /// in its own, so the last epoch alone does not show which log is newer.
+    fn is_superseded_by(&self, other: &Known<'_>) -> bool {
+        let (own, theirs) = (&self.log, &other.log);
+        let lacks_committed = (own.high_watermark..theirs.high_watermark).contains(&own.last_epoch_start);
+        let is_overruled =
+            other.has_committed_records() && !self.is_eligible && own.high_watermark <= theirs.end_offset;
+        own.last_epoch > theirs.last_epoch && theirs.last_epoch != NO_EPOCH && (lacks_committed || is_overruled)
+    }
+
     fn has_committed_records(&self) -> bool {
         self.is_eligible && matches!(self.log.completeness, Completeness::Intact | Completeness::Complete)
     }
@@ -161,7 +175,7 @@ impl<'c> Comparison<'c> {
         let accepts_loss = election == Election::Forced || election == Election::Unclean && !self.is_report_due;
         let winner = self
             .best(&|it| can_lead(it) && is_complete(it))
-            .or_else(|| self.best(&|_| true).filter(|best| can_lead(best) && !self.may_be_exceeded(best)))
+            .or_else(|| self.best(&|_| true).filter(|best| can_lead(best) && !self.must_wait()))
             .or_else(|| self.best(&can_lead).filter(|_| accepts_loss));
         winner.map_or(Elected { leader: NO_NODE, unclean: false }, |it| Elected {
             leader: it.id,
@@ -169,13 +183,13 @@ impl<'c> Comparison<'c> {
         })
     }
 
-    /// Could a replica whose log is unknown hold committed records that this one lacks?
-    fn may_be_exceeded(&self, best: &Known<'_>) -> bool {
+    /// Could a replica whose log is unknown hold committed records that the known ones lack?
+    fn must_wait(&self) -> bool {
         let is_covered = |broker: &&Broker| {
-            let mut equals = self.known.iter().filter(|it| it.position() == best.position());
+            // All must agree, because one that was down has not seen whether the broker returned meanwhile.
             broker.fenced
                 && !self.is_eligible(broker.id)
-                && equals.any(|it| it.covered.contains(&(broker.id, broker.epoch)))
+                && self.known.iter().all(|it| it.covered.contains(&(broker.id, broker.epoch)))
         };
         self.is_report_due
             || !self.known.iter().any(Known::has_committed_records) && !self.unknown.iter().all(is_covered)
@@ -188,7 +202,8 @@ impl<'c> Comparison<'c> {
         let min_end = without_epoch.map(|it| it.log.end_offset).max().unwrap_or(0);
         self.known.iter().rev().filter(|it| is_wanted(it)).max_by_key(|it| {
             let preference = (self.candidates.can(it.id), it.has_committed_records(), Reverse(it.log.start_offset));
-            (it.log.end_offset >= min_end, it.position(), preference)
+            let is_superseded = self.known.iter().any(|other| it.is_superseded_by(other));
+            (it.log.end_offset >= min_end, !is_superseded, it.position(), preference)
         })
     }
 

@@ -156,7 +156,9 @@ impl<'d> PartitionChange<'d> {
             self.leader_recovery_state = LeaderRecoveryState::Recovering;
         } else if self.eligible.contains(&elected.leader) {
             self.isr = vec![elected.leader];
-            self.eligible.retain(|id| *id != elected.leader);
+            // A leader that can commit alone leaves the others behind.
+            let commits_alone = self.min_in_sync_replicas <= 1;
+            self.eligible.retain(|id| *id != elected.leader && !commits_alone);
         }
         elected.unclean
     }

@@ -1,0 +1,78 @@
+//! Elections that compare the replicas' logs.
+
+use metadata::MetadataVersion;
+use metadata::controller::Completeness::{Complete, Doubtful, Intact};
+use metadata::controller::*;
+use metadata::image::ConfigResource;
+use types::NodeId;
+
+use crate::support::*;
+
+/// Three brokers that report their logs, and one partition.
+fn cluster(min_in_sync: &str) -> Cluster {
+    let mut cluster = Cluster::empty(MetadataVersion::LATEST);
+    for broker in 1..=3 {
+        let mut registration = cluster.registration(broker, 0);
+        registration.features.push(LogReport::feature());
+        cluster.ask(Command::RegisterBroker(registration));
+        cluster.heartbeat(broker);
+    }
+    cluster.create_assigned("t", &[&[1, 2, 3]]);
+    cluster.set_config(ConfigResource::topic("t"), "min.insync.replicas", Some(min_in_sync)).unwrap();
+    cluster
+}
+
+/// `log` is the last epoch, its start, the high watermark and the end offset.
+fn report(cluster: &mut Cluster, broker: NodeId, completeness: Completeness, log: [i64; 4], covered: &[NodeId]) {
+    let log = ReportedLog {
+        leader_epoch: cluster.partition("t", 0).leader_epoch,
+        last_epoch: log[0] as i32,
+        last_epoch_start: log[1],
+        high_watermark: log[2],
+        start_offset: 0,
+        end_offset: log[3],
+        completeness,
+    };
+    let mut report = LogReport::default();
+    report.logs.insert((cluster.image().topic_id("t").unwrap(), 0), log);
+    report.covered = covered.iter().map(|id| (*id, cluster.epoch(*id))).collect();
+    cluster.ask(Command::HeartbeatWithLogs(cluster.heartbeat_of(broker), report));
+}
+
+/// Leaves brokers 2 and 3 eligible.
+fn after_outage() -> Cluster {
+    let mut cluster = cluster("2");
+    (1..=3).for_each(|broker| drop(cluster.fence(broker)));
+    assert_eq!(cluster.told("t", 0), "leader -1 isr [] elr [2, 3]");
+    cluster
+}
+
+#[test]
+fn replicas_that_failed_together_stay_eligible_only_until_a_leader_can_commit() {
+    let mut cluster = cluster("1");
+    cluster.pass(10_000);
+    assert_eq!(cluster.told("t", 0), "leader -1 isr [] elr [1, 2, 3]");
+    report(&mut cluster, 2, Complete, [0, 0, 10, 10], &[]);
+    assert_eq!(cluster.told("t", 0), "leader 2 isr [2] elr []");
+}
+
+#[test]
+fn a_later_epoch_wins_unless_it_replaces_committed_records() {
+    for (completeness, high_watermark, leader) in [(Intact, 10, 2), (Doubtful, 11, 2), (Doubtful, 10, 1)] {
+        let mut cluster = after_outage();
+        report(&mut cluster, 1, Doubtful, [1, 10, 10, 12], &[]);
+        report(&mut cluster, 3, Doubtful, [0, 0, 5, 5], &[]);
+        report(&mut cluster, 2, completeness, [0, 0, high_watermark, 11], &[]);
+        assert_eq!(cluster.partition("t", 0).leader, leader, "{completeness:?} {high_watermark}");
+    }
+}
+
+#[test]
+fn an_absent_replica_is_awaited_unless_all_others_have_covered_it() {
+    for (covered, leader) in [(&[][..], -1), (&[1], 2)] {
+        let mut cluster = after_outage();
+        report(&mut cluster, 2, Doubtful, [0, 0, 10, 10], &[1]);
+        report(&mut cluster, 3, Doubtful, [0, 0, 5, 5], covered);
+        assert_eq!(cluster.partition("t", 0).leader, leader);
+    }
+}
