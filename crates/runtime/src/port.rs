@@ -15,14 +15,20 @@ use crate::socket::listen;
 pub struct Port {
     first: TcpListener,
     other: Option<TcpListener>,
+    /// The host was `0.0.0.0`, which is also what the port reports.
+    is_ipv4_wildcard: bool,
 }
 
 impl Port {
+    /// The host for all IPv4 addresses and no others. `0.0.0.0` accepts both families, as in Java.
+    pub const IPV4_ONLY: &str = "::ffff:0.0.0.0";
+
     /// Opens a port of this host: an address, a name that has one, or nothing for every address of this machine. Port 0 is any free one.
     /// `backlog` connections may wait to be accepted.
     pub async fn open(host: &str, port: u16, backlog: u32) -> io::Result<Port> {
         let addresses: Vec<SocketAddr> = match host {
-            "" => vec![(Ipv6Addr::UNSPECIFIED, port).into(), (Ipv4Addr::UNSPECIFIED, port).into()],
+            Port::IPV4_ONLY => vec![(Ipv4Addr::UNSPECIFIED, port).into()],
+            "" | "0.0.0.0" => vec![(Ipv6Addr::UNSPECIFIED, port).into(), (Ipv4Addr::UNSPECIFIED, port).into()],
             host => {
                 let mut found: Vec<_> = tokio::net::lookup_host((host, port)).await?.collect();
                 // As Java's brokers do.
@@ -35,12 +41,13 @@ impl Port {
             true => listen_beside(first.local_addr()?, port == 0, backlog)?,
             false => None,
         };
-        Ok(Port { first, other })
+        Ok(Port { first, other, is_ipv4_wildcard: host == "0.0.0.0" })
     }
 
     /// Where it is open; where that is at two addresses, the first.
     pub fn address(&self) -> io::Result<SocketAddr> {
-        self.first.local_addr()
+        let bound = self.first.local_addr()?;
+        Ok(if self.is_ipv4_wildcard { (Ipv4Addr::UNSPECIFIED, bound.port()).into() } else { bound })
     }
 
     /// The next connection, and from where it comes. Who gives up waiting loses none.
@@ -116,6 +123,20 @@ mod tests {
             let taken = somebody.local_addr().unwrap().port();
             let refused = Port::open("localhost", taken, BACKLOG).await.unwrap_err();
             assert_eq!(refused.kind(), ErrorKind::AddrInUse, "{address}");
+        }
+    }
+
+    #[tokio::test]
+    async fn every_wildcard_accepts_both_families() {
+        let loopback: [IpAddr; 2] = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
+        for host in ["", "0.0.0.0"] {
+            let port = Port::open(host, 0, BACKLOG).await.unwrap();
+            let bound = port.address().unwrap();
+            assert!(host.is_empty() || bound.ip() == Ipv4Addr::UNSPECIFIED);
+            for address in loopback.into_iter().filter(|address| address.is_ipv4() || has_ipv6()) {
+                let _client = TcpStream::connect((address, bound.port())).await.unwrap();
+                assert_eq!(port.accept().await.unwrap().1.ip().to_canonical(), address);
+            }
         }
     }
 

@@ -23,9 +23,16 @@ pub(super) async fn open_listeners(settings: &Settings, memory: &Memory) -> Resu
     let limits = limits(settings, memory);
     let mut listeners = Vec::new();
     for listener in &settings.listeners().all {
-        listeners.push(Listener::open(&listener.name, &listener.host, listener.port, limits.clone()).await?);
+        let host = host_to_bind(settings, &listener.host, listener.port);
+        listeners.push(Listener::open(&listener.name, host, listener.port, limits.clone()).await?);
     }
     Ok(listeners)
+}
+
+/// `0.0.0.0` covers IPv6 too, unless an IPv6 listener has the same port.
+fn host_to_bind<'a>(settings: &Settings, host: &'a str, port: u16) -> &'a str {
+    let is_shared = port != 0 && settings.listeners().all.iter().any(|it| it.port == port && it.host.contains(':'));
+    if is_shared && host == "0.0.0.0" { Port::IPV4_ONLY } else { host }
 }
 
 /// What to do about a port that cannot be opened.
@@ -115,6 +122,7 @@ pub(super) async fn try_listeners(
     let limits = limits(settings, &Memory::of(settings));
     let mut tried = Vec::new();
     for config::Listener { name, host, port, .. } in &settings.listeners().all {
+        let host = host_to_bind(settings, host, *port);
         let listener = match Listener::open(name, host, *port, limits.clone()).await {
             Err(error) if error.source.kind() == ErrorKind::AddrInUse => {
                 in_use.push(error.into());
