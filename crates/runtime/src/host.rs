@@ -21,13 +21,15 @@ fn memory_told_by(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let kibibytes = memory.lines().find_map(|line| line.strip_prefix("MemTotal:")?.trim().strip_suffix(" kB"))?;
     let mut least = kibibytes.parse::<u64>().ok()? * 1024;
     for line in read(Path::new("/proc/self/cgroup")).unwrap_or_default().lines() {
-        let (root, file, group) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
-            [_, "", group] => ("/sys/fs/cgroup", "memory.max", group),
-            [_, "memory", group] => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", group),
+        let (root, names, group): (_, &[&str], _) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
+            // Above `memory.high` the kernel throttles the process.
+            [_, "", group] => ("/sys/fs/cgroup", &["memory.max", "memory.high"], group),
+            [_, "memory", group] => ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"], group),
             _ => continue,
         };
         // The limit of every group above counts too. A container may see its own as the root.
-        let files = Path::new(group.trim_start_matches('/')).ancestors().map(|it| Path::new(root).join(it).join(file));
+        let groups = Path::new(group.trim_start_matches('/')).ancestors().map(|it| Path::new(root).join(it));
+        let files = groups.flat_map(|group| names.iter().map(move |name| group.join(name)));
         least = files.filter_map(|file| read(&file)?.trim().parse().ok()).fold(least, u64::min);
     }
     Some(least)
@@ -112,6 +114,8 @@ mod tests {
         assert_eq!(told("0::/\n", &[("/sys/fs/cgroup/memory.max", "max\n")]), Some(8_192_000));
         let nested = [("/sys/fs/cgroup/a/b/memory.max", "7000\n"), ("/sys/fs/cgroup/a/memory.max", "5000\n")];
         assert_eq!(told("0::/a/b\n", &nested), Some(5000));
+        let throttled = [nested[0], ("/sys/fs/cgroup/a/memory.high", "4000\n")];
+        assert_eq!(told("0::/a/b\n", &throttled), Some(4000));
         let older = [("/sys/fs/cgroup/memory/memory.limit_in_bytes", "3000\n")];
         assert_eq!(told("5:cpu:/x\n4:memory:/docker/x\n", &older), Some(3000));
     }

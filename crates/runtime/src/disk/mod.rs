@@ -331,6 +331,14 @@ impl File {
         }
     }
 
+    /// Whether blocks are behind the whole file. False for an empty or sparse file of the operating system.
+    pub fn is_allocated(&self) -> io::Result<bool> {
+        match &self.0 {
+            FileKind::Os(file) => file.is_allocated(),
+            FileKind::Memory(_) | FileKind::Simulated(_) => Ok(true),
+        }
+    }
+
     /// Makes the file this long, with blocks behind all of it: removing it makes room for as much.
     pub fn allocate(&self, length: u64) -> io::Result<()> {
         match &self.0 {

@@ -13,7 +13,7 @@ const MAX_PIECES: usize = 1024;
 /// Pieces of up to so many bytes together are made one first: the kernel takes longer for each than that copy does.
 const GATHERED: usize = 2048;
 /// Bytes of one write where blocks cannot be had otherwise.
-const ZEROS_AT_ONCE: u64 = 1024 * 1024;
+const FILL_AT_ONCE: u64 = 1024 * 1024;
 
 #[derive(Debug)]
 pub(super) struct OsFile(File);
@@ -129,20 +129,31 @@ impl OsFile {
         {
             use rustix::io::Errno;
             match rustix::fs::fallocate(&self.0, rustix::fs::FallocateFlags::empty(), 0, length) {
-                Ok(()) => return Ok(()),
+                Ok(()) if self.is_allocated()? => return Ok(()),
                 Err(error @ (Errno::NOSPC | Errno::DQUOT | Errno::IO)) => return Err(error.into()),
-                // The file system cannot: what is written takes blocks everywhere.
-                Err(_) => {}
+                // The file system cannot, or it reports success and leaves the file sparse, as ZFS does.
+                Ok(()) | Err(_) => {}
             }
         }
-        let zeros = vec![0; length.min(ZEROS_AT_ONCE) as usize];
+        self.fill(length)
+    }
+
+    /// Writes random bytes, which take blocks also on a file system that compresses or deduplicates.
+    fn fill(&self, length: u64) -> io::Result<()> {
+        let random = crate::Random::seeded(u64::from_le_bytes(crate::random_bytes()));
         let mut position = 0;
         while position < length {
-            let count = (length - position).min(ZEROS_AT_ONCE);
-            self.0.write_all_at(&zeros[..count as usize], position)?;
+            let count = (length - position).min(FILL_AT_ONCE);
+            let noise: Vec<u8> = (0..count.div_ceil(8)).flat_map(|_| random.next_u64().to_le_bytes()).collect();
+            self.0.write_all_at(&noise[..count as usize], position)?;
             position += count;
         }
         Ok(())
+    }
+
+    pub(super) fn is_allocated(&self) -> io::Result<bool> {
+        let metadata = self.0.metadata()?;
+        Ok(metadata.len() > 0 && metadata.blocks().saturating_mul(512) >= metadata.len())
     }
 
     pub(super) fn len(&self) -> io::Result<u64> {
@@ -224,4 +235,22 @@ pub(super) fn sync_dir(path: &Path) -> io::Result<()> {
 pub(super) fn free_space(path: &Path) -> io::Result<Space> {
     let status = rustix::fs::statvfs(path)?;
     Ok(Space { total: status.f_blocks * status.f_frsize, available: status.f_bavail * status.f_frsize })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sparse_file_is_filled_with_blocks_that_all_differ() {
+        let (folder, length) = (tempfile::tempdir().unwrap(), 2 * FILL_AT_ONCE + 3);
+        let path = folder.path().join("reserve");
+        let file = OsFile::open(&path, Open::Create).unwrap();
+        file.0.set_len(length).unwrap();
+        assert!(!file.is_allocated().unwrap());
+        file.fill(length).unwrap();
+        let bytes = std::fs::read(path).unwrap();
+        let distinct: std::collections::BTreeSet<_> = bytes.chunks(512).collect();
+        assert_eq!((bytes.len() as u64, distinct.len() as u64), (length, length.div_ceil(512)));
+    }
 }

@@ -100,10 +100,11 @@ impl LogDirectory {
         Ok(())
     }
 
-    /// The reserve of an earlier process is this one's.
+    /// The reserve of an earlier process is this one's, unless it is sparse: deleting that would free nothing.
     pub(super) fn find_reserve(&self) {
         let path = self.path.join(names::RESERVE);
-        if self.disk.exists(&path) {
+        let is_allocated = || self.disk.open(&path, Open::Read).and_then(|file| file.is_allocated());
+        if self.disk.exists(&path) && is_allocated().unwrap_or(false) {
             self.health.hold_reserve(self.disk.clone(), path);
         }
     }
