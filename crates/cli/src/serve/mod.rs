@@ -8,6 +8,7 @@ mod roles;
 pub(crate) mod services;
 mod start_page;
 
+use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -157,18 +158,34 @@ impl Serve {
 pub(crate) struct StopSignals {
     terminate: Signal,
     interrupt: Signal,
+    hangup: Signal,
+    /// SIGHUP stops a process that writes to a terminal. Under `nohup` or a service manager it is ignored.
+    stops_on_hangup: bool,
 }
 
 impl StopSignals {
     pub(crate) fn listen() -> std::io::Result<StopSignals> {
-        Ok(StopSignals { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
+        Ok(StopSignals {
+            terminate: signal(SignalKind::terminate())?,
+            interrupt: signal(SignalKind::interrupt())?,
+            hangup: signal(SignalKind::hangup())?,
+            stops_on_hangup: std::io::stdout().is_terminal() || std::io::stderr().is_terminal(),
+        })
     }
 
     pub(crate) async fn any(&mut self) {
-        tokio::select! {
-            _ = self.terminate.recv() => {}
-            _ = self.interrupt.recv() => {}
+        loop {
+            tokio::select! {
+                _ = self.terminate.recv() => break,
+                _ = self.interrupt.recv() => break,
+                Some(()) = self.hangup.recv() => match self.stops_on_hangup {
+                    true => break,
+                    false => terminal::note("SIGHUP is ignored; send SIGTERM to stop the process"),
+                },
+            }
         }
+        // A terminal that closes can send SIGHUP twice, which must not cut the shutdown short.
+        self.stops_on_hangup = false;
     }
 }
 
