@@ -11,24 +11,31 @@ use crate::jaas::LoginModule;
 
 /// Options of the login module that are users begin so.
 const USER_OPTION: &str = "user_";
+/// A second password of a user, for the time in which the password is rotated. Apache Kafka ignores this option.
+const ALTERNATE_OPTION: &str = "alternate_user_";
 
 /// Users and digests of their passwords: the passwords themselves are not kept.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct PlainUsers(BTreeMap<String, [u8; SHA256_OUTPUT_LEN]>);
+pub struct PlainUsers(BTreeMap<String, [[u8; SHA256_OUTPUT_LEN]; 2]>);
 
 impl PlainUsers {
-    /// The users of a login module: its options `user_<name>`.
+    /// The users of a login module: its options `user_<name>` and `alternate_user_<name>`.
     pub fn of(module: &LoginModule) -> PlainUsers {
         let users =
             module.options.iter().filter_map(|(option, password)| Some((option.strip_prefix(USER_OPTION)?, password)));
-        PlainUsers(users.map(|(name, password)| (name.to_owned(), digest_of(password.as_bytes()))).collect())
+        let digests = users.map(|(name, password)| {
+            let alternate = module.options.get(&format!("{ALTERNATE_OPTION}{name}")).unwrap_or(password);
+            (name.to_owned(), [password, alternate].map(|it| digest_of(it.as_bytes())))
+        });
+        PlainUsers(digests.collect())
     }
 
     /// Is this the user's password? A user that does not exist takes as long as one that does.
     fn knows(&self, user: &str, password: &[u8]) -> bool {
         let given = digest_of(password);
         let known = self.0.get(user);
-        let same = same_secret(&given, known.unwrap_or(&[0; SHA256_OUTPUT_LEN]));
+        let [first, second] = known.unwrap_or(&[[0; SHA256_OUTPUT_LEN]; 2]);
+        let same = same_secret(&given, first) | same_secret(&given, second);
         same && known.is_some()
     }
 }
@@ -107,6 +114,14 @@ mod tests {
         for token in [&b"\0alice\0wrong"[..], b"\0alice\0b", b"\0carol\0secret", b"\0u\0p"] {
             assert_eq!(answer(token).unwrap_err().reason, "Authentication failed: Invalid username or password");
         }
+    }
+
+    #[test]
+    fn an_alternate_password_is_valid_for_its_own_user_only() {
+        let line = "x required user_a=old alternate_user_a=new user_b=other alternate_user_c=new;";
+        let users = PlainUsers::of(&LoginModule::parse(line).unwrap()[0]);
+        assert!(users.knows("a", b"old") && users.knows("a", b"new"));
+        assert!(!users.knows("a", b"other") && !users.knows("b", b"new") && !users.knows("c", b"new"));
     }
 
     #[test]
