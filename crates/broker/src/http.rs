@@ -1,13 +1,15 @@
 //! Metrics and health over HTTP, on a listener of their own: `/metrics` (Prometheus text), `/health`, and the probes
 //! `/live` and `/ready`.
 
+mod in_sync;
+
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use axum::Router;
 use axum::extract::State;
-use axum::http::{StatusCode, header};
+use axum::http::{StatusCode, Uri, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::serve::Listener;
@@ -141,9 +143,14 @@ async fn live() -> &'static str {
     "ok\n"
 }
 
-/// 200 from the moment at which the next node of a rolling restart may stop.
-async fn ready(State(probes): State<Arc<Probes>>) -> (StatusCode, String) {
-    match probes.readiness() {
+/// 200 from the moment at which the next node of a rolling restart may stop. With `?in-sync`, only while that
+/// holds. It is a parameter and not a route, so that a probe also works with an image that does not know it.
+async fn ready(State(probes): State<Arc<Probes>>, uri: Uri) -> (StatusCode, String) {
+    let readiness = match (probes.readiness(), probes.node.get()) {
+        (Ok(()), Some(node)) if uri.query() == Some("in-sync") => in_sync::check(node).await.map_err(str::to_owned),
+        (readiness, _) => readiness,
+    };
+    match readiness {
         Ok(()) => (StatusCode::OK, "ok\n".to_owned()),
         Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n")),
     }

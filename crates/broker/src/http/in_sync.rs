@@ -1,0 +1,105 @@
+//! `/ready?in-sync`: whether a node counts as available now. A Kubernetes disruption budget counts the pods that pass,
+//! and a Service routes to them, so a broker must not fail because another one has.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use metadata::ClusterImage;
+use types::NodeId;
+use wire::{MetadataRequest, MetadataResponse};
+
+use crate::node::Node;
+use crate::peers::{Address, PeerError, Role};
+use crate::tasks;
+
+/// The brokers that one check queries, one after the other. Together they must fit into the probe's timeout.
+const MAX_QUERIED: usize = 3;
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Why a node that has been ready does not count as available.
+pub(super) async fn check(node: &Node) -> Result<(), &'static str> {
+    if !super::is_serving(node) {
+        return Err("not serving");
+    }
+    if node.broker.is_none() {
+        return Ok(());
+    }
+    View::of_image(&node.cluster.image()).judge(node.id)?;
+    // Without the controller, or without space for the metadata log, a broker does not learn that it left an ISR.
+    let is_full = node.directories.with_metadata().any(|it| it.room() >= storage::Room::Scarce);
+    if is_full || !node.kraft.reaches_controller() { check_with_peers(node).await } else { Ok(()) }
+}
+
+async fn check_with_peers(node: &Node) -> Result<(), &'static str> {
+    let addresses: Vec<Address> = {
+        let (image, listener) = (node.cluster.image(), &node.settings.listeners().inter_broker_name);
+        let others = active_brokers(&image).into_iter().filter(|&id| id != node.id);
+        others.filter_map(|id| Address::of_broker(&image, id, listener).ok()).take(MAX_QUERIED).collect()
+    };
+    let request = MetadataRequest { topics: None, ..MetadataRequest::default() };
+    let mut is_isolated = !addresses.is_empty();
+    for address in &addresses {
+        let query = async { node.peers.connect(Role::Broker, address).await?.ask(&request).await };
+        match tasks::timeout(QUERY_TIMEOUT, query).await {
+            Some(Ok(response)) => View::of_response(&response).judge(node.id)?,
+            // That broker is down, and the network works.
+            Some(Err(PeerError::Refused)) => {}
+            Some(Err(_)) | None => continue,
+        }
+        is_isolated = false;
+    }
+    if is_isolated { Err("cannot confirm the ISRs with the controller or another broker") } else { Ok(()) }
+}
+
+fn active_brokers(image: &ClusterImage) -> BTreeSet<NodeId> {
+    image.brokers().iter().filter(|(_, broker)| broker.is_active()).map(|(id, _)| *id).collect()
+}
+
+/// The brokers as one node sees them.
+struct View {
+    active: BTreeSet<NodeId>,
+    /// Outside the ISR of a partition that has a leader. No replica can catch up in a partition without one.
+    lagging: BTreeSet<NodeId>,
+}
+
+impl View {
+    fn of_image(image: &ClusterImage) -> View {
+        let led = image.topics().flat_map(|topic| topic.partitions.values()).filter(|it| it.leader >= 0);
+        let lagging =
+            led.flat_map(|it| it.replicas.iter().filter(|id| !it.isr.contains(id) && !it.adding_replicas.contains(id)));
+        View { active: active_brokers(image), lagging: lagging.copied().collect() }
+    }
+
+    fn of_response(response: &MetadataResponse) -> View {
+        let led = response.topics.iter().flat_map(|topic| &topic.partitions).filter(|it| it.leader_id >= 0);
+        let lagging = led.flat_map(|it| it.replica_nodes.iter().filter(|id| !it.isr_nodes.contains(id)));
+        View { active: response.brokers.iter().map(|it| it.node_id).collect(), lagging: lagging.copied().collect() }
+    }
+
+    /// If all brokers lag, the first one passes so that clients can still bootstrap. The others block a drain.
+    fn judge(&self, id: NodeId) -> Result<(), &'static str> {
+        if !self.active.contains(&id) {
+            return Err("the broker is fenced");
+        }
+        let is_last = self.active.is_subset(&self.lagging) && self.active.first() == Some(&id);
+        if self.lagging.contains(&id) && !is_last { Err("replicas outside the ISR") } else { Ok(()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_lag_blocks_a_drain_and_leaves_the_healthy_brokers_in_service() {
+        let set = |bits: i32| (0..4).filter(|id| (bits >> id) & 1 == 1).collect::<BTreeSet<NodeId>>();
+        for (active, lagging) in (1..16).flat_map(|active| (0..16).map(move |lagging| (active, lagging))) {
+            let view = View { active: set(active), lagging: set(lagging) };
+            let passing: BTreeSet<NodeId> = (0..4).filter(|&id| view.judge(id).is_ok()).collect();
+            match active & !lagging {
+                0 => assert!(passing.len() == 1 && passing.is_subset(&view.active), "{active:b} {lagging:b}"),
+                healthy => assert_eq!(passing, set(healthy)),
+            }
+        }
+    }
+}
