@@ -8,6 +8,7 @@ import re
 import shutil
 from pathlib import Path
 
+import earlier
 from programs import CHART, ROOT, run
 
 VERSION = re.findall(r"^appVersion: (.*)", (CHART / "Chart.yaml").read_text(), re.MULTILINE)[0]
@@ -33,15 +34,18 @@ def lay_out_base(base: Path, binary: Path) -> None:
 
 
 def build(work: Path, binary: Path) -> None:
-    """Leaves the node's image and Kubernetes' sandbox image as archives in `work`."""
+    """Leaves the node's image, that of the earlier commit and Kubernetes' sandbox image as archives in `work`."""
     context = work / "context"
     lay_out_base(context / "base", binary)
     shutil.copytree(ROOT / "deploy/image", context / "deploy/image")
     run("strip", "-o", context / "vltava", binary)
+    run("strip", "-o", context / "earlier", earlier.binary(work))
     last_stage = "FROM base\n" + (ROOT / "deploy/Dockerfile").read_text().split("\nFROM base\n")[1]
     pause = 'FROM scratch\nCOPY base/bin/busybox /sleep\nENTRYPOINT ["/sleep", "1000000"]\n'
     buildah = ["buildah", "--root", f"{work}/buildah", "--runroot", f"{work}/buildah-run", "--storage-driver", "vfs"]
-    for index, (name, text) in enumerate({IMAGE: STAND_INS + last_stage, PAUSE: pause}.items()):
+    texts = {IMAGE: STAND_INS + last_stage, PAUSE: pause}
+    texts[IMAGE.replace(VERSION, earlier.COMMIT)] = f"FROM {IMAGE}\nCOPY earlier /usr/local/bin/vltava\n"
+    for index, (name, text) in enumerate(texts.items()):
         (context / "Dockerfile").write_text(text)
         run(*buildah, "bud", "--isolation", "chroot", "--pull-never", "--format", "docker", "-t", name, context)
         run(*buildah, "push", "--disable-compression", name, f"docker-archive:{work}/image-{index}.tar:{name}")

@@ -3,14 +3,23 @@
 import json
 import os
 import secrets
+import socket
 import subprocess
 from pathlib import Path
 from typing import Any
 
 from images import PAUSE
-from programs import expect, run, wait_until
+from programs import expect, http_get, run, wait_until
 
-ADDRESS = "10.77.0.1"
+IS_IPV6 = os.environ.get("VLTAVA_KUBERNETES_FAMILY") == "IPv6"
+FAMILY = socket.AF_INET6 if IS_IPV6 else socket.AF_INET
+ADDRESS, SERVICES, POD_RANGE, ANYWHERE = (
+    ("fd77::1", "fd78::/112", "fd79::/64", "::/0")
+    if IS_IPV6
+    else ("10.77.0.1", "10.78.0.0/24", "10.79.0.0/24", "0.0.0.0/0")
+)
+HOST = f"[{ADDRESS}]" if IS_IPV6 else ADDRESS
+SPAWNED: dict[str, subprocess.Popen[bytes]] = {}
 ZONE = "zone-a"
 VOLUMES = 12
 # The kubelet would set these for the whole machine. It finds files with the wanted values in their place.
@@ -28,6 +37,13 @@ def kubectl(*arguments: str | Path, stdin: str = "") -> str:
     return run("kubectl", *arguments, stdin=stdin)
 
 
+def get(path: str, api: str = "api/v1") -> Any:
+    """Reads a resource through `kubectl proxy`, which costs less than a command for each poll."""
+    body = http_get("127.0.0.1", 8001, f"/{api}/namespaces/default/{path}")
+    expect(body, f"cannot read {path}")
+    return json.loads(body or "")
+
+
 def apply(kind: str, name: str, version: str = "v1", **fields: Any) -> None:
     manifest = {"apiVersion": version, "kind": kind, **fields}
     manifest["metadata"] = {"name": name, **fields.get("metadata", {})}
@@ -38,7 +54,7 @@ def spawn(command: str) -> None:
     """Starts a program in the working directory. Its output goes to a log file of its name."""
     words = command.split()
     with open(f"{words[0]}.log", "w") as log:
-        subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        SPAWNED[words[0]] = subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
 
 def cover(target: str, text: str) -> None:
@@ -54,10 +70,12 @@ def isolate() -> None:
     for command in (
         "link set lo up",
         "link add n0 type veth peer name n1",
+        # Packets to the address of a deleted pod vanish without an error.
+        "link set n0 arp off",
         f"address add {ADDRESS}/24 dev n0",
         "link set n0 up",
         "link set n1 up",
-        "route add default dev n0",
+        f"route add {ANYWHERE} dev n0",
     ):
         run("ip", *command.split())
     run("mount", "--make-rshared", "/")
@@ -74,7 +92,7 @@ def start_control_plane(work: Path) -> None:
     token = secrets.token_hex(16)
     Path("tokens.csv").write_text(f"{token},admin,1,system:masters\n")
     run("openssl", "genrsa", "-out", "accounts.key", "2048")
-    cluster = {"server": f"https://{ADDRESS}:6443", "certificate-authority": f"{work}/api/apiserver.crt"}
+    cluster = {"server": f"https://{HOST}:6443", "certificate-authority": f"{work}/api/apiserver.crt"}
     kubeconfig = {
         "apiVersion": "v1",
         "kind": "Config",
@@ -90,7 +108,7 @@ def start_control_plane(work: Path) -> None:
         f"kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address {ADDRESS} --cert-dir api"
         " --token-auth-file tokens.csv --authorization-mode RBAC --service-account-key-file accounts.key"
         " --service-account-signing-key-file accounts.key --service-account-issuer https://localhost"
-        " --service-cluster-ip-range 10.78.0.0/24 --kubelet-preferred-address-types Hostname"
+        f" --service-cluster-ip-range {SERVICES} --kubelet-preferred-address-types Hostname"
     )
     wait_until("the API server is ready", lambda: kubectl("get", "--raw", "/readyz"))
     shared = "--kubeconfig kubeconfig --leader-elect=false --secure-port 0"
@@ -99,11 +117,12 @@ def start_control_plane(work: Path) -> None:
         f" --root-ca-file api/apiserver.crt --flex-volume-plugin-dir {work}/flex"
     )
     spawn(f"kube-scheduler {shared}")
+    spawn("kubectl proxy")
 
 
 def start_containerd(work: Path) -> None:
     Path("cni").mkdir()
-    addresses = {"type": "host-local", "subnet": "10.79.0.0/24", "routes": [{"dst": "0.0.0.0/0"}]}
+    addresses = {"type": "host-local", "subnet": POD_RANGE, "routes": [{"dst": ANYWHERE}]}
     network = {"cniVersion": "1.0.0", "name": "pods", "plugins": [{"type": "ptp", "ipam": addresses}]}
     Path("cni/pods.conflist").write_text(json.dumps(network))
     Path("containerd.toml").write_text(f"""version = 2
@@ -119,6 +138,17 @@ def start_containerd(work: Path) -> None:
     wait_until("containerd responds", lambda: run("ctr", "version"))
     for archive in work.glob("image-*.tar"):
         run("ctr", "-n", "k8s.io", "images", "import", archive)
+
+
+def start_dns(cache_seconds: int) -> None:
+    if running := SPAWNED.get("coredns"):
+        running.kill()
+        running.wait()
+    plugin = f"kubernetes {{\nkubeconfig {os.environ['KUBECONFIG']} test\nttl {cache_seconds}\n}}\n"
+    cache = f"cache {cache_seconds}\n" if cache_seconds else ""
+    Path("Corefile").write_text(f"cluster.local {{\n{plugin}{cache}}}\n")
+    spawn("coredns")
+    wait_until("DNS responds", lambda: run("getent", "hosts", "kubernetes.default.svc.cluster.local"))
 
 
 def start_kubelet(work: Path) -> None:
@@ -152,18 +182,20 @@ def start_kubelet(work: Path) -> None:
         "kube-proxy --kubeconfig kubeconfig --proxy-mode nftables --oom-score-adj 0 --conntrack-max-per-core 0"
         " --conntrack-tcp-timeout-established 0 --conntrack-tcp-timeout-close-wait 0"
     )
-    Path("Corefile").write_text(f"cluster.local {{\nkubernetes {{\nkubeconfig {work}/kubeconfig test\n}}\n}}\n")
-    spawn("coredns")
+    start_dns(cache_seconds=0)
     wait_until("the node is ready", lambda: kubectl("wait", "--for=condition=Ready", "node/localhost"))
     wait_until("pods can be created", lambda: kubectl("get", "serviceaccount", "default"))
 
 
 def create_volumes(work: Path) -> None:
     default = {"annotations": {"storageclass.kubernetes.io/is-default-class": "true"}}
-    apply("StorageClass", "local", "storage.k8s.io/v1", metadata=default, provisioner="kubernetes.io/no-provisioner")
+    fields = {"provisioner": "kubernetes.io/no-provisioner", "allowVolumeExpansion": True}
+    apply("StorageClass", "local", "storage.k8s.io/v1", metadata=default, **fields)
     anywhere = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "Exists"}]}
     for index in range(VOLUMES):
         (work / f"volume-{index}").mkdir()
+        # Small enough to be filled.
+        run("mount", "-t", "tmpfs", "-o", "size=512m,mode=755", "none", work / f"volume-{index}")
         spec = {
             "storageClassName": "local",
             "capacity": {"storage": "20Gi"},

@@ -1,11 +1,15 @@
 """Finds, installs and runs the programs that the checks need."""
 
+import http.client
 import os
 import shutil
+import signal
 import subprocess
 import sys
+import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from contextlib import closing
 from pathlib import Path
 from typing import NoReturn
 
@@ -17,6 +21,8 @@ HELM_MODULE = "helm.sh/helm/v3/cmd/helm@v3.19.0"
 SKIPPED = 77
 
 os.environ["PATH"] = f"{os.environ['PATH']}:/usr/sbin:/sbin:{TOOLS}/helm/bin:{TOOLS}/node/bin"
+# The checks change their working directory.
+os.environ.update({it: str(Path(os.environ[it]).resolve()) for it in ("VLTAVA", "VLTAVA_OLD") if os.environ.get(it)})
 
 
 class Failed(Exception):
@@ -28,9 +34,9 @@ def expect(condition: object, message: object) -> None:
         raise Failed(message)
 
 
-def run(*command: str | Path, stdin: str = "", env: dict[str, str] | None = None) -> str:
+def run(*command: str | Path, stdin: str = "", env: dict[str, str] | None = None, seconds: int = 900) -> str:
     """Returns the standard output of a command that must succeed."""
-    done = subprocess.run(command, input=stdin, capture_output=True, text=True, env=env, check=False, timeout=900)
+    done = subprocess.run(command, input=stdin, capture_output=True, text=True, env=env, check=False, timeout=seconds)
     expect(done.returncode == 0, f"{' '.join(map(str, command))}\n{done.stdout}{done.stderr}")
     return done.stdout
 
@@ -53,6 +59,37 @@ def wait_until(what: str, condition: Callable[[], object], seconds: int = 300) -
             last = str(failure)
         time.sleep(1)
     raise Failed(f"timed out waiting until {what}\n{last}")
+
+
+def http_get(host: str, port: int, path: str) -> str | None:
+    """The body of a response with status 200."""
+    try:
+        with closing(http.client.HTTPConnection(host, port, timeout=10)) as connection:
+            connection.request("GET", path)
+            response = connection.getresponse()
+            return response.read().decode() if response.status == 200 else None
+    except (OSError, http.client.HTTPException):
+        return None
+
+
+def is_selected(name: str, parts: Sequence[str]) -> bool:
+    return not parts or any(part in name for part in parts)
+
+
+def run_checks(checks: Sequence[Callable[[Path], None]]) -> int:
+    """Runs the checks that the arguments name, or all, in a temporary directory. Returns the exit code."""
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    failed = False
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder:
+        os.chdir(folder)
+        for check in (it for it in checks if is_selected(it.__name__, sys.argv[1:])):
+            try:
+                check(Path(folder))
+                print(f"{check.__name__}: passed", flush=True)
+            except Failed as failure:
+                failed = True
+                print(f"{check.__name__}: FAILED\n{failure}", flush=True)
+    return int(failed)
 
 
 def skip(reason: str) -> NoReturn:

@@ -3,17 +3,14 @@
 import json
 import re
 import shutil
-import subprocess
-import threading
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 from images import IMAGE
-from node import ADDRESS, ZONE, apply, kubectl
+from load import load
+from node import ADDRESS, HOST, ZONE, apply, get, kubectl
 from programs import CHART, error_of, expect, run, vltava, wait_until
 
 SERVERS = ["--bootstrap-server", "vltava.default.svc.cluster.local:9092"]
@@ -28,7 +25,7 @@ def helm(*arguments: str | Path) -> None:
 
 def ready_pods() -> dict[str, str]:
     """The names and unique ids of the pods that are ready and not terminating."""
-    pods = json.loads(kubectl("get", "pods", "-o", "json"))["items"]
+    pods = get("pods")["items"]
     return {
         pod["metadata"]["name"]: pod["metadata"]["uid"]
         for pod in pods
@@ -72,57 +69,13 @@ def image_starts_the_way_testcontainers_does() -> None:
 
 
 def three_pods_form_a_cluster() -> None:
-    helm("install", "vltava", CHART)
+    helm("upgrade", "--install", "vltava", CHART)
     expect(sorted(ready_pods()) == PODS, ready_pods())
     wait_until("the Service routes", lambda: run(vltava(), "topics", "list", *SERVERS) is not None)
     quorum = json.loads(run(vltava(), "quorum", "describe", "--json", *SERVERS))
     expect(len(quorum["voters"]) == 3, quorum)
     error = error_of("helm", "upgrade", "vltava", CHART, "--set", "controllers.count=5,brokers.count=5")
     expect("controllers.count" in error and "cannot change" in error, error)
-
-
-@contextmanager
-def load(topic: str) -> Iterator[None]:
-    """Writes numbers with acks=all meanwhile. Afterwards each must be stored exactly once, and on three replicas."""
-    run(vltava(), "topics", "create", topic, "--partitions", "6", *SERVERS)
-    command = [str(vltava()), "produce", topic, "--key-separator", ":", "--timeout-ms", "120000", *SERVERS]
-    producer = subprocess.Popen(command, stdin=subprocess.PIPE, text=True, bufsize=1)
-    stop, count = threading.Event(), 0
-
-    def write() -> None:
-        nonlocal count
-        while producer.stdin and not stop.wait(0.02):
-            producer.stdin.write("".join(f"{number}:{number}\n" for number in range(count, count + 10)))
-            count += 10
-
-    writer = threading.Thread(target=write, daemon=True)
-    writer.start()
-    try:
-        yield
-    finally:
-        stop.set()
-    writer.join()
-    producer.communicate()
-    expect(producer.returncode == 0, "the producer failed")
-    stored = sorted(map(int, run(vltava(), "consume", topic, *SERVERS).split()))
-    expect(count > 0 and stored == list(range(count)), f"{count} records were written, and {len(stored)} read")
-    behind = json.loads(run(vltava(), "topics", "describe", topic, "--under-replicated", "--json", *SERVERS))
-    expect(not any(it["partitions"] for it in behind["topics"]), behind)
-    print(f"  {count} records, each stored once", flush=True)
-
-
-def rolling_upgrade_under_load_loses_nothing() -> None:
-    before = set(ready_pods().values())
-    with load("upgrade"):
-        run("helm", "upgrade", "vltava", CHART, "--set", r"config.log\.retention\.hours=100")
-
-        def is_done() -> bool:
-            ready = ready_pods()
-            if len(ready) < 2:
-                raise AssertionError(f"two pods are down at once: {ready}")
-            return len(set(ready.values()) - before) == 3
-
-        wait_until("all pods are replaced", is_done, seconds=600)
 
 
 def replace(pod: str, *first: list[str]) -> None:
@@ -134,7 +87,7 @@ def replace(pod: str, *first: list[str]) -> None:
 
 
 def deleted_pod_returns() -> None:
-    with load("deleted"):
+    with load("deleted", SERVERS):
         replace(PODS[1])
 
 
@@ -143,25 +96,24 @@ def pod_that_lost_its_volume_rejoins_the_same_cluster() -> None:
         text = kubectl("exec", PODS[0], "--", "cat", "/var/lib/kafka/data/log/meta.properties")
         return [re.findall(f"{key}=(.*)", text)[0] for key in ("cluster.id", "directory.id")]
 
-    before, records = identity(), sorted(run(vltava(), "consume", "upgrade", *SERVERS).split())
-    with load("volume"):
+    before, records = identity(), sorted(run(vltava(), "consume", "deleted", *SERVERS).split())
+    with load("volume", SERVERS):
         replace(PODS[0], ["delete", "pvc", f"data-{PODS[0]}", "--wait=false"])
     after = identity()
     expect(after[0] == before[0] and after[1] != before[1], f"{before} became {after}")
-    kubectl("exec", PODS[0], "--", "sh", "-c", "ls /var/lib/kafka/data/log/upgrade-5/*.log")
-    expect(sorted(run(vltava(), "consume", "upgrade", *SERVERS).split()) == records, "earlier records are lost")
-    helm("uninstall", "vltava")
+    kubectl("exec", PODS[0], "--", "sh", "-c", "ls /var/lib/kafka/data/log/deleted-2/*.log")
+    expect(sorted(run(vltava(), "consume", "deleted", *SERVERS).split()) == records, "earlier records are lost")
 
 
 def put_secret(name: str, **values: str) -> None:
     apply("Secret", name, stringData=values)
 
 
-def issue_certificate() -> None:
+def issue_certificate(name: str = "secured-vltava") -> None:
     """Puts a certificate of a new CA into the Secret. The CA is in the folder `certs`."""
     shutil.rmtree("certs", ignore_errors=True)
     domain = "default.svc.cluster.local"
-    hosts = [f"*.secured-vltava-nodes.{domain}", f"secured-vltava.{domain}", ADDRESS]
+    hosts = [f"*.{name}-nodes.{domain}", f"{name}.{domain}", ADDRESS]
     run(vltava(), "certs", "dev", *(f"--host={host}" for host in hosts))
     pem = Path("certs/server.pem").read_text()
     key = re.findall("-----BEGIN PRIVATE KEY.*?END PRIVATE KEY-----\n", pem, re.DOTALL)[0]
@@ -177,14 +129,16 @@ def as_alice(*arguments: str) -> list[str]:
         "sasl.mechanism=SCRAM-SHA-512\nsasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule"
         f' required username="alice" password="{escaped}";\n'
     )
-    return [str(vltava()), *arguments, "--bootstrap-server", f"{ADDRESS}:31090", "--command-config", "alice.properties"]
+    return [str(vltava()), *arguments, "--bootstrap-server", f"{HOST}:31090", "--command-config", "alice.properties"]
 
 
 def separate_roles_with_tls_users_racks_and_outside_access() -> None:
     issue_certificate()
     put_secret("admin", password="admin secret\n")
     put_secret("alice", password=PASSWORD)
-    helm("install", "secured", CHART, "-f", CHART / "ci/secured-values.yaml")
+    # The ids that OpenShift would assign: a user that the image does not know, in group 0.
+    ids = 'podSecurityContext={"runAsUser":1000680000,"runAsGroup":0,"fsGroup":1000680000}'
+    helm("install", "secured", CHART, "-f", CHART / "ci/secured-values.yaml", "--set-json", ids)
     run(*as_alice("produce", "orders"), stdin="hello\n")
     expect(run(*as_alice("consume", "orders")) == "hello\n", "alice reads her record")
     expect("AUTHORIZATION_FAILED" in error_of(*as_alice("topics", "create", "other")), "alice has no other rights")
@@ -199,19 +153,7 @@ def renewed_certificate_is_used_without_a_restart() -> None:
     before = {name: uid for name, uid in ready_pods().items() if "example" not in name}
     issue_certificate()
     for port in range(31090, 31093):
-        probe = ["openssl", "s_client", "-connect", f"{ADDRESS}:{port}", "-CAfile", "certs/ca.pem"]
+        probe = ["openssl", "s_client", "-connect", f"{HOST}:{port}", "-CAfile", "certs/ca.pem"]
         wait_until(f"port {port} presents the new certificate", partial(run, *probe, "-verify_return_error"))
     run(*as_alice("produce", "orders"), stdin="again\n")
     expect(before.items() <= ready_pods().items(), "a pod was replaced")
-
-
-ALL: list[Callable[[], None]] = [
-    image_runs_without_settings_on_a_read_only_root,
-    image_starts_the_way_testcontainers_does,
-    three_pods_form_a_cluster,
-    rolling_upgrade_under_load_loses_nothing,
-    deleted_pod_returns,
-    pod_that_lost_its_volume_rejoins_the_same_cluster,
-    separate_roles_with_tls_users_racks_and_outside_access,
-    renewed_certificate_is_used_without_a_restart,
-]

@@ -15,6 +15,10 @@ mode: combined
 # Empty: derived from the namespace and the release name.
 clusterId: ""
 clusterDomain: cluster.local
+# For all Services. Empty: the Kubernetes cluster's primary address family. PreferDualStack: both.
+ipFamilyPolicy: ""
+# The wait between two pods of an upgrade. It should cover the time for which DNS caches keep a pod's old address.
+minReadySeconds: 30
 
 controllers:
   count: 3
@@ -56,6 +60,15 @@ rack:
   enabled: false
   nodeLabel: topology.kubernetes.io/zone
 
+# Turns on tls or auth in a running cluster, by moving it to the other set of listeners.
+listeners:
+  # The set with the protocol of tls and auth. 1: ports 9092 to 9095. 2: ports 9192 to 9195, and node ports + 100.
+  set: 1
+  # open: both sets listen, and the nodes use the previous one. switch: the nodes use the new one. done: only it listens.
+  step: done
+  # The protocol of the other set until the step `done`: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL.
+  previousProtocol: ""
+
 # TLS on all listeners. Set either secretName or certManager.issuerName.
 tls:
   enabled: false
@@ -70,6 +83,8 @@ auth:
   enabled: false
   # A Secret whose key `password` is the password of `admin`.
   adminSecretName: ""
+  # A Secret with a second password that the nodes accept during a rotation. Do not edit a Secret that is in use.
+  alternateSecretName: ""
   # For example {name: alice, secretName: alice}. The Secret's key is `password`.
   users: []
   # For example {principal: "User:alice", operations: [read, write], topic: orders}.

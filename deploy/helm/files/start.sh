@@ -5,11 +5,32 @@ set -euo pipefail
 
 ordinal=${POD_NAME##*-}
 roles=() bound=() advertised=()
+read -ra sets <<<"${LISTENER_SETS:-1}"
 
-# listen NAME PORT [ADVERTISED_ADDRESS]
+# listen NAME PORT [ADVERTISED_ADDRESS]. Set 2 has the same listeners as set 1, with ports that are 100 higher.
 listen() {
-  bound+=("$1://:$2")
-  advertised+=("$1://${3:-$POD_NAME.$POD_DOMAIN:$2}")
+  local address=${3:-$POD_NAME.$POD_DOMAIN:$2} host set offset port
+  host=${address%:*}
+  if [[ $host == *:* ]]; then host="[$host]"; fi
+  for set in "${sets[@]}"; do
+    offset=$(((set - 1) * 100))
+    port=$(($2 + offset))
+    bound+=("$1${set#1}://:$port")
+    advertised+=("$1${set#1}://$host:$((${address##*:} + offset))")
+  done
+}
+
+# password VARIABLE VALUE_NAME. A restarted container keeps its pod's password, even if the Secret was edited.
+password() {
+  local file=/run/vltava/$1 text=${!1%$'\n'}
+  if [[ ! -s $file ]]; then
+    if [[ -z $text || $text == *[\"\\$'\n']* ]]; then
+      echo "the password in $2 must not be empty or contain quotes, backslashes or line breaks" >&2
+      return 1
+    fi
+    (umask 077 && printf '%s' "$text" >"$file")
+  fi
+  cat "$file"
 }
 
 join() {
@@ -43,15 +64,16 @@ if ((ordinal < CONTROLLER_PODS)); then
 fi
 
 if [[ -v ADMIN_PASSWORD ]]; then
-  password=${ADMIN_PASSWORD%$'\n'}
-  if [[ -z $password || $password == *[\"\\$'\n']* ]]; then
-    echo "the password in auth.adminSecretName must not be empty or contain quotes, backslashes or line breaks" >&2
-    exit 1
-  fi
+  current=$(password ADMIN_PASSWORD auth.adminSecretName)
   login="org.apache.kafka.common.security.plain.PlainLoginModule required"
-  login+=" username=\"admin\" password=\"$password\" user_admin=\"$password\";"
-  export KAFKA_LISTENER_NAME_INTERNAL_PLAIN_SASL_JAAS_CONFIG=$login
-  export KAFKA_LISTENER_NAME_CONTROLLER_PLAIN_SASL_JAAS_CONFIG=$login
+  login+=" username=\"admin\" password=\"$current\" user_admin=\"$current\""
+  if [[ -v ALTERNATE_PASSWORD ]]; then
+    login+=" alternate_user_admin=\"$(password ALTERNATE_PASSWORD auth.alternateSecretName)\""
+  fi
+  for set in "${sets[@]}"; do
+    export "KAFKA_LISTENER_NAME_INTERNAL${set#1}_PLAIN_SASL_JAAS_CONFIG=$login;"
+    export "KAFKA_LISTENER_NAME_CONTROLLER${set#1}_PLAIN_SASL_JAAS_CONFIG=$login;"
+  done
 fi
 
 if [[ -d /etc/vltava-tls ]]; then

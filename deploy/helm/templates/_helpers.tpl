@@ -107,7 +107,7 @@ tolerations: {{ toJson .Values.tolerations }}
 {{- end }}
 
 {{- define "vltava.mounts" -}}
-- {name: config, mountPath: /etc/vltava, readOnly: true}
+- {name: files, mountPath: /etc/vltava, readOnly: true}
 - {name: run, mountPath: /run/vltava}
 {{- if .Values.tls.enabled }}
 - {name: tls, mountPath: /etc/vltava-tls, readOnly: true}
@@ -115,8 +115,6 @@ tolerations: {{ toJson .Values.tolerations }}
 {{- end }}
 
 {{- define "vltava.volumes" -}}
-- name: config
-  configMap: {name: {{ include "vltava.name" . }}}
 - name: run
   emptyDir: {medium: Memory, sizeLimit: 8Mi}
 {{- end }}
@@ -124,6 +122,8 @@ tolerations: {{ toJson .Values.tolerations }}
 {{/* Clients get the CA's certificate, and not the nodes' private key. */}}
 {{- define "vltava.clientVolumes" -}}
 {{ include "vltava.volumes" . }}
+- name: files
+  configMap: {name: {{ include "vltava.name" . }}}
 {{- if .Values.tls.enabled }}
 - name: tls
   secret:

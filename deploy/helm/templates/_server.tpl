@@ -1,10 +1,18 @@
 {{/* The keys that follow from other values. `config` cannot set them. */}}
 {{- define "vltava.ownKeys" -}}
-{{- $protocol := include "vltava.protocol" . -}}
-controller.quorum.voters: {{ include "vltava.voters" . }}
-controller.listener.names: CONTROLLER
-inter.broker.listener.name: INTERNAL
-listener.security.protocol.map: CLIENT:{{ $protocol }},EXTERNAL:{{ $protocol }},INTERNAL:{{ $protocol }},CONTROLLER:{{ $protocol }}
+{{- $sets := (include "vltava.listenerSets" . | fromJson).all -}}
+{{- $controllers := list -}}
+{{- $protocols := list -}}
+{{- range $set := $sets -}}
+  {{- $controllers = append $controllers (print "CONTROLLER" $set.suffix) -}}
+  {{- range list "CLIENT" "EXTERNAL" "INTERNAL" "CONTROLLER" -}}
+    {{- $protocols = append $protocols (printf "%s%s:%s" . $set.suffix $set.protocol) -}}
+  {{- end -}}
+{{- end -}}
+controller.quorum.voters: {{ include "vltava.voters" . | replace ":9093" (printf ":%d" (add 9093 (first $sets).offset)) }}
+controller.listener.names: {{ join "," $controllers }}
+inter.broker.listener.name: INTERNAL{{ (first $sets).suffix }}
+listener.security.protocol.map: {{ join "," $protocols }}
 log.dirs: /var/lib/kafka/data/log
 vltava.metrics.listener: 0.0.0.0:9644
 {{- /* Pods with empty volumes must not outvote one that has the metadata log. */}}
@@ -59,6 +67,21 @@ super.users: User:admin
 {{- $keys := include "vltava.defaultKeys" . | fromYaml -}}
 {{- range $key, $value := .Values.config }}{{ $_ := set $keys $key $value }}{{ end -}}
 {{- range $key, $value := include "vltava.ownKeys" . | fromYaml }}{{ $_ := set $keys $key $value }}{{ end -}}
+{{- $sets := (include "vltava.listenerSets" . | fromJson).all -}}
+{{- /* A key for one listener applies to that listener in each set. */ -}}
+{{- range $key, $value := deepCopy $keys -}}
+  {{- with regexFind `(?i)^listener\.name\.(client|external|internal|controller)\b` $key -}}
+    {{- $prefix := . -}}
+    {{- $_ := unset $keys $key -}}
+    {{- range $sets }}{{ $_ := set $keys (print $prefix .suffix (trimPrefix $prefix $key)) $value }}{{ end -}}
+  {{- end -}}
+{{- end -}}
+{{- /* The nodes and clients on listeners without authentication keep their access until those close. */ -}}
+{{- range $sets -}}
+  {{- if and $.Values.auth.enabled (not (hasPrefix "SASL" .protocol)) -}}
+    {{- $_ := set $keys "super.users" (print (get $keys "super.users") ";User:ANONYMOUS") -}}
+  {{- end -}}
+{{- end -}}
 {{- range $key, $value := $keys -}}
 {{ $key }}={{ include "vltava.text" $value | replace "\\" "\\\\" | replace "\n" "\\n" }}
 {{ end -}}

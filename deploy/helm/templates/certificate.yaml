@@ -5,7 +5,7 @@
 {{- if .Values.console.enabled }}{{ $names = concat $names (include "vltava.consoleNames" . | splitList ",") }}{{ end }}
 {{- $addresses := list }}
 {{- range .Values.external.hosts }}
-  {{- if regexMatch "^[0-9.]+$" . }}{{ $addresses = append $addresses . }}{{ else }}{{ $names = append $names . }}{{ end }}
+  {{- if regexMatch "^[0-9.]+$|:" . }}{{ $addresses = append $addresses . }}{{ else }}{{ $names = append $names . }}{{ end }}
 {{- end }}
 apiVersion: cert-manager.io/v1
 kind: Certificate

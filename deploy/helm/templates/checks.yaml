@@ -14,7 +14,7 @@
   {{- fail "controllers.count may be 1 only for a single combined node: after the loss of its volume, the only controller would start a new cluster under the brokers" -}}
 {{- end -}}
 
-{{- $installed := (lookup "v1" "ConfigMap" .Release.Namespace $name).data -}}
+{{- $installed := (include "vltava.lookup" (list . "v1" "ConfigMap" $name) | fromJson).data -}}
 {{- if and $installed (ne $installed.voters (include "vltava.voters" .)) -}}
   {{- fail (printf "mode, controllers.count and clusterDomain cannot change after the installation; the voters are %s" $installed.voters) -}}
 {{- end -}}
@@ -52,8 +52,8 @@
 {{- if and $v.auth.enabled (not $v.auth.adminSecretName) -}}
   {{- fail "auth.enabled needs auth.adminSecretName, a Secret with the key `password`" -}}
 {{- end -}}
-{{- if and (not $v.auth.enabled) (or $v.auth.adminSecretName $v.auth.users $v.auth.acls) -}}
-  {{- fail "auth.adminSecretName, auth.users and auth.acls need auth.enabled=true" -}}
+{{- if and (not $v.auth.enabled) (or $v.auth.adminSecretName $v.auth.alternateSecretName $v.auth.users $v.auth.acls) -}}
+  {{- fail "auth.adminSecretName, auth.alternateSecretName, auth.users and auth.acls need auth.enabled=true" -}}
 {{- end -}}
 {{- range $index, $acl := $v.auth.acls -}}
   {{- if not (or $acl.topic $acl.group $acl.transactionalId $acl.cluster) -}}
@@ -69,6 +69,22 @@
 {{- range $index, $topic := $v.topics -}}
   {{- if gt (int $topic.replicationFactor) $brokers -}}
     {{- fail (printf "topics[%d].replicationFactor is more than brokers.count" $index) -}}
+  {{- end -}}
+{{- end -}}
+
+{{- range (include "vltava.listenerSets" . | fromJson).all -}}
+  {{- if not .protocol -}}
+    {{- fail "listeners.step needs listeners.previousProtocol, the security protocol that the cluster has had so far" -}}
+  {{- end -}}
+  {{- $hasSasl := hasPrefix "SASL" .protocol -}}
+  {{- if or (and $hasSasl (not $v.auth.enabled)) (and (hasSuffix "SSL" .protocol) (not $v.tls.enabled)) -}}
+    {{- fail (printf "listeners.previousProtocol=%s needs its tls and auth values. To turn them off, take the steps in reverse order" .protocol) -}}
+  {{- end -}}
+  {{- if and $v.external.enabled $v.auth.enabled (not $hasSasl) (not $v.external.allowUnauthenticated) -}}
+    {{- fail "the previous listeners have no authentication: set external.enabled after listeners.step=done, or set external.allowUnauthenticated=true" -}}
+  {{- end -}}
+  {{- if and .offset $v.external.enabled (eq $v.external.type "NodePort") (or (gt $brokers 100) (gt (add $v.external.firstNodePort .offset $brokers) 32768)) -}}
+    {{- fail "listener set 2 needs a node port for each broker from external.firstNodePort + 100, below 32768, and at most 100 brokers" -}}
   {{- end -}}
 {{- end -}}
 

@@ -6,6 +6,13 @@ data:
   {{- /* checks.yaml compares these two with the values of an upgrade. */}}
   voters: {{ include "vltava.voters" . | quote }}
   clusterId: {{ include "vltava.clusterId" . | quote }}
+  {{- /* Only pods of chart 0.1.0 read server.properties here. It must not change while one of them exists. */}}
+  {{- $properties := include "vltava.serverProperties" . }}
+  {{- range include "vltava.installedPods" . | fromJson }}
+    {{- if .mountsConfigMap }}
+      {{- $properties = include "vltava.lookup" (list $ "v1" "ConfigMap" (include "vltava.name" $)) | fromJson | dig "data" "server.properties" $properties }}
+    {{- end }}
+  {{- end }}
   server.properties: |
-    {{- include "vltava.serverProperties" . | trimSuffix "\n" | nindent 4 }}
+    {{- $properties | trimSuffix "\n" | nindent 4 }}
   {{- (.Files.Glob "files/*").AsConfig | nindent 2 }}

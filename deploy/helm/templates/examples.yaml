@@ -30,8 +30,7 @@ spec:
               retry client topics offsets {{ $topic }}
               {{ $command }}
           env:
-            - {name: BOOTSTRAP_SERVERS, value: "{{ include "vltava.name" $ }}.{{ include "vltava.domain" $ }}:9092"}
-            - {name: SECURITY_PROTOCOL, value: {{ include "vltava.protocol" $ }}}
+            {{- include "vltava.connection" (list $ 9092) | nindent 12 }}
             {{- range $.Values.auth.users }}
             {{- if eq .name $.Values.examples.user }}
             - {name: SASL_MECHANISM, value: SCRAM-SHA-512}

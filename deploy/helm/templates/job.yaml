@@ -55,8 +55,7 @@ spec:
               retry client acls add {{ join " " $words }}
               {{- end }}
           env:
-            - {name: BOOTSTRAP_SERVERS, value: "{{ include "vltava.name" . }}.{{ include "vltava.domain" . }}:9094"}
-            - {name: SECURITY_PROTOCOL, value: {{ include "vltava.protocol" . }}}
+            {{- include "vltava.connection" (list . 9094) | nindent 12 }}
             {{- if .Values.auth.enabled }}
             - {name: SASL_MECHANISM, value: PLAIN}
             - {name: SASL_USER, value: admin}

@@ -3,6 +3,9 @@
 {{- $hasRack := and $isBroker $.Values.rack.enabled }}
 {{- $own := get $.Values $set.values }}
 {{- $selector := set (include "vltava.selector" $ | fromYaml) "app.kubernetes.io/component" $role }}
+{{- $listenerSets := (include "vltava.listenerSets" $ | fromJson).all }}
+{{- $files := dict "server.properties" (include "vltava.serverProperties" $) "start.sh" ($.Files.Get "files/start.sh") }}
+{{- if $hasRack }}{{ $_ := set $files "rack.sh" ($.Files.Get "files/rack.sh") }}{{ end }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -14,6 +17,7 @@ spec:
   {{- /* No pod becomes ready before the quorum has formed. Updates still replace one pod at a time. */}}
   podManagementPolicy: Parallel
   updateStrategy: {type: RollingUpdate}
+  minReadySeconds: {{ ternary $.Values.minReadySeconds 30 (hasKey $.Values "minReadySeconds") }}
   selector:
     matchLabels: {{ toJson $selector }}
   template:
@@ -22,7 +26,11 @@ spec:
         {{- toYaml $selector | nindent 8 }}
         vltava/node: "true"
       annotations:
-        checksum/config: {{ print (include "vltava.serverProperties" $) ($.Files.Get "files/start.sh") | sha256sum | quote }}
+        vltava/peering: {{ include "vltava.peering" $ | quote }}
+        {{- /* The files are part of the pod, so no upgrade or rollback changes them under it. */}}
+        {{- range $file, $text := $files }}
+        vltava/{{ $file }}: {{ toJson $text }}
+        {{- end }}
         {{- with $.Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -72,6 +80,7 @@ spec:
             - {name: FIRST_NODE_ID, value: {{ quote $set.firstNodeId }}}
             - {name: CONTROLLER_PODS, value: {{ quote $set.controllerPods }}}
             - {name: IS_BROKER, value: {{ quote $isBroker }}}
+            - {name: LISTENER_SETS, value: "{{ range $listenerSets }}{{ .number }} {{ end }}"}
             {{- if and $isBroker $.Values.console.enabled }}
             - {name: KAFKA_VLTAVA_CONSOLE_LISTENER, value: "{{ ternary "https" "http" $.Values.tls.enabled }}://:9080"}
             {{- end }}
@@ -89,19 +98,24 @@ spec:
             {{- if $.Values.auth.enabled }}
             {{- include "vltava.password" (list "ADMIN_PASSWORD" $.Values.auth.adminSecretName) | nindent 12 }}
             {{- end }}
+            {{- with $.Values.auth.alternateSecretName }}
+            {{- include "vltava.password" (list "ALTERNATE_PASSWORD" .) | nindent 12 }}
+            {{- end }}
           ports:
             - {name: metrics, containerPort: 9644}
-            {{- if $set.controllerPods }}
-            - {name: controller, containerPort: 9093}
-            {{- end }}
-            {{- if $isBroker }}
-            - {name: client, containerPort: 9092}
-            - {name: internal, containerPort: 9094}
-            {{- if $.Values.console.enabled }}
+            {{- if and $isBroker $.Values.console.enabled }}
             - {name: console, containerPort: 9080}
             {{- end }}
+            {{- range $listenerSets }}
+            {{- if $set.controllerPods }}
+            - {name: controller{{ .suffix }}, containerPort: {{ add 9093 .offset }}}
+            {{- end }}
+            {{- if $isBroker }}
+            - {name: client{{ .suffix }}, containerPort: {{ add 9092 .offset }}}
+            - {name: internal{{ .suffix }}, containerPort: {{ add 9094 .offset }}}
             {{- if $.Values.external.enabled }}
-            - {name: external, containerPort: 9095}
+            - {name: external{{ .suffix }}, containerPort: {{ add 9095 .offset }}}
+            {{- end }}
             {{- end }}
             {{- end }}
           livenessProbe:
@@ -110,7 +124,7 @@ spec:
             timeoutSeconds: 10
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /ready, port: metrics}
+            httpGet: {path: "/ready?in-sync", port: metrics}
             periodSeconds: 2
             timeoutSeconds: 5
           resources: {{ toJson $own.resources }}
@@ -119,6 +133,12 @@ spec:
             - {name: data, mountPath: /var/lib/kafka/data}
       volumes:
         {{- include "vltava.volumes" $ | nindent 8 }}
+        - name: files
+          downwardAPI:
+            items:
+              {{- range $file, $_ := $files }}
+              - {path: {{ $file }}, fieldRef: {fieldPath: "metadata.annotations['vltava/{{ $file }}']"}}
+              {{- end }}
         {{- if $.Values.tls.enabled }}
         - name: tls
           secret: {secretName: {{ include "vltava.tlsSecret" $ | quote }}}

@@ -1,0 +1,2 @@
+# OpenShift assigns the user and the group from the namespace's range.
+podSecurityContext: {runAsUser: null, runAsGroup: null, fsGroup: null}
