@@ -31,7 +31,7 @@ const COORDINATORS: &str = "coordinator::crash_tests";
 /// The proof that a check is part of, if any.
 fn proof(&(_, package, target, tests): &Canary) -> Option<&'static str> {
     match (package, target, tests) {
-        ("storage", "lib", "log::crash_tests" | "log::tests::padding")
+        ("storage", "lib", "log::crash_tests" | "log::tests::padding" | "log::tests::repairs")
         | ("broker", "lib", COORDINATORS)
         | ("testkit", "testkit", "power_cuts::") => Some("power cuts"),
         ("quorum", "quorum", "simulation::") => Some("simulation"),
@@ -56,6 +56,16 @@ const CANARIES: &[Canary] = &[
     ("retention-above-high-watermark", "storage", "lib", "log::crash_tests"),
     ("compaction-drops-last-value", "storage", "lib", "log::compaction"),
     ("tombstone-gone-early", "storage", "lib", "log::compaction"),
+    // Truncation, compaction with replicas, and repairs.
+    ("truncated-copy-skips-fsync", "storage", "lib", "log::tests::repairs"),
+    ("truncation-keeps-no-copy", "broker", "lib", "simulation::integrity::follower_keeps"),
+    ("truncation-trusts-high-watermark", "broker", "lib", "simulation::integrity::follower_keeps"),
+    ("compaction-ignores-replicas", "broker", "lib", "simulation::integrity::replicas_agree"),
+    ("compaction-ignores-replicas", "broker", "lib", "simulation::integrity::transaction_marker"),
+    ("follower-ignores-purged-offset", "broker", "lib", "simulation::integrity::new_replica"),
+    ("scan-skips-crc", "broker", "lib", "simulation::integrity::replicas_that_are_all"),
+    ("repair-trusts-the-isr", "broker", "lib", "simulation::integrity::corruption_without"),
+    ("repair-accepts-any-patch", "broker", "lib", "simulation::integrity::corrupt_replica"),
     // The quorum.
     ("second-vote", "quorum", "quorum", "simulation::"),
     ("other-origin-followed", "quorum", "quorum", "simulation::"),

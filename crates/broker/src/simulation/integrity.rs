@@ -40,7 +40,14 @@ fn put_in(world: &mut World, place: (&str, i32), key: &str, value: Option<&str>)
     builder.append(world.clock.now_ms(), Some(key.as_bytes()), value.map(str::as_bytes), &[]);
     let request = produce(&(place.0.to_owned(), place.1), builder.build().unwrap(), None);
     let mut client = world.client("producer");
-    let response = world.complete(async move { client.ask(11, &request).await.unwrap() });
+    let response = world.complete(async move {
+        // The client may first try a broker that is down.
+        loop {
+            if let Ok(response) = client.ask(11, &request).await {
+                break response;
+            }
+        }
+    });
     assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
 }
 
@@ -134,6 +141,47 @@ fn follower_keeps_truncated_records_also_with_a_stale_high_watermark() {
 }
 
 #[test]
+fn follower_that_truncates_into_its_compacted_range_starts_again() {
+    let mut world = cluster(&busy_shape(), &[A, B], COMPACTED);
+    put(&mut world, "kept", Some("value"));
+    churn(&mut world);
+    world.stop(B);
+    world.network.cut(B, A, std::time::Duration::from_millis(WAIT_MS));
+    world.restart(B);
+    let (replica, node) = (world.replica(B).unwrap(), world.machine(B).node().unwrap());
+    let (common, _node) = ((replica.log().latest_epoch().unwrap(), 2), world.executor.enter(world.machine(B).owner));
+    replica.truncate_diverging(replica.leader_epoch(), node.directories.at(0).unwrap(), common).unwrap();
+    assert_eq!((replica.log_end(), strays(&world, B).len()), (0, 2));
+}
+
+#[test]
+fn replicas_agree_on_every_key_after_seeded_absences() {
+    for seed in 0..3 {
+        let (mut world, random) =
+            (cluster(&Shape { seed, ..busy_shape() }, &[A, B, C], COMPACTED), Random::seeded(seed));
+        let (keys, mut present) = (["key-a", "key-b", "key-c"], [false; 3]);
+        for _ in 0..3 {
+            let absent = [A, B, C][random.next_u64() as usize % 3];
+            world.stop(absent);
+            world.run_for(500);
+            for _ in 0..3 {
+                let index = random.next_u64() as usize % 3;
+                present[index] ^= true;
+                put(&mut world, keys[index], present[index].then_some("value"));
+            }
+            churn(&mut world);
+            world.restart(absent);
+            world.settle();
+        }
+        churn(&mut world);
+        for broker in [A, B, C] {
+            assert_eq!(keys.map(|key| contains(&bytes(&world, broker), key)), present, "seed {seed}, broker {broker}");
+            assert_eq!(strays(&world, broker), [], "seed {seed}");
+        }
+    }
+}
+
+#[test]
 fn many_truncations_rewrite_the_recovery_points_once() {
     let mut world = cluster(&shape(1), &[A, B, C], &[]);
     let mut client = world.client("admin");
@@ -218,7 +266,6 @@ fn transaction_marker_stays_for_an_absent_replica() {
 }
 
 #[test]
-#[ignore = "P5 does not allow a log to restart yet"]
 fn replica_that_is_restored_from_before_a_purged_tombstone_is_fetched_again() {
     let mut world = cluster(&busy_shape(), &[A, B, C], COMPACTED);
     put(&mut world, "doomed", Some("old-value"));
@@ -246,7 +293,6 @@ fn replica_that_is_restored_from_before_a_purged_tombstone_is_fetched_again() {
 }
 
 #[test]
-#[ignore = "P5 does not allow a log to restart yet"]
 fn new_replica_starts_again_if_its_next_leader_has_purged_more() {
     let mut world = cluster(&busy_shape(), &[A, B], COMPACTED);
     // Only the follower compacts.

@@ -5,6 +5,9 @@ use runtime::Random;
 use super::*;
 use crate::Truncation;
 
+const CLEANER: CleanerOptions =
+    CleanerOptions { dedupe_bytes: 1 << 12, load_factor: 0.9, io_bytes: 1000, syncs_first: true };
+
 /// A flushed log with several epochs and segments. The seed decides its batches.
 fn filled(disk: Disk, seed: u64) -> Bench {
     let options = LogOptions { segment_bytes: 1500, index_interval_bytes: 300, ..LogOptions::default() };
@@ -117,6 +120,16 @@ fn patch_that_lacks_a_batch_or_has_another_epoch_is_rejected() {
     }
 }
 
+#[test]
+fn compaction_stops_at_a_corrupt_base_offset() {
+    let bench = filled(Disk::memory(), 4);
+    bench.log().update_options(Arc::new(LogOptions { compact: true, ..LogOptions::default() }));
+    bench.log().advance_high_watermark(Offset::MAX);
+    corrupt(&bench, |bytes| bytes[7] ^= 4);
+    let cleaned = bench.log().clean(&bench.log().cleanable(None, 0).unwrap().unwrap(), &CLEANER, 0, &|_| true, &drop);
+    assert!(matches!(cleaned, Err(StorageError::Damaged { .. })), "{cleaned:?}");
+}
+
 /// Runs `work` with a power cut at each of its disk operations and after the last, and checks the recovered log.
 fn cut_power_everywhere(
     prepare: impl Fn(&Bench),
@@ -218,9 +231,8 @@ fn truncating_an_empty_log_creates_no_directory() {
 #[test]
 fn tombstone_is_never_gone_above_the_purged_offset_after_a_power_cut() {
     let clean = |log: &Log, cleaned_to, now_ms| {
-        let options = CleanerOptions { dedupe_bytes: 1 << 12, load_factor: 0.9, io_bytes: 1000, syncs_first: true };
         let cleanable = log.cleanable(cleaned_to, now_ms)?.unwrap();
-        log.clean_replica(&cleanable, Some(log.log_end_offset()), &options, now_ms, &|_| true, &drop).map(drop)
+        log.clean_replica(&cleanable, Some(log.log_end_offset()), &CLEANER, now_ms, &|_| true, &drop).map(drop)
     };
     let append = |bench: &Bench, key: &[u8], value| {
         let mut builder = BatchBuilder::new(0);
