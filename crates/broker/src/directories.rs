@@ -9,7 +9,7 @@ use metadata::image::Partition as Registration;
 use parking_lot::Mutex;
 use runtime::Space;
 use storage::{Log, LogDirectories, LogDirectory, LogOptions, Removal, StorageError};
-use types::{CLUSTER_METADATA, NodeId, Offset, TimestampMs, TopicPartition, Uuid};
+use types::{CLUSTER_METADATA, LeaderEpoch, NO_EPOCH, NodeId, Offset, TimestampMs, TopicPartition, Uuid};
 
 use crate::log_reports::LogReports;
 use crate::partition::Partition;
@@ -25,6 +25,8 @@ pub(crate) struct Directories {
     damaged: Mutex<HashMap<TopicPartition, usize>>,
     /// Logs among `loaded` that lack a closed segment, with its base offset.
     incomplete: BTreeMap<TopicPartition, Offset>,
+    /// The last epoch and the end offset of those that are among `damaged`.
+    incomplete_ends: Mutex<HashMap<TopicPartition, (LeaderEpoch, Offset)>>,
     /// Logs that were found at the start and that nobody has asked for yet.
     loaded: Mutex<HashMap<TopicPartition, (Arc<Log>, usize)>>,
     /// Topics of which the metadata log says that they were deleted, as far as the start has read it.
@@ -131,6 +133,7 @@ impl Directories {
             metadata,
             damaged,
             incomplete,
+            incomplete_ends: Mutex::default(),
             loaded,
             deleted_topics,
             removals,
@@ -241,6 +244,11 @@ impl Directories {
         self.incomplete.keys()
     }
 
+    /// The last epoch and the end offset of such a log while it is offline.
+    pub(crate) fn incomplete_end(&self, topic: &str, partition: i32) -> Option<(LeaderEpoch, Offset)> {
+        self.incomplete_ends.lock().get(&TopicPartition::new(topic, partition)).copied()
+    }
+
     /// A loaded log that lacks a closed segment counts as corrupt if other replicas may have the records.
     fn check_segments(&self, name: &TopicPartition, place: Place) -> Result<(), StorageError> {
         let Some(segment) = self.incomplete.get(name) else { return Ok(()) };
@@ -255,6 +263,9 @@ impl Directories {
              delete vltava-missing-segments in the directory and restart"
         );
         directory.keep_offline(&log);
+        self.incomplete_ends
+            .lock()
+            .insert(name.clone(), (log.latest_epoch().unwrap_or(NO_EPOCH), log.log_end_offset()));
         self.loaded.lock().remove(name);
         self.damaged.lock().insert(name.clone(), index);
         Ok(())
@@ -272,6 +283,7 @@ impl Directories {
             }
         }
         self.damaged.lock().remove(name);
+        self.incomplete_ends.lock().remove(name);
         Ok(())
     }
 

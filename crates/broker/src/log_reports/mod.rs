@@ -133,6 +133,9 @@ fn describe(node: &Node, image: &ClusterImage, key: Key, completeness: Completen
     };
     let directories = &node.directories;
     let Some(replica) = node.broker().partitions.topic_by_id(topic.id).and_then(|it| it.partition(number)) else {
+        if let Some((last_epoch, end_offset)) = directories.incomplete_end(&topic.name, number) {
+            return Some(ReportedLog { last_epoch, end_offset, ..without_log(Completeness::Unreadable) });
+        }
         let may_exist = directories.is_damaged(&topic.name, number) || directories.iter().any(|it| it.is_offline());
         return Some(without_log(if may_exist { Completeness::Unreadable } else { Completeness::Doubtful }));
     };

@@ -32,7 +32,7 @@ const FEATURE: &str = "vltava.log.reports";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Completeness {
-    /// The log is corrupt or its disk has failed, so its end is unknown.
+    /// The log is corrupt or its disk has failed. Its end offset is 0 if it is unknown.
     Unreadable,
     /// It may have lost some.
     Doubtful,
@@ -144,6 +144,7 @@ impl<'c> Comparison<'c> {
     pub fn new(candidates: &'c Candidates<'c>, reports: &'c Reports, key: (Uuid, i32)) -> Comparison<'c> {
         let mut comparison = Comparison { candidates, known: Vec::new(), unknown: Vec::new(), is_report_due: false };
         let partition = candidates.partition;
+        let mut unreadable = Vec::new();
         for broker in candidates.replicas.iter().filter_map(|id| candidates.image.broker(*id)) {
             // A broker that departs in this change may be registering a new process.
             let report = reports.get(&broker.id).filter(|(epoch, _)| {
@@ -155,12 +156,15 @@ impl<'c> Comparison<'c> {
                     let is_eligible = comparison.is_eligible(broker.id);
                     comparison.known.push(Known { id: broker.id, log, covered, is_eligible });
                 }
+                Some((log, _)) if log.end_offset > 0 => unreadable.push((broker, (log.last_epoch, log.end_offset))),
                 reported => {
                     comparison.is_report_due |= reported.is_none() && broker.is_active();
                     comparison.unknown.push(broker);
                 }
             }
         }
+        let furthest = comparison.known.iter().map(Known::position).max();
+        comparison.unknown.extend(unreadable.into_iter().filter(|it| Some(it.1) > furthest).map(|it| it.0));
         comparison
     }
 

@@ -45,12 +45,11 @@ pub(super) struct RunFile {
 }
 
 impl RunFile {
-    /// The segments that a log had, with 0 for their unknown lengths. After a restart of the machine, those above the
+    /// The segments that a log had, with their lengths. After a restart of the machine, those above the
     /// recovery point may be gone, which recovery handles.
     pub(super) fn segments(&self, partition: &TopicPartition, recovery_point: Offset) -> Vec<(Offset, u64)> {
-        let bases = self.logs.segments.get(partition).map_or(&[][..], Vec::as_slice);
-        let durable = bases.partition_point(|base| self.is_same_boot || *base < recovery_point);
-        bases.iter().take(durable + 1).map(|base| (*base, 0)).collect()
+        let segments = self.logs.segments.get(partition).map_or(&[][..], Vec::as_slice);
+        segments.iter().copied().take_while(|(base, _)| self.is_same_boot || *base <= recovery_point).collect()
     }
 }
 

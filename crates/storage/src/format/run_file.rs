@@ -4,7 +4,7 @@
 //! ```text
 //! 1
 //! <broker epoch> <boot id or -> <synced: true or false> <ctime of meta.properties> [<broker id>:<broker epoch> …]
-//! <topic> <partition> [<end offset> <base offset of each segment> …]
+//! <topic> <partition> [<end offset> <base offset>:<bytes> …]
 //! ```
 //!
 //! Lines of the last kind are appended. The last one of a partition counts, and 0 means that its log is gone. A line
@@ -12,6 +12,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
+use std::str::FromStr;
 
 use types::{NodeId, Offset, TopicPartition};
 
@@ -34,7 +35,7 @@ pub(crate) struct Header {
 #[derive(Debug, Default)]
 pub(crate) struct Logs {
     pub ends: Offsets,
-    pub segments: BTreeMap<TopicPartition, Vec<Offset>>,
+    pub segments: BTreeMap<TopicPartition, Vec<(Offset, u64)>>,
 }
 
 pub(crate) fn encode_header(header: &Header) -> String {
@@ -50,11 +51,11 @@ pub(crate) fn encode_header(header: &Header) -> String {
 pub(crate) fn encode_log(
     partition: &TopicPartition,
     end: Offset,
-    segments: impl IntoIterator<Item = Offset>,
+    segments: impl IntoIterator<Item = (Offset, u64)>,
 ) -> String {
     let mut line = format!("{} {} {end}", partition.topic, partition.partition);
-    for base_offset in segments {
-        let _ = write!(line, " {base_offset}");
+    for (base_offset, bytes) in segments {
+        let _ = write!(line, " {base_offset}:{bytes}");
     }
     line + "\n"
 }
@@ -69,13 +70,12 @@ pub(crate) fn decode(content: &[u8]) -> Option<(Header, Logs)> {
     let mut lines = text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
     lines.next().filter(|version| *version == VERSION)?;
     let mut words = lines.next()?.split(' ');
-    let broker = |word: &str| word.split_once(':').and_then(|(id, epoch)| id.parse().ok().zip(epoch.parse().ok()));
     let header = Header {
         broker_epoch: words.next()?.parse().ok()?,
         boot_id: Some(words.next()?).filter(|id| *id != NO_BOOT_ID).map(str::to_owned),
         is_synced: words.next()?.parse().ok()?,
         meta_changed_ns: words.next()?.parse().ok()?,
-        covered: words.map(broker).collect::<Option<_>>()?,
+        covered: words.map(pair).collect::<Option<_>>()?,
     };
     let mut logs = Logs::default();
     for line in lines {
@@ -88,10 +88,16 @@ fn apply_line(line: &str, logs: &mut Logs) -> Option<()> {
     let mut words = line.split(' ');
     let topic = words.next().filter(|topic| topic.bytes().all(|byte| byte.is_ascii_graphic()))?;
     let partition = TopicPartition::new(topic, words.next()?.parse().ok()?);
-    let numbers: Vec<Offset> = words.map(|word| word.parse().ok()).collect::<Option<_>>()?;
-    logs.ends.extend(numbers.first().map(|end| (partition.clone(), *end)));
-    logs.segments.insert(partition, numbers.into_iter().skip(1).collect());
+    let end: Option<Offset> = words.next().map(str::parse).transpose().ok()?;
+    let segments = words.map(pair).collect::<Option<_>>()?;
+    logs.ends.extend(end.map(|end| (partition.clone(), end)));
+    logs.segments.insert(partition, segments);
     Some(())
+}
+
+fn pair<A: FromStr, B: FromStr>(word: &str) -> Option<(A, B)> {
+    let (first, second) = word.split_once(':')?;
+    first.parse().ok().zip(second.parse().ok())
 }
 
 #[cfg(test)]
@@ -108,9 +114,10 @@ mod tests {
             covered: vec![(3, 12)],
         };
         let partition = TopicPartition::new("t", 0);
-        let parts = [encode_header(&header), encode_log(&partition, 120, [0, 80]), encode_log(&partition, 0, [])];
+        let parts =
+            [encode_header(&header), encode_log(&partition, 120, [(0, 900), (80, 70)]), encode_log(&partition, 0, [])];
         let content = parts.concat();
-        assert_eq!(content, "1\n17 boot true 99 3:12\nt 0 120 0 80\nt 0 0\n");
+        assert_eq!(content, "1\n17 boot true 99 3:12\nt 0 120 0:900 80:70\nt 0 0\n");
         for length in 0..=content.len() {
             let complete = (1..=3).filter(|&count| parts[..count].concat().len() <= length).count();
             let expected = [None, Some(None), Some(Some(120)), Some(Some(0))][complete];

@@ -158,6 +158,8 @@ pub struct Log {
     last_sync_ms: AtomicI64,
     /// The end offset that `vltava-run` has for this log.
     recorded_end: AtomicI64,
+    /// The address of the list of segments that it has. Every change of the segments replaces the list.
+    recorded_segments: AtomicUsize,
     /// Blocks are put aside for the active segment.
     has_reserve: AtomicBool,
     /// It may end in zeros.
@@ -247,6 +249,7 @@ impl Log {
             seams: Mutex::default(),
             last_sync_ms: AtomicI64::new(now),
             recorded_end: AtomicI64::new(0),
+            recorded_segments: AtomicUsize::new(0),
             has_reserve: AtomicBool::new(false),
             is_padded: AtomicBool::new(false),
             is_followed: AtomicBool::new(false),

@@ -13,15 +13,15 @@ impl Log {
     pub fn record_end(&self) {
         let recorded = self.recorded_end.load(Ordering::Relaxed);
         let (end, segments, last_base) = self.state.peek(|state| {
-            (state.end.offset, state.segments.len(), state.segments.last().map_or(0, |last| last.base_offset))
+            (state.end.offset, state.segments.as_ptr().addr(), state.segments.last().map_or(0, |last| last.base_offset))
         });
         let is_due = end < recorded
             || end > recorded && recorded <= last_base
-            || segments != self.home.recorded_segments.load(Ordering::Relaxed);
+            || end > 0 && segments != self.recorded_segments.load(Ordering::Relaxed);
         if is_due && !self.is_deleted() {
             // A directory without the file does not call `end_line`.
             self.recorded_end.store(end, Ordering::Relaxed);
-            self.home.recorded_segments.store(segments, Ordering::Relaxed);
+            self.recorded_segments.store(segments, Ordering::Relaxed);
             self.home.health().run.append(|| self.end_line());
         }
     }
@@ -30,7 +30,9 @@ impl Log {
     pub(crate) fn end_line(&self) -> String {
         let state = self.state.load();
         self.recorded_end.store(state.end.offset, Ordering::Relaxed);
-        self.home.recorded_segments.store(state.segments.len(), Ordering::Relaxed);
-        run_file::encode_log(self.partition(), state.end.offset, state.segments.iter().map(|it| it.base_offset))
+        self.recorded_segments.store(state.segments.as_ptr().addr(), Ordering::Relaxed);
+        self.home.first_recorded.store(state.segments.first().map_or(i64::MAX, |it| it.base_offset), Ordering::Relaxed);
+        let segments = state.segments.iter().enumerate().map(|(index, it)| (it.base_offset, state.size_of(index)));
+        run_file::encode_log(self.partition(), state.end.offset, segments)
     }
 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use runtime::{Descriptors, Disk, Entry, File, Open};
@@ -20,8 +20,8 @@ use crate::names;
 pub(crate) struct Home {
     pub(crate) disk: Disk,
     pub(crate) partition: TopicPartition,
-    /// The number of segments that `vltava-run` lists for the log.
-    pub(crate) recorded_segments: AtomicUsize,
+    /// The base offset of the first segment that `vltava-run` lists for the log; `i64::MAX` if it lists none.
+    pub(crate) first_recorded: AtomicI64,
     place: RwLock<Place>,
     /// Held while names are synced: who finds none left to sync must know that the sync that took them is over.
     names_turn: Mutex<()>,
@@ -45,7 +45,7 @@ impl Home {
         Home {
             disk,
             partition,
-            recorded_segments: AtomicUsize::new(0),
+            first_recorded: AtomicI64::new(i64::MAX),
             place: RwLock::new(Place { path, health }),
             names_turn: Mutex::new(()),
             // An earlier process may have made what it did not live to sync.
@@ -174,10 +174,14 @@ impl Home {
 
     /// Takes the list of segments out of `vltava-run`, so that the next start does not miss this one.
     fn announce_removal(&self, name: &str) {
-        let is_segment = matches!(names::parse_file_name(name), Some((_, names::LOG)));
-        if is_segment && self.recorded_segments.swap(0, Ordering::Relaxed) > 0 {
+        if let Some((base_offset, names::LOG)) = names::parse_file_name(name)
+            && base_offset >= self.first_recorded.load(Ordering::Relaxed)
+        {
             let health = self.health();
-            health.run.append(|| run_file::encode_changing_segments(&self.partition));
+            health.run.append(|| {
+                self.first_recorded.store(i64::MAX, Ordering::Relaxed);
+                run_file::encode_changing_segments(&self.partition)
+            });
             health.run.sync();
         }
     }
@@ -194,6 +198,7 @@ impl Home {
     /// Renames a file that need not exist. True where it did.
     pub(crate) fn rename(&self, from: &str, to: &str) -> Result<bool, StorageError> {
         self.announce_removal(from);
+        self.announce_removal(to);
         let renamed =
             self.with_file("rename", from, |disk, path| if_there(disk.rename(path, &path.with_file_name(to))))?;
         if renamed.is_some() {

@@ -186,8 +186,9 @@ fn election_does_not_wait_for_a_broker_that_was_down_before_the_power_cut() {
 
 #[test]
 fn replica_that_lacks_a_closed_segment_is_fetched_again() {
-    for (base_offset, is_killed) in [(0, false), (1, false), (0, true), (1, true)] {
-        let mut world = cluster(&shape(2), &ALL, &[]);
+    for (base_offset, is_killed, is_emptied) in [(0, false, false), (1, false, true), (0, true, true), (1, true, false)]
+    {
+        let mut world = cluster(&shape(1 + base_offset), &ALL, &[]);
         for value in ["one", "two", "three"] {
             world.write(A, value);
             world.replica(A).unwrap().log().roll().unwrap();
@@ -198,7 +199,12 @@ fn replica_that_lacks_a_closed_segment_is_fetched_again() {
             [C, B, A].into_iter().for_each(|broker| world.stop(broker))
         }
         let segment = Path::new(LOG_DIR).join(format!("t-0/{base_offset:020}.log"));
-        world.machine(A).simulated.disk().remove_file(&segment).unwrap();
+        let disk = world.machine(A).simulated.disk();
+        if is_emptied {
+            disk.write_durably(&segment, &[]).unwrap()
+        } else {
+            disk.remove_file(&segment).unwrap()
+        }
         world.restart(A);
         world.stop(A);
         ALL.into_iter().for_each(|broker| world.restart(broker));
