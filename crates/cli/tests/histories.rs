@@ -4,10 +4,12 @@
 
 mod clients;
 mod cluster;
+mod disks;
 mod faults;
 mod librdkafka;
 mod load;
 mod migration;
+mod named_tests;
 mod nodes;
 mod state;
 mod work;

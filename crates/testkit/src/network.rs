@@ -20,7 +20,7 @@ use crate::skipped;
 /// In the child process, this variable holds the identity of the parent's network namespace.
 const PARENT_NAMESPACE: &str = "VLTAVA_PARENT_NAMESPACE";
 /// A user namespace gives the right to create the others, so root is not required.
-const UNSHARE: [&str; 2] = ["--map-root-user", "--net"];
+const UNSHARE: [&str; 3] = ["--map-root-user", "--net", "--mount"];
 /// Succeeds if the kernel and the tools support everything that a [`Network`] uses.
 const PROBE: &str = "ip link add name hub type bridge && ip link add name one type veth peer name two && \
     nft 'table ip t { chain c { type filter hook input priority 0; meta l4proto tcp reject with tcp reset; }; }'";
@@ -122,6 +122,22 @@ impl Host {
             Block::Reset => "'tcp flags & rst == 0' reject with tcp reset",
         };
         self.shell(&format!("nft add rule ip faults input ip saddr {from} meta l4proto tcp {verdict}"));
+    }
+
+    /// Drops the packets from an address to these ports, until [`Network::heal`].
+    pub fn block_ports(&self, from: Ipv4Addr, ports: &[u16]) {
+        for port in ports {
+            self.shell(&format!("nft add rule ip faults input ip saddr {from} tcp dport {port} drop"));
+        }
+    }
+
+    /// Drops the incoming packets of the open connections with an address, until [`Network::heal`]. New ones work.
+    pub fn silence_connections(&self, peer: Ipv4Addr) {
+        self.shell(&format!(
+            "ss -Htn state established dst {peer} | while read -r _ _ here there; do \
+             echo add rule ip faults input ip saddr {peer} tcp sport ${{there##*:}} tcp dport ${{here##*:}} drop; \
+             done | nft -f -"
+        ));
     }
 
     /// The argument with which `nsenter` runs a program on this host.

@@ -1,14 +1,15 @@
-//! The same clients on three nodes with replication factor 3 and `min.insync.replicas=2`, under signals and network
-//! partitions. A seed decides the order of the faults, and the role that each is aimed at.
+//! The same clients on three nodes with replication factor 3 and `min.insync.replicas=2`, under signals, network
+//! partitions and disk faults. A seed decides the order of the faults, and the role that each is aimed at.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use runtime::Random;
-use testkit::{Block, Network};
+use testkit::{Block, Network, SmallDisk};
 use vltava_client::ElectionType;
 
 use crate::histories::clients::Clients;
+use crate::histories::disks::DiskFault;
 use crate::histories::librdkafka;
 use crate::histories::load::Load;
 use crate::histories::nodes::{NODES, Nodes, Target};
@@ -29,6 +30,11 @@ enum Fault {
     Unplug,
     /// The node loses one other node. Both still reach the third.
     CutOneLink(Block),
+    /// The other nodes cannot reach the node's listeners. Its own connections to them work.
+    OneWay,
+    /// The node's connections with the other nodes go silent. New ones work.
+    HalfOpen,
+    Disk(DiskFault),
 }
 
 /// The faults of one round.
@@ -44,6 +50,20 @@ const FAULTS: [Fault; 10] = [
     Fault::CutOneLink(Block::Drop),
     Fault::CutOneLink(Block::Reset),
 ];
+/// The faults of a round of disks and links. The short test has the first [`SHORT`].
+const DISKS_AND_LINKS: [Fault; 10] = [
+    Fault::Disk(DiskFault::PowerCut),
+    Fault::Disk(DiskFault::RemoveFiles),
+    Fault::Disk(DiskFault::FlipBit),
+    Fault::Disk(DiskFault::Replace),
+    Fault::Disk(DiskFault::Restore { was_stopped: false }),
+    Fault::Disk(DiskFault::Full),
+    Fault::Disk(DiskFault::MissCompaction),
+    Fault::OneWay,
+    Fault::HalfOpen,
+    Fault::Disk(DiskFault::Restore { was_stopped: true }),
+];
+const SHORT: usize = 9;
 const TARGETS: [Target; 5] = [
     Target::Leader,
     Target::Follower,
@@ -69,9 +89,9 @@ impl Nemesis<'_> {
         tokio::time::sleep(Duration::from_millis((least_ms + self.below(most_ms - least_ms)) as u64)).await;
     }
 
-    /// Injects each fault once, and aims at each role twice.
-    async fn round(&mut self) {
-        let mut faults = FAULTS;
+    /// Injects each fault once, and aims at the roles in turn.
+    async fn round(&mut self, faults: &[Fault]) {
+        let mut faults = faults.to_vec();
         for last in (1..faults.len()).rev() {
             faults.swap(last, self.below(last + 1));
         }
@@ -117,6 +137,18 @@ impl Nemesis<'_> {
                 self.partition(node, &others, Block::Drop).await;
             }
             Fault::CutOneLink(block) => self.partition(node, &[others[self.below(2)]], block).await,
+            Fault::OneWay | Fault::HalfOpen => {
+                let hosts = self.network.hosts();
+                for other in others.map(|other| hosts[other].address()) {
+                    match fault {
+                        Fault::OneWay => hosts[node].block_ports(other, &[9092, 9093]),
+                        _ => hosts[node].silence_connections(other),
+                    }
+                }
+                self.outlast_timeouts().await;
+                self.network.heal();
+            }
+            Fault::Disk(fault) => self.nodes.inject(fault, node, &self.random).await,
         }
     }
 
@@ -143,17 +175,19 @@ impl Nemesis<'_> {
     }
 }
 
-async fn survive(network: &Network, durability: &str, seed: u64, rounds: usize, python: Option<&Path>) {
+async fn survive(network: &Network, durability: &str, seed: u64, rounds: &[&[Fault]], python: Option<&Path>) {
     let logs = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("histories-{seed}"));
     println!("seed {seed}, vltava.durability={durability}; the nodes log to {}", logs.display());
-    let mut nodes = Nodes::start(network, durability, logs).await;
+    let fills_disks = rounds.concat().iter().any(|fault| matches!(fault, Fault::Disk(DiskFault::Full)));
+    let disks = (0..NODES).filter(|_| fills_disks).map_while(|_| SmallDisk::mount(256 * rounds.len() as u32)).collect();
+    let mut nodes = Nodes::start(network, durability, disks, logs).await;
     let clients = Clients::new(nodes.servers());
     clients.create_topics(NODES as i16).await;
 
     let load = Load::start(&clients, seed, python);
     let mut nemesis = Nemesis { network, nodes: &mut nodes, clients: &clients, random: Random::seeded(seed) };
-    for _ in 0..rounds {
-        nemesis.round().await;
+    for faults in rounds {
+        nemesis.round(faults).await;
     }
     nodes.wait_until_recovered().await;
     load.finish().await;
@@ -174,7 +208,14 @@ fn on_three_hosts(test: &str, body: impl AsyncFnOnce(&Network)) {
 #[test]
 fn clients_see_no_anomaly_on_three_nodes() {
     on_three_hosts("clients_see_no_anomaly_on_three_nodes", async |network| {
-        survive(network, "replicated-or-synced", 101, 1, None).await;
+        survive(network, "replicated-or-synced", 101, &[&FAULTS], None).await;
+    });
+}
+
+#[test]
+fn clients_see_no_anomaly_when_disks_and_links_fail() {
+    on_three_hosts("clients_see_no_anomaly_when_disks_and_links_fail", async |network| {
+        survive(network, "replicated-or-synced", 100, &[&DISKS_AND_LINKS[..SHORT]], None).await;
     });
 }
 
@@ -185,7 +226,7 @@ fn librdkafka_sees_no_anomaly_on_three_nodes() {
         return;
     };
     on_three_hosts("librdkafka_sees_no_anomaly_on_three_nodes", async |network| {
-        survive(network, "replicated-or-synced", 102, 1, Some(&python)).await;
+        survive(network, "replicated-or-synced", 102, &[&FAULTS], Some(&python)).await;
     });
 }
 
@@ -198,7 +239,7 @@ fn three_nodes_survive_many_faults() {
         let python = librdkafka::python();
         for seed in first..first + 6 {
             let durability = ["kafka", "replicated-or-synced", "synced"][seed as usize % 3];
-            survive(network, durability, seed, 3, python.as_deref()).await;
+            survive(network, durability, seed, &[&FAULTS, &DISKS_AND_LINKS, &FAULTS], python.as_deref()).await;
         }
     });
 }

@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use batch::Batches;
-use testkit::{BrokerProcess, Client, Network, eventually};
+use testkit::{BrokerProcess, Client, Network, SmallDisk, eventually};
 use wire::{DescribeQuorumRequest, FindCoordinatorRequest, MetadataRequest, Request, describe_quorum_request};
 
 use crate::histories::clients::COPIERS;
+use crate::histories::disks::TABLE;
 use crate::histories::{PATIENCE, TOPIC};
 
 pub const NODES: usize = 3;
@@ -23,10 +24,13 @@ const SETTINGS: &[(&str, &str)] = &[
     ("transaction.state.log.replication.factor", "3"),
     ("transaction.state.log.min.isr", "2"),
     ("log.segment.bytes", "1048576"),
+    ("log.roll.ms", "2000"),
+    ("log.cleaner.backoff.ms", "300"),
+    ("vltava.log.scan.max.pause.ms", "2000"),
     ("group.initial.rebalance.delay.ms", "0"),
 ];
 /// Log lines that no fault justifies.
-const FORBIDDEN_LINES: [&str; 3] = ["panicked", "truncated committed records", "the metadata log failed"];
+const FORBIDDEN_LINES: [&str; 3] = ["panicked", "truncating committed records", "the metadata log failed"];
 /// After this time, the next node gets the request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -45,6 +49,8 @@ pub enum Target {
 /// The nodes. A node's index is its id minus one.
 pub struct Nodes {
     pub processes: Vec<BrokerProcess>,
+    /// The file systems of the nodes, if they can be filled.
+    pub disks: Vec<SmallDisk>,
     /// Holds one log file for each start of a node. It stays after the test.
     logs: PathBuf,
     starts: usize,
@@ -54,7 +60,7 @@ pub struct Nodes {
 type Replica = Vec<(i64, Vec<u8>)>;
 
 impl Nodes {
-    pub async fn start(network: &Network, durability: &str, logs: PathBuf) -> Nodes {
+    pub async fn start(network: &Network, durability: &str, disks: Vec<SmallDisk>, logs: PathBuf) -> Nodes {
         // An earlier run may have left its logs.
         let _ = std::fs::remove_dir_all(&logs);
         std::fs::create_dir_all(&logs).expect("a directory can be created");
@@ -66,8 +72,12 @@ impl Nodes {
             let own = [("node.id", &*id), ("controller.quorum.voters", &voters), ("vltava.durability", durability)];
             BrokerProcess::prepare_on(Path::new(env!("CARGO_BIN_EXE_vltava")), host, &[&own, SETTINGS].concat())
         });
-        let mut nodes = Nodes { processes: processes.collect(), logs, starts: 0 };
+        let mut nodes = Nodes { processes: processes.collect(), disks, logs, starts: 0 };
         for node in 0..NODES {
+            if let Some(data) = nodes.disks.get(node).map(|disk| disk.path().join("data")) {
+                std::fs::create_dir(&data).expect("a directory can be created");
+                std::os::unix::fs::symlink(data, nodes.processes[node].data()).expect("a link can be created");
+            }
             nodes.processes[node].format();
             nodes.start_node(node).await;
         }
@@ -86,7 +96,7 @@ impl Nodes {
         self.processes.iter().map(|process| process.address().to_string()).collect::<Vec<_>>().join(",")
     }
 
-    async fn request<R: Request>(&self, node: usize, version: i16, request: &R) -> Option<R::Response> {
+    pub async fn request<R: Request>(&self, node: usize, version: i16, request: &R) -> Option<R::Response> {
         let address = self.processes[node].address();
         let exchange = async { Client::try_connect(address).await?.try_ask(version, request).await.ok() };
         tokio::time::timeout(REQUEST_TIMEOUT, exchange).await.ok().flatten()
@@ -191,11 +201,17 @@ fn difference(partition: &str, nodes: &[BTreeMap<String, Replica>]) -> Option<St
 
 fn replicas_in(data: &Path) -> BTreeMap<String, Replica> {
     let name = |path: &Path| path.file_name().expect("it has a name").to_string_lossy().into_owned();
-    entries(data).iter().filter(|path| path.is_dir()).map(|path| (name(path), batches_in(path))).collect()
+    let is_compared =
+        |name: String| !name.starts_with(TABLE) && !name.ends_with("-stray") && !name.ends_with("-delete");
+    entries(data)
+        .iter()
+        .filter(|path| path.is_dir() && is_compared(name(path)))
+        .map(|path| (name(path), batches_in(path)))
+        .collect()
 }
 
 /// The batches of a partition directory. A segment's zero padding is left out.
-fn batches_in(directory: &Path) -> Replica {
+pub fn batches_in(directory: &Path) -> Replica {
     let mut batches = Vec::new();
     for path in entries(directory).iter().filter(|path| path.extension().is_some_and(|ending| ending == "log")) {
         let segment = std::fs::read(path).unwrap_or_default();
@@ -206,6 +222,7 @@ fn batches_in(directory: &Path) -> Replica {
 }
 
 fn entries(directory: &Path) -> BTreeSet<PathBuf> {
-    let entries = std::fs::read_dir(directory).expect("a directory can be listed");
+    // A corrupt replica has no directory for a moment.
+    let entries = std::fs::read_dir(directory).into_iter().flatten();
     entries.map(|entry| entry.expect("an entry").path()).collect()
 }
