@@ -123,7 +123,9 @@ impl LogDirectory {
         let last = self.last_run()?;
         let run = self.read_run().filter(|_| last.mark.is_none_or(|epoch| epoch < 0));
         let partitions = self.partitions()?;
-        let sources = on_threads(threads, &partitions, |partition| self.source_of(partition, &last));
+        let closed_end = |partition: &TopicPartition| run.as_ref().map_or(0, |run| run.closed_end(partition));
+        let sources =
+            on_threads(threads, &partitions, |partition| self.source_of(partition, &last, closed_end(partition)));
         self.remove_stale_lines(&partitions, &sources, &last)?;
         let missing = partitions.iter().zip(&sources).filter_map(|(partition, source)| {
             let Source::Files(hints) = source else { return None };
@@ -145,6 +147,14 @@ impl LogDirectory {
         self.disk.sync_dir(&self.path).map_err(|error| DirectoryError::io("sync", &self.path, error))?;
         let high_watermarks = self.offsets(names::HIGH_WATERMARKS)?;
         let mut loaded = self.load_partitions(&partitions, &sources, &last, options, threads);
+        // A later start must not take a corrupt closed segment for an incomplete end either.
+        for FailedLog { partition, error } in &loaded.failed {
+            let end = closed_end(partition);
+            if matches!(error, StorageError::Damaged { .. }) && end > offset_of(&last.recovery_points, partition) {
+                self.edit(names::RECOVERY_POINTS, |offsets| offsets.insert(partition.clone(), end) != Some(end))
+                    .map_err(|error| self.unwritten(names::RECOVERY_POINTS, &error))?;
+            }
+        }
         self.add_absent(&mut loaded, &partitions, &last, options);
         for log in &loaded.logs {
             log.advance_high_watermark(offset_of(&high_watermarks, log.partition()));
@@ -170,9 +180,10 @@ impl LogDirectory {
     }
 
     /// Compares a partition's directory with the summary. Changes nothing.
-    fn source_of<'r>(&self, partition: &TopicPartition, last: &'r LastRun) -> Source<'r> {
+    fn source_of<'r>(&self, partition: &TopicPartition, last: &'r LastRun, closed_end: Offset) -> Source<'r> {
         let mut hints = Hints {
             recovery_point: offset_of(&last.recovery_points, partition),
+            closed_end,
             log_start: offset_of(&last.log_starts, partition),
             // Kafka's mark covers all logs. Vltava's covers those in the summary.
             clean: last.mark.is_some() && last.closed.is_none(),

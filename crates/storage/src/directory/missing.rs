@@ -43,11 +43,17 @@ impl LogDirectory {
         if expected.len() < 2 || *partition.topic == *CLUSTER_METADATA {
             return None;
         }
-        let found = Listing::of(&self.disk, &self.path.join(names::partition_directory(partition))).ok()?.segments;
+        let path = self.path.join(names::partition_directory(partition));
+        // A power failure can undo the last rename of a compaction. Recovery repeats it.
+        let is_swapped = |base: Offset| {
+            self.disk.exists(&path.join(format!("{}{}", names::file_name(base, names::LOG), names::SWAP)))
+        };
+        let found = Listing::of(&self.disk, &path).ok()?.segments;
         let last = found.last()?.0;
         let closed = expected.windows(2).filter(|pair| pair[0].0 < last && pair[1].0 > log_start);
         let is_missing = |(base, length): &(Offset, u64)| {
             found.binary_search_by_key(base, |it| it.0).map_or(true, |index| found[index].1 < *length)
+                && !is_swapped(*base)
         };
         closed.map(|pair| pair[0]).find(is_missing).map(|(base, _)| base)
     }

@@ -45,6 +45,12 @@ pub(super) struct RunFile {
 }
 
 impl RunFile {
+    /// The base offset of a log's last segment, or 0 if a power failure may have torn the earlier ones.
+    pub(super) fn closed_end(&self, partition: &TopicPartition) -> Offset {
+        let segments = self.logs.segments.get(partition).filter(|_| self.is_same_boot);
+        segments.and_then(|segments| segments.last()).map_or(0, |last| last.0)
+    }
+
     /// The segments that a log had, with their lengths. After a restart of the machine, those above the
     /// recovery point may be gone, which recovery handles.
     pub(super) fn segments(&self, partition: &TopicPartition, recovery_point: Offset) -> Vec<(Offset, u64)> {

@@ -44,6 +44,8 @@ use crate::segment::{Home, Segment, Step, WholeBatches};
 pub(crate) struct Hints {
     /// Everything before this offset is synced.
     pub recovery_point: Offset,
+    /// The segments before this offset were closed, and the machine has not restarted since, so none is incomplete.
+    pub closed_end: Offset,
     /// Records before this offset are deleted.
     pub log_start: Offset,
     /// The last process stopped cleanly.
@@ -350,7 +352,12 @@ impl Recovery<'_> {
         let segment = self.segments[index].clone();
         // What lies before the log's start is deleted, and may be damaged.
         let is_below = |point: Offset| self.end < point && self.hints.log_start < point;
-        if is_below(self.hints.recovery_point) || (is_below(self.synced) && self.has_batch_from(&segment, position)?) {
+        let next_offset = self.segments.get(index + 1).map(|next| next.base_offset);
+        let was_complete = next_offset.is_some_and(|next| self.hints.log_start < next && next <= self.hints.closed_end);
+        if was_complete
+            || is_below(self.hints.recovery_point)
+            || (is_below(self.synced) && self.has_batch_from(&segment, position)?)
+        {
             return Err(segment.damaged(position, reason));
         }
         let partition = &self.home.partition;

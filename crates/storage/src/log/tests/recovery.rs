@@ -43,6 +43,31 @@ fn everything(log: &Log) -> impl PartialEq + std::fmt::Debug {
 }
 
 #[test]
+fn segment_whose_swap_was_not_completed_is_not_missing() {
+    let mut bench = used();
+    let (run, logs) = (crate::Run::new(EPOCH, false, Vec::new()), || bench.log.iter().cloned().collect());
+    bench.directory.as_ref().unwrap().record_run(&run, &logs).unwrap();
+    bench.disk.rename(&bench.path(ACTIVE), &bench.path(&format!("{ACTIVE}.swap"))).unwrap();
+    assert!(bench.crash().is_empty());
+    assert!(bench.directory.as_ref().unwrap().missing_segments().unwrap().is_empty());
+    assert_eq!(bench.log().log_start_offset(), 0);
+}
+
+#[test]
+fn corrupt_closed_segment_above_the_recovery_point_is_not_truncated_after_a_kill() {
+    let mut bench = used();
+    let (run, logs) = (crate::Run::new(EPOCH, false, Vec::new()), || bench.log.iter().cloned().collect());
+    bench.directory.as_ref().unwrap().record_run(&run, &logs).unwrap();
+    bench.tamper(ACTIVE, |bytes| bytes[30] ^= 1);
+    let segments = |bench: &Bench| bench.names().iter().filter(|name| name.ends_with(".log")).count();
+    let before = segments(&bench);
+    for _ in 0..2 {
+        assert_eq!(bench.crash().len(), 1);
+        assert_eq!(segments(&bench), before);
+    }
+}
+
+#[test]
 fn epochs_cover_the_log_when_a_crash_takes_back_its_start_offset() {
     let mut bench = used();
     let before = bench.log().epoch_starts().unwrap();
