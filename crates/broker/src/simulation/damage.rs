@@ -21,7 +21,7 @@ pub(super) enum Damage {
 /// The segment files of a partition that are not empty, oldest first.
 pub(super) fn segments(disk: &Disk, partition: &Path) -> Vec<PathBuf> {
     let entries = disk.list(partition).unwrap_or_default().into_iter();
-    let logs = entries.filter(|it| it.name.ends_with(".log") && it.length > 0);
+    let logs = entries.filter(|it| it.name.trim_end_matches(".swap").ends_with(".log") && it.length > 0);
     let mut paths: Vec<_> = logs.map(|it| partition.join(it.name)).collect();
     paths.sort();
     paths

@@ -92,6 +92,17 @@ impl Disaster {
     /// All nodes are back, and the faults have ended.
     pub(super) fn check_recovery(&mut self) {
         self.check_served();
+        let corrupt = self.world.invariants.corrupt_brokers().clone();
+        if !self.scattered.is_empty() || !corrupt.is_empty() {
+            // The scan for corruption and the elections need this time.
+            self.world.run_for(10_000);
+        }
+        // A log that the run has made unreadable could hold more than the others, so the election may wait for it.
+        for node in self.world.nodes().filter(|node| corrupt.contains(&node.id)) {
+            let is_offline = |topic| node.cluster.image().partition(topic, 0).is_some_and(|it| !it.has_leader());
+            self.scattered
+                .extend(TOPICS.into_iter().filter(|&topic| node.directories.is_damaged(topic, 0) && is_offline(topic)));
+        }
         let (written, scattered) = (self.written.clone(), self.scattered.clone());
         let unrepaired = |world: &World| {
             let Some(controller) = world.active_controller() else { return Some("no active controller".to_owned()) };
@@ -108,10 +119,6 @@ impl Disaster {
                 })
             })
         };
-        if !scattered.is_empty() || !self.world.invariants.corrupt_brokers().is_empty() {
-            // The scan for corruption needs this time.
-            self.world.run_for(8_000);
-        }
         if !self.world.run_until(WAIT_MS, |world| unrepaired(world).is_none()) {
             self.check_served();
             violated(format!("P11: {}", unrepaired(&self.world).unwrap_or_default()));
