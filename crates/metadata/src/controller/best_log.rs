@@ -164,7 +164,7 @@ impl<'c> Comparison<'c> {
             }
         }
         let furthest = comparison.known.iter().map(Known::position).max();
-        comparison.unknown.extend(unreadable.into_iter().filter(|it| Some(it.1) > furthest).map(|it| it.0));
+        comparison.unknown.extend(unreadable.into_iter().filter(|it| Some(it.1) > furthest).map(|it| &**it.0));
         comparison
     }
 
