@@ -2,12 +2,14 @@
 //! request. Apache Kafka and earlier versions skip the field, and respond without one.
 
 use types::NodeId;
-use wire::{ApiKey, Message, OffsetForLeaderEpochRequest, ReplicaQuery, ReplicaReport, UnknownTags};
+use wire::{ApiKey, Message, OffsetForLeaderEpochRequest, Reader, ReplicaQuery, ReplicaReport, UnknownTags};
 
 use super::Partition;
 use crate::peers::{BrokerClient, PeerError};
 
 const TAG: u32 = 10042;
+/// The unknown tagged fields in a query or a report. A query is decoded before it is authorized.
+const MAX_ELEMENTS: usize = 64;
 
 /// The tagged fields that carry a query or a report.
 pub(crate) fn encode(message: &impl Message) -> UnknownTags {
@@ -18,7 +20,10 @@ pub(crate) fn encode(message: &impl Message) -> UnknownTags {
 
 /// The query or report in these tagged fields, if there is one.
 pub(crate) fn decode<M: Message>(tags: &UnknownTags) -> Option<Result<M, wire::DecodeError>> {
-    tags.as_slice().iter().find(|(tag, _)| *tag == TAG).map(|(_, bytes)| M::from_bytes(bytes.clone(), 0))
+    let (_, bytes) = tags.as_slice().iter().find(|(tag, _)| *tag == TAG)?;
+    let mut reader = Reader::new(bytes.clone());
+    reader.limit_elements(MAX_ELEMENTS);
+    Some(M::decode(&mut reader, 0).and_then(|message| reader.finish().map(|()| message)))
 }
 
 impl Partition {
@@ -33,5 +38,20 @@ impl Partition {
         let response = brokers.ask(node, &OffsetForLeaderEpochRequest { unknown_tags, ..Default::default() }).await?;
         let report = decode(&response.unknown_tags).ok_or(PeerError::Unsupported(ApiKey::OffsetForLeaderEpoch))?;
         report.map_err(|error| PeerError::Malformed(error.to_string()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn query_with_too_many_tagged_fields_is_rejected() {
+        for count in [0, MAX_ELEMENTS, MAX_ELEMENTS + 1] {
+            let mut query = ReplicaQuery::default();
+            (0..count as u32).for_each(|tag| query.unknown_tags.push(tag, Default::default()));
+            let decoded = decode::<ReplicaQuery>(&encode(&query)).unwrap();
+            assert_eq!(decoded.is_ok(), count <= MAX_ELEMENTS, "{count} fields");
+        }
     }
 }
