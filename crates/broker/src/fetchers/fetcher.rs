@@ -24,9 +24,6 @@ const FIRST_BACKOFF: Duration = Duration::from_millis(2);
 const ERRORS_BEFORE_WARNING: u32 = 10;
 /// A fetcher whose partitions all back off for longer closes its connection, so that the leader stops waiting for it.
 const MAX_CONNECTED_BACKOFF: Duration = Duration::from_millis(200);
-/// A fetch that gets no byte for this long after its wait is repeated on a new connection. The time doubles with each
-/// such timeout in a row, up to `replica.socket.timeout.ms`, so that a slow leader can still respond.
-const MAX_SILENCE: Duration = Duration::from_secs(3);
 /// When a response is this late, the failure detector checks whether the leader can be reached.
 const CHECK_AFTER: Duration = Duration::from_millis(500);
 
@@ -58,6 +55,7 @@ enum PartitionError {
 impl Fetcher {
     pub(super) fn new(parts: Arc<FetcherParts>, leader: NodeId, mailbox: Arc<Mailbox>) -> Fetcher {
         Fetcher {
+            max_silence: parts.options.max_silence,
             parts,
             leader,
             mailbox,
@@ -66,7 +64,6 @@ impl Fetcher {
             throttled: BTreeSet::new(),
             throttled_until: Duration::ZERO,
             connection: None,
-            max_silence: MAX_SILENCE,
         }
     }
 
@@ -206,8 +203,8 @@ impl Fetcher {
         if late >= CHECK_AFTER {
             parts.detector.reached(leader);
         }
-        if late < MAX_SILENCE {
-            self.max_silence = MAX_SILENCE;
+        if late < parts.options.max_silence {
+            self.max_silence = parts.options.max_silence;
         }
         match ErrorCode::from_code(response.error_code) {
             ErrorCode::None => self.session.accepted(response.session_id),

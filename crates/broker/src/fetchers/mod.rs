@@ -41,10 +41,14 @@ pub(crate) struct FetcherOptions {
     partition_max_bytes: i32,
     max_backoff: Duration,
     socket_timeout: Duration,
+    /// A fetch that gets no byte for this long after its wait is repeated on a new connection. The time doubles with
+    /// each such timeout in a row, up to `socket_timeout`, so that a slow leader can still respond.
+    max_silence: Duration,
 }
 
 impl FetcherOptions {
     pub(crate) fn of(settings: &Settings) -> FetcherOptions {
+        let socket_timeout = tasks::millis(settings.get_int("replica.socket.timeout.ms"));
         FetcherOptions {
             node: settings.node_id(),
             listener: settings.listeners().inter_broker_name.clone(),
@@ -53,7 +57,8 @@ impl FetcherOptions {
             max_bytes: settings.get_int("replica.fetch.response.max.bytes"),
             partition_max_bytes: settings.get_int("replica.fetch.max.bytes"),
             max_backoff: tasks::millis(settings.get_int("replica.fetch.backoff.ms").max(1)),
-            socket_timeout: tasks::millis(settings.get_int("replica.socket.timeout.ms")),
+            socket_timeout,
+            max_silence: crate::peers::half_open_limit(settings).map_or(socket_timeout, |limit| limit * 3 / 4),
         }
     }
 }

@@ -37,6 +37,12 @@ pub(crate) const SOFTWARE_NAME: &str = "vltava-node";
 /// In BrokerRegistration it holds the broker epoch that the registration replaces.
 pub(crate) const VLTAVA_TAG: u32 = 0x5654;
 
+/// A connection whose peer acknowledges nothing for this long is replaced. `None` without failure detection.
+pub(crate) fn half_open_limit(settings: &Settings) -> Option<Duration> {
+    let timeout = crate::tasks::millis(settings.get_int("vltava.failure.detection.timeout.ms"));
+    (!timeout.is_zero()).then(|| (timeout * 5).clamp(Duration::from_secs(4), Duration::from_secs(3_600)))
+}
+
 /// The two roles of a node, each with its own listeners.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Role {

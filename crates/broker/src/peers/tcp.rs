@@ -42,10 +42,11 @@ impl Tcp {
             Some(dialer) => dialer,
             None => {
                 let config = security::client_config(settings, role).map_err(PeerError::Misconfigured)?;
-                match role {
+                let dialer = match role {
                     Role::Broker => RawDialer::for_brokers(config, SOFTWARE_NAME),
                     Role::Controller => RawDialer::for_controllers(config, SOFTWARE_NAME),
-                }
+                };
+                dialer.with_half_open_limit(super::half_open_limit(settings))
             }
         };
         Ok((dialers[role as usize].insert(dialer).clone(), settings.clone()))

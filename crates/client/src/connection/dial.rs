@@ -28,9 +28,6 @@ use super::versions::Versions;
 use super::{Connection, Peer};
 use crate::config::ClientConfig;
 
-/// A connection between nodes fails when the peer's kernel has acknowledged nothing for this long.
-const RAW_HALF_OPEN_LIMIT: Duration = Duration::from_secs(4);
-
 /// What a connection is for: which server must be at the other end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ServerKind {
@@ -49,11 +46,20 @@ pub(crate) struct Dialer {
     security: Arc<OnceLock<Result<Security, String>>>,
     software_name: &'static str,
     failover: Option<Arc<dyn FailoverCheck>>,
+    /// For raw connections.
+    pub(super) half_open_limit: Option<Duration>,
 }
 
 impl Dialer {
     pub(crate) fn new(config: Arc<ClientConfig>, kind: ServerKind) -> Dialer {
-        Dialer { config, kind, security: Arc::default(), software_name: SOFTWARE_NAME, failover: None }
+        Dialer {
+            config,
+            kind,
+            security: Arc::default(),
+            software_name: SOFTWARE_NAME,
+            failover: None,
+            half_open_limit: None,
+        }
     }
 
     /// The same dialer for one node. Its connections and connection attempts end when that node is replaced.
@@ -99,7 +105,8 @@ impl Dialer {
     pub(super) async fn connect_raw(&self, address: &str, setup: Duration) -> Result<RawConnection, ConnectFailure> {
         let exchange = self.begin_login().await?.map(|(_, exchange)| exchange);
         let stream = self.tcp(address, setup).await?;
-        runtime::socket::fail_when_half_open(&stream, RAW_HALF_OPEN_LIMIT)
+        self.half_open_limit
+            .map_or(Ok(()), |limit| runtime::socket::fail_when_half_open(&stream, limit))
             .and_then(|()| stream.set_zero_linger())
             .map_err(|error| ConnectFailure::Unreachable(error.to_string()))?;
         greet(self.secure(stream, address).await?, self.kind, &self.config, self.software_name, exchange).await

@@ -43,6 +43,12 @@ impl RawDialer {
         RawDialer(Dialer::new(Arc::new(config), ServerKind::Controller).named(software_name))
     }
 
+    /// Makes a connection fail when the peer's kernel has acknowledged nothing for this long. Linux only.
+    pub fn with_half_open_limit(mut self, limit: Option<Duration>) -> RawDialer {
+        self.0.half_open_limit = limit;
+        self
+    }
+
     /// Connects to `host:port`. `setup_timeout` limits the TCP connection to each address of the host.
     pub async fn connect(&self, address: &str, setup_timeout: Duration) -> Result<RawConnection, ConnectError> {
         let connected = self.0.connect_raw(address, setup_timeout).await;
