@@ -1,5 +1,7 @@
 //! The node's log directories and the logs in them.
 
+pub(crate) mod leaderless;
+
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
@@ -11,7 +13,7 @@ use runtime::Space;
 use storage::{Log, LogDirectories, LogDirectory, LogOptions, Removal, StorageError};
 use types::{CLUSTER_METADATA, LeaderEpoch, NO_EPOCH, NodeId, Offset, TimestampMs, TopicPartition, Uuid};
 
-use crate::log_reports::LogReports;
+use self::leaderless::LogReports;
 use crate::partition::Partition;
 use crate::tasks;
 

@@ -29,7 +29,6 @@ mod kraft;
 mod lifecycle;
 mod live_config;
 mod log_manager;
-mod log_reports;
 mod memory;
 mod metrics;
 mod moves;

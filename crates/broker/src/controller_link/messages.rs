@@ -12,7 +12,7 @@ use types::ErrorCode;
 use wire::{ApiKey, alter_partition_request, assign_replicas_to_dirs_request};
 use wire::{broker_registration_request, controller_registration_request};
 
-use crate::log_reports;
+use super::report_tag;
 use crate::peers::{Address, Connection, PeerError, Pool, VLTAVA_TAG};
 
 /// Sends a command. `None` means that the node is not the active controller.
@@ -40,7 +40,7 @@ async fn exchange(peer: &mut Connection, command: &Command) -> Result<(i16, Answ
         Command::BrokerHeartbeat(it) | Command::HeartbeatWithLogs(it, _) => {
             let mut request = heartbeat(it);
             if let Command::HeartbeatWithLogs(_, report) = command {
-                log_reports::tag::attach(report, &mut request);
+                report_tag::attach(report, &mut request);
             }
             let wire::BrokerHeartbeatResponse { error_code, is_caught_up, is_fenced, should_shut_down, .. } =
                 peer.ask(&request).await?;

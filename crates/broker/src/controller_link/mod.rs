@@ -4,6 +4,7 @@
 //! request is sent again when the controller changes, so the controller can receive it twice.
 
 mod messages;
+pub(crate) mod report_tag;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -13,10 +13,10 @@ use observe::Seldom;
 use types::{ErrorCode, Uuid};
 
 use super::advertised::advertised;
+use super::{log_report, run_record};
 use crate::directories::is_electable;
 use crate::format::controller_endpoints;
 use crate::kraft::ActiveController;
-use crate::log_reports;
 use crate::node::Node;
 use crate::tasks;
 
@@ -108,7 +108,7 @@ pub(super) async fn register_broker(node: &Node, registration: &RegisterBroker) 
         predecessor = known.filter(|it| it.incarnation_id != node.incarnation_id).or(predecessor);
         let known_epoch = predecessor.as_ref().map_or(-1, |it| it.epoch);
         let trusted = predecessor.as_deref().filter(|_| !lacks_replicas(node));
-        let inherited = log_reports::run::inherited(node, registration, trusted);
+        let inherited = run_record::inherited(node, registration, trusted);
         let command = match inherited.completeness {
             Completeness::Intact => Command::ReplaceIntactBroker(registration.clone(), known_epoch),
             _ => Command::ReplaceBroker(registration.clone(), known_epoch),
@@ -288,7 +288,7 @@ async fn heartbeat(node: &Node, want_shut_down: bool, timeout: Duration) -> Resu
         cordoned_log_dirs: None,
         next_offset: 0,
     };
-    let report = if want_shut_down { None } else { log_reports::report(node) };
+    let report = if want_shut_down { None } else { log_report::report(node) };
     let setting = |key: &str| tasks::millis(node.settings.get_int(key));
     let session = setting("broker.session.timeout.ms").max(2 * setting("broker.heartbeat.interval.ms"));
     let session_end = node.clock.monotonic() + session;

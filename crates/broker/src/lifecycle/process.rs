@@ -8,8 +8,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::assemble::Assembled;
-use super::{StartError, background, membership, quorum_wait, voter_list};
-use crate::log_reports;
+use super::{StartError, background, membership, quorum_wait, run_record, voter_list};
 use crate::moves;
 use crate::node::{Broker, Node};
 use crate::peers::Role;
@@ -91,7 +90,7 @@ impl Process {
         if node.broker.is_some() {
             let registration = membership::registration(node, addresses, self.clean_broker_epoch);
             membership::register_broker(node, &registration).await?;
-            self.background.spawn(log_reports::run::keep_recorded(node.clone(), self.background.clone()));
+            self.background.spawn(run_record::keep_recorded(node.clone(), self.background.clone()));
             self.heartbeats.spawn(membership::send_heartbeats(node.clone(), registration));
             let epoch = node.cluster.broker_epoch();
             node.cluster

@@ -114,6 +114,19 @@ async fn requests_between_nodes_need_cluster_action() {
         alice.ask(3, &wire::AlterPartitionRequest::default()).await.error_code,
     ];
     assert_eq!(codes.map(ErrorCode::from_code), [ErrorCode::ClusterAuthorizationFailed; 7]);
+
+    // A probe and a replica's query travel in tagged fields of APIs that clients may use.
+    let mut alice = Client::login(cluster.address(1), "alice").await;
+    let mut query = wire::OffsetForLeaderEpochRequest::default();
+    query.unknown_tags.push(10_042, wire::Message::to_bytes(&wire::ReplicaQuery::default(), 0).unwrap());
+    let report = alice.ask(4, &query).await.unknown_tags.as_slice()[0].1.clone();
+    let report: wire::ReplicaReport = wire::Message::from_bytes(report, 0).unwrap();
+    let mut probe = wire::ApiVersionsRequest::default();
+    probe.unknown_tags.push(10_030, Default::default());
+    let probed = alice.ask(3, &probe).await.unknown_tags.as_slice()[0].1.clone();
+    let probed: wire::ProbeResponse = wire::Message::from_bytes(probed, 0).unwrap();
+    let codes = [report.error_code, probed.error_code];
+    assert_eq!(codes.map(ErrorCode::from_code), [ErrorCode::ClusterAuthorizationFailed; 2]);
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use metadata::controller::BrokerHeartbeat;
 use metadata::{Answer, Command};
 use wire::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 
-use crate::log_reports;
+use crate::controller_link::report_tag;
 use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: BrokerHeartbeatRequest) -> BrokerHeartbeatResponse {
@@ -14,7 +14,7 @@ pub(crate) async fn handle(context: Context, request: BrokerHeartbeatRequest) ->
         return BrokerHeartbeatResponse { error_code: code.code(), ..Default::default() };
     }
     context.session.peer().shows_presence(|| context.node.liveness.attach(request.broker_id));
-    let report = log_reports::tag::read(&request);
+    let report = report_tag::read(&request);
     let command = BrokerHeartbeat {
         broker_id: request.broker_id,
         broker_epoch: request.broker_epoch,

@@ -11,7 +11,7 @@ use metadata::image::Broker;
 use storage::{LogDirectory, Run};
 use types::NodeId;
 
-use super::Inherited;
+use crate::directories::leaderless::Inherited;
 use crate::node::Node;
 use crate::partition::Durability;
 use crate::tasks::{self, Group};

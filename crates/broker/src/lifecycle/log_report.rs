@@ -1,0 +1,71 @@
+//! Describes the logs that have no leader, so that the controller can elect the best one
+//! (`metadata/src/controller/best_log.rs`).
+
+use metadata::ClusterImage;
+use metadata::controller::{Completeness, LogReport, ReportedLog};
+use types::{NO_EPOCH, NO_NODE};
+
+use crate::directories::leaderless::Key;
+use crate::node::Node;
+use crate::tasks;
+
+/// The report for a heartbeat; `None` if every replica has a leader.
+pub(crate) fn report(node: &Node) -> Option<LogReport> {
+    // The image comes first, so that the list is at least as new.
+    let (image, mut report) = (node.cluster.image(), LogReport::default());
+    let (inherited, replicas) = node.directories.log_reports.leaderless()?;
+    // The checks of the files cannot find every loss. So for one session timeout the election waits for the other
+    // replicas, which are probably starting too.
+    let session = tasks::millis(node.settings.get_int("broker.session.timeout.ms"));
+    let unconfirmed = match inherited.completeness {
+        Completeness::Intact if node.clock.monotonic() < inherited.registered_at + session => Completeness::Doubtful,
+        completeness => completeness,
+    };
+    report.covered = inherited.covered;
+    for (key, is_unconfirmed) in replicas {
+        let completeness = if is_unconfirmed { unconfirmed } else { Completeness::Complete };
+        report.logs.extend(describe(node, &image, key, completeness).map(|log| (key, log)));
+    }
+    Some(report)
+}
+
+/// `None` if the replica's role has changed since the image.
+fn describe(node: &Node, image: &ClusterImage, key: Key, completeness: Completeness) -> Option<ReportedLog> {
+    let (topic, number) = (image.topic_by_id(key.0)?, key.1);
+    let leader_epoch = topic.partitions.get(&number).filter(|it| !it.has_leader())?.leader_epoch;
+    let without_log = |completeness| ReportedLog {
+        leader_epoch,
+        last_epoch: NO_EPOCH,
+        last_epoch_start: 0,
+        high_watermark: 0,
+        start_offset: 0,
+        end_offset: 0,
+        completeness,
+    };
+    let directories = &node.directories;
+    let Some(replica) = node.broker().partitions.topic_by_id(topic.id).and_then(|it| it.partition(number)) else {
+        if let Some((last_epoch, end_offset)) = directories.incomplete_end(&topic.name, number) {
+            return Some(ReportedLog { last_epoch, end_offset, ..without_log(Completeness::Unreadable) });
+        }
+        let may_exist = directories.is_damaged(&topic.name, number) || directories.iter().any(|it| it.is_offline());
+        return Some(without_log(if may_exist { Completeness::Unreadable } else { Completeness::Doubtful }));
+    };
+    if directories.at(replica.directory())?.failure().is_some() {
+        return Some(without_log(Completeness::Unreadable));
+    }
+    let position = replica.position(leader_epoch);
+    // The start matters only if the epoch has no committed record, and looking it up can read a file.
+    let last_epoch_start = match replica.high_watermark() < position.fetch_offset {
+        true => replica.log().epoch_starts().ok()?.last().map_or(-1, |it| it.start_offset),
+        false => -1,
+    };
+    (replica.current_leader() == (NO_NODE, leader_epoch)).then_some(ReportedLog {
+        leader_epoch,
+        last_epoch: position.last_fetched_epoch,
+        last_epoch_start,
+        high_watermark: replica.high_watermark(),
+        start_offset: position.log_start,
+        end_offset: position.fetch_offset,
+        completeness,
+    })
+}
