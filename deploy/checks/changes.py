@@ -110,7 +110,8 @@ def pod_behind_a_stale_dns_cache_neither_leads_nor_is_ready() -> None:
 
 def drain_waits_for_a_broker_with_a_full_disk() -> None:
     filler = Path(get(f"persistentvolumeclaims/data-{PODS[1]}")["spec"]["volumeName"], "filler")
-    drain = ["kubectl", "drain", "localhost", f"--pod-selector=statefulset.kubernetes.io/pod-name={PODS[0]}"]
+    selector = f"--pod-selector=statefulset.kubernetes.io/pod-name={PODS[0]}"
+    drain = ["kubectl", "drain", "localhost", "--delete-emptydir-data", selector]
 
     def in_service() -> list[str]:
         slices = get("endpointslices?labelSelector=kubernetes.io/service-name=vltava", "apis/discovery.k8s.io/v1")
@@ -122,7 +123,8 @@ def drain_waits_for_a_broker_with_a_full_disk() -> None:
         wait_until("only that broker leaves the Service", lambda: in_service() == [PODS[0], PODS[2]], seconds=120)
         budget = "poddisruptionbudgets/vltava-broker"
         wait_until("the budget is used up", lambda: not get(budget, "apis/policy/v1")["status"]["disruptionsAllowed"])
-        expect("disruption budget" in error_of(*drain, "--timeout=6s"), "the drain failed for another reason")
+        error = error_of(*drain, "--timeout=6s")
+        expect("disruption budget" in error, error)
         filler.unlink()
         run(*drain, "--timeout=300s")
         kubectl("uncordon", "localhost")

@@ -22,6 +22,9 @@
   {{- else if and (hasPrefix "SASL" $used) (not (has (first $old.passwords) $new.passwords)) -}}
     {{- fail (printf "a step is skipped: %s still connects with the old password. First upgrade with auth.adminSecretName=%s,auth.alternateSecretName=%s. %s" $pod (first $new.passwords) (first $old.passwords) $then) -}}
   {{- end -}}
+  {{- if and $old.blocksRollout (not (deepEqual $new (pick $old "listeners" "passwords"))) -}}
+    {{- fail (printf "%s is not ready, and this step would stop a second pod. %s" $pod $then) -}}
+  {{- end -}}
   {{- $passwordsInUse = concat $passwordsInUse $old.passwords -}}
 {{- end -}}
 {{- end -}}
