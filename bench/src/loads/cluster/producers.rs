@@ -47,7 +47,9 @@ impl Client {
             Client::TunedLibrdkafka => {
                 &["socket.timeout.ms=1500", "socket.connection.setup.timeout.ms=1000", "enable.idempotence=true"]
             }
-            Client::TunedJava => &["request.timeout.ms=1500", "socket.connection.setup.timeout.ms=1000"],
+            Client::TunedJava => {
+                &["request.timeout.ms=1500", "socket.connection.setup.timeout.ms=1000", "reconnect.backoff.ms=1000"]
+            }
             Client::Librdkafka | Client::Java | Client::Vltava => &[],
         }
     }
