@@ -76,3 +76,14 @@ fn an_absent_replica_is_awaited_unless_all_others_have_covered_it() {
         assert_eq!(cluster.partition("t", 0).leader, leader);
     }
 }
+
+#[test]
+fn a_later_epoch_without_committed_records_loses_to_the_last_leader() {
+    for (high_watermark, leader) in [(0, 3), (12, 1)] {
+        let mut cluster = after_outage();
+        report(&mut cluster, 1, Doubtful, [1, 10, high_watermark, 13], &[]);
+        report(&mut cluster, 2, Doubtful, [0, 0, 0, 5], &[]);
+        report(&mut cluster, 3, Doubtful, [0, 0, 0, 11], &[]);
+        assert_eq!(cluster.partition("t", 0).leader, leader);
+    }
+}

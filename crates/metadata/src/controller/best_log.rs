@@ -108,6 +108,7 @@ struct Known<'c> {
     log: ReportedLog,
     covered: &'c [(NodeId, i64)],
     is_eligible: bool,
+    is_last_leader: bool,
 }
 
 impl Known<'_> {
@@ -119,7 +120,9 @@ impl Known<'_> {
     /// in its own, so the last epoch alone does not show which log is newer.
     fn is_superseded_by(&self, other: &Known<'_>) -> bool {
         let (own, theirs) = (&self.log, &other.log);
-        let lacks_committed = (own.high_watermark..theirs.high_watermark).contains(&own.last_epoch_start);
+        // Checkpointed high watermarks lag, and the last leader may have committed all of its log.
+        let committed = if other.is_last_leader { theirs.end_offset } else { theirs.high_watermark };
+        let lacks_committed = (own.high_watermark..committed).contains(&own.last_epoch_start);
         let is_overruled =
             other.has_committed_records() && !self.is_eligible && own.high_watermark <= theirs.end_offset;
         own.last_epoch > theirs.last_epoch && theirs.last_epoch != NO_EPOCH && (lacks_committed || is_overruled)
@@ -154,7 +157,8 @@ impl<'c> Comparison<'c> {
             match reported.filter(|(log, _)| log.leader_epoch == partition.leader_epoch) {
                 Some((log, covered)) if log.completeness != Completeness::Unreadable => {
                     let is_eligible = comparison.is_eligible(broker.id);
-                    comparison.known.push(Known { id: broker.id, log, covered, is_eligible });
+                    let is_last_leader = partition.last_known_elr == [broker.id] || partition.isr == [broker.id];
+                    comparison.known.push(Known { id: broker.id, log, covered, is_eligible, is_last_leader });
                 }
                 Some((log, _)) if log.end_offset > 0 => unreadable.push((broker, (log.last_epoch, log.end_offset))),
                 reported => {

@@ -135,8 +135,8 @@ impl LogDirectory {
             };
             Some((partition.clone(), self.find_missing_segment(partition, &expected, hints.log_start)?))
         });
-        self.add_missing_segments(missing.collect())
-            .map_err(|error| self.unwritten(names::MISSING_SEGMENTS, &error))?;
+        let missing: Offsets = missing.collect();
+        self.add_missing_segments(missing.clone()).map_err(|error| self.unwritten(names::MISSING_SEGMENTS, &error))?;
         // From here on the directory is not clean, whatever happens.
         self.remove(names::CLEAN_SHUTDOWN)?;
         self.remove(names::LOGS)?;
@@ -154,6 +154,11 @@ impl LogDirectory {
                 self.edit(names::RECOVERY_POINTS, |offsets| offsets.insert(partition.clone(), end) != Some(end))
                     .map_err(|error| self.unwritten(names::RECOVERY_POINTS, &error))?;
             }
+        }
+        // Recovery ends a log before a segment that a power failure took, which leaves no hole.
+        for log in loaded.logs.iter().filter(|log| missing.get(log.partition()) >= Some(&log.log_end_offset())) {
+            self.accept_missing_segments(log.partition())
+                .map_err(|error| self.unwritten(names::MISSING_SEGMENTS, &error))?;
         }
         self.add_absent(&mut loaded, &partitions, &last, options);
         for log in &loaded.logs {

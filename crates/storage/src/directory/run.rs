@@ -52,10 +52,12 @@ impl RunFile {
     }
 
     /// The segments that a log had, with their lengths. After a restart of the machine, those above the
-    /// recovery point may be gone, which recovery handles.
+    /// recovery point may be shorter, which recovery handles.
     pub(super) fn segments(&self, partition: &TopicPartition, recovery_point: Offset) -> Vec<(Offset, u64)> {
         let segments = self.logs.segments.get(partition).map_or(&[][..], Vec::as_slice);
-        segments.iter().copied().take_while(|(base, _)| self.is_same_boot || *base <= recovery_point).collect()
+        let is_durable =
+            |index: usize| self.is_same_boot || segments.get(index + 1).is_some_and(|next| next.0 <= recovery_point);
+        segments.iter().enumerate().map(|(index, it)| if is_durable(index) { *it } else { (it.0, 0) }).collect()
     }
 }
 

@@ -186,12 +186,20 @@ fn election_does_not_wait_for_a_broker_that_was_down_before_the_power_cut() {
 
 #[test]
 fn replica_that_lacks_a_closed_segment_is_fetched_again() {
-    for (base_offset, is_killed, is_emptied) in [(0, false, false), (1, false, true), (0, true, true), (1, true, false)]
+    for (base_offset, is_killed, is_emptied) in
+        [(0, false, false), (1, false, true), (0, true, true), (1, true, false), (0, true, false)]
     {
         let mut world = cluster(&shape(1 + base_offset), &ALL, &[]);
         for value in ["one", "two", "three"] {
             world.write(A, value);
             world.replica(A).unwrap().log().roll().unwrap();
+        }
+        if is_killed && !is_emptied {
+            // The segments are on disk, but above the checkpointed recovery point.
+            world.replica(A).unwrap().log().sync().unwrap();
+            let disk = world.machine(A).simulated.disk();
+            disk.open(&Path::new(LOG_DIR).join("vltava-run"), Open::ReadWrite).unwrap().sync_data().unwrap();
+            world.lose_power(A);
         }
         if is_killed {
             kill_all(&mut world)
