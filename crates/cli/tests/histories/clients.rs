@@ -97,7 +97,9 @@ impl Clients {
     }
 
     pub async fn create_topics(&self, replication_factor: i16) {
-        let topics = [TOPIC, COPY].map(|name| NewTopic::new(name, PARTITIONS, replication_factor));
+        // The disk faults need closed segments.
+        let topics =
+            [TOPIC, COPY].map(|name| NewTopic::new(name, PARTITIONS, replication_factor).config("segment.ms", "2000"));
         let created = self.admin().create_topics(topics, Execution::Apply).await;
         created.into_values().for_each(|created| drop(created.expect("created")));
     }

@@ -59,10 +59,12 @@ impl Nodes {
                 self.start_all(node).await;
             }
             DiskFault::RemoveFiles => {
+                let directory = self.directory(node, 2);
+                eventually("a segment is closed", async || damage::segments(&disk, &directory).len() > 1).await;
                 self.processes.iter_mut().for_each(BrokerProcess::kill);
                 apply(Damage::RemovePartition, self.directory(node, 0));
                 apply(Damage::RemoveLastSegment, self.directory(node, 1));
-                apply(Damage::RemoveClosedSegment, self.directory(node, 2));
+                apply(Damage::RemoveClosedSegment, directory);
                 self.start_all(node).await;
             }
             DiskFault::FlipBit => {

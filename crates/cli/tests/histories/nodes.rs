@@ -24,7 +24,6 @@ const SETTINGS: &[(&str, &str)] = &[
     ("transaction.state.log.replication.factor", "3"),
     ("transaction.state.log.min.isr", "2"),
     ("log.segment.bytes", "1048576"),
-    ("log.roll.ms", "2000"),
     ("log.cleaner.backoff.ms", "300"),
     ("vltava.log.scan.max.pause.ms", "2000"),
     ("group.initial.rebalance.delay.ms", "0"),
