@@ -354,6 +354,14 @@ impl Recovery<'_> {
         let is_below = |point: Offset| self.end < point && self.hints.log_start < point;
         let next_offset = self.segments.get(index + 1).map(|next| next.base_offset);
         let was_complete = next_offset.is_some_and(|next| self.hints.log_start < next && next <= self.hints.closed_end);
+        if was_complete {
+            // The recovery point will be raised. The next start must not skip this segment by a later snapshot.
+            let scanned_from = segment.base_offset.max(self.hints.recovery_point);
+            for &offset in self.snapshots.iter().filter(|&&offset| offset > scanned_from) {
+                self.home.remove(&names::file_name(offset, names::SNAPSHOT))?;
+            }
+            self.home.sync_names()?;
+        }
         if was_complete
             || is_below(self.hints.recovery_point)
             || (is_below(self.synced) && self.has_batch_from(&segment, position)?)
