@@ -87,3 +87,14 @@ fn a_later_epoch_without_committed_records_loses_to_the_last_leader() {
         assert_eq!(cluster.partition("t", 0).leader, leader);
     }
 }
+
+#[test]
+fn one_intact_log_does_not_outweigh_an_unreadable_one() {
+    for (second, leader) in [(Doubtful, -1), (Intact, 2)] {
+        let mut cluster = after_outage();
+        report(&mut cluster, 1, second, [0, 0, 5, 5], &[]);
+        report(&mut cluster, 3, Completeness::Unreadable, [-1, 0, 0, 0], &[]);
+        report(&mut cluster, 2, Intact, [0, 0, 8, 8], &[]);
+        assert_eq!(cluster.partition("t", 0).leader, leader);
+    }
+}

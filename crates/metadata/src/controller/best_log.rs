@@ -199,8 +199,11 @@ impl<'c> Comparison<'c> {
                 && !self.is_eligible(broker.id)
                 && self.known.iter().all(|it| it.covered.contains(&(broker.id, broker.epoch)))
         };
-        self.is_report_due
-            || !self.known.iter().any(Known::has_committed_records) && !self.unknown.iter().all(is_covered)
+        // A snapshot of a disk can pass for intact. Against an unreadable log, that takes a second replica.
+        let trusted = self.known.iter().filter(|it| it.log.completeness != Completeness::Doubtful).count();
+        let has_unreadable = self.unknown.iter().any(|broker| broker.is_active());
+        let is_known = self.known.iter().any(Known::has_committed_records) && (trusted > 1 || !has_unreadable);
+        self.is_report_due || !is_known && !self.unknown.iter().all(is_covered)
     }
 
     /// Among equal logs, the first replica of the assignment wins.
