@@ -38,9 +38,20 @@ pub(crate) struct Probes {
     node: OnceLock<Arc<Node>>,
     has_started: AtomicBool,
     was_ready: AtomicBool,
+    was_reached: AtomicBool,
 }
 
 impl Probes {
+    /// Fails until the other nodes have reached this one's advertised address once, and while it is not in sync.
+    async fn availability(&self, node: &Node) -> Result<(), String> {
+        let unreached = node.detector.not_reached_by();
+        if !self.was_reached.load(Ordering::Acquire) && !unreached.is_empty() {
+            return Err(format!("nodes {unreached:?} have not reached this node: check DNS and advertised.listeners"));
+        }
+        self.was_reached.store(true, Ordering::Release);
+        in_sync::check(node).await.map_err(str::to_owned)
+    }
+
     /// Notes that the node has joined its cluster and serves all listeners.
     pub(crate) fn set_started(&self) {
         self.has_started.store(true, Ordering::Release);
@@ -57,13 +68,7 @@ impl Probes {
         if !self.has_started.load(Ordering::Acquire) || !has_caught_up || !is_serving(node) {
             return Err("waiting for the controller quorum".to_owned());
         }
-        let unreached = node.detector.not_reached_by();
         match replicas_out_of_sync(node) {
-            0 if !unreached.is_empty() => {
-                return Err(format!(
-                    "nodes {unreached:?} have not reached this node: check DNS and advertised.listeners"
-                ));
-            }
             0 => self.was_ready.store(true, Ordering::Release),
             count => return Err(format!("replicas outside the ISR: {count}")),
         }
@@ -147,7 +152,7 @@ async fn live() -> &'static str {
 /// holds. It is a parameter and not a route, so that a probe also works with an image that does not know it.
 async fn ready(State(probes): State<Arc<Probes>>, uri: Uri) -> (StatusCode, String) {
     let readiness = match (probes.readiness(), probes.node.get()) {
-        (Ok(()), Some(node)) if uri.query() == Some("in-sync") => in_sync::check(node).await.map_err(str::to_owned),
+        (Ok(()), Some(node)) if uri.query() == Some("in-sync") => probes.availability(node).await,
         (readiness, _) => readiness,
     };
     match readiness {

@@ -111,7 +111,7 @@ impl Cluster {
     async fn await_readiness(&self, id: usize, text: &str) {
         let get = async || {
             let mut stream = tokio::net::TcpStream::connect((Ipv4Addr::LOCALHOST, self.http_ports[id])).await?;
-            stream.write_all(b"GET /ready HTTP/1.0\r\n\r\n").await?;
+            stream.write_all(b"GET /ready?in-sync HTTP/1.0\r\n\r\n").await?;
             let mut response = String::new();
             stream.read_to_string(&mut response).await.map(|_| response)
         };
