@@ -41,7 +41,7 @@ async fn check_with_peers(node: &Node) -> Result<(), &'static str> {
     for address in &addresses {
         let query = async { node.peers.connect(Role::Broker, address).await?.ask(&request).await };
         match tasks::timeout(QUERY_TIMEOUT, query).await {
-            Some(Ok(response)) => View::of_response(&response).judge(node.id)?,
+            Some(Ok(response)) => View::of_response(&response, &node.cluster.image()).judge(node.id)?,
             // That broker is down, and the network works.
             Some(Err(PeerError::Refused)) => {}
             Some(Err(_)) | None => continue,
@@ -70,10 +70,18 @@ impl View {
         View { active: active_brokers(image), lagging: lagging.copied().collect() }
     }
 
-    fn of_response(response: &MetadataResponse) -> View {
-        let led = response.topics.iter().flat_map(|topic| &topic.partitions).filter(|it| it.leader_id >= 0);
-        let lagging = led.flat_map(|it| it.replica_nodes.iter().filter(|id| !it.isr_nodes.contains(id)));
-        View { active: response.brokers.iter().map(|it| it.node_id).collect(), lagging: lagging.copied().collect() }
+    /// A response does not say which replicas a reassignment is adding, so those come from the image.
+    fn of_response(response: &MetadataResponse, image: &ClusterImage) -> View {
+        let mut lagging = BTreeSet::new();
+        for topic in &response.topics {
+            for it in topic.partitions.iter().filter(|it| it.leader_id >= 0) {
+                let known = topic.name.as_ref().and_then(|name| image.partition(name, it.partition_index));
+                let adding = known.map(|known| known.adding_replicas.as_slice()).unwrap_or_default();
+                let replicas = it.replica_nodes.iter().copied();
+                lagging.extend(replicas.filter(|id| !it.isr_nodes.contains(id) && !adding.contains(id)));
+            }
+        }
+        View { active: response.brokers.iter().map(|it| it.node_id).collect(), lagging }
     }
 
     /// If all brokers lag, the first one passes so that clients can still bootstrap. The others block a drain.
