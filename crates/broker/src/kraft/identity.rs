@@ -52,8 +52,13 @@ impl MetadataLog {
 
     pub(super) fn store_committed(&self, end: EpochEnd) {
         let file = self.disk.open(&self.path.join(COMMITTED_FILE), Open::Create);
+        let (content, mut stored) = (encode_committed(end), [0; 24]);
+        // A start that changes nothing leaves the file's modification time alone.
+        if file.as_ref().is_ok_and(|file| file.read_exact_at(&mut stored, 0).is_ok()) && content == stored {
+            return;
+        }
         // An older position stays true, and the log's own writes report a full or failed disk.
-        let _ = file.and_then(|file| file.write_all_at(&[IoSlice::new(&encode_committed(end))], 0));
+        let _ = file.and_then(|file| file.write_all_at(&[IoSlice::new(&content)], 0));
     }
 
     /// The timestamp and CRC of the batch at `offset`, if an epoch starts with it.
