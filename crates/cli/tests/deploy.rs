@@ -160,7 +160,7 @@ fn image_is_built_with_the_dist_profile_and_has_what_its_scripts_need() {
 fn the_unit_has_only_what_systemd_knows() {
     /// `systemd.unit(5)`, `systemd.service(5)`, `systemd.exec(5)`, `systemd.kill(5)`: what is used of them.
     const KNOWN: [(&str, &[&str]); 3] = [
-        ("Unit", &["After", "Description", "Documentation", "Wants"]),
+        ("Unit", &["After", "Description", "Documentation", "StartLimitIntervalSec", "Wants"]),
         (
             "Service",
             &[
