@@ -28,9 +28,9 @@ pub enum Client {
     Librdkafka,
     /// Apache Kafka's Java client.
     Java,
-    /// librdkafka with the settings that `docs/cluster.md` recommends.
+    /// librdkafka with the settings that `docs/client-failover.md` recommends.
     TunedLibrdkafka,
-    /// The Java client with the settings that `docs/cluster.md` recommends.
+    /// The Java client with the settings that `docs/client-failover.md` recommends.
     TunedJava,
     /// `vltava-client`.
     Vltava,

@@ -11,6 +11,7 @@
 //! next attempt waits for the pause of the backoff.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use runtime::Random;
@@ -31,6 +32,7 @@ struct Shared {
     peer: Mutex<Peer>,
     state: watch::Sender<State>,
     failures: Mutex<u32>,
+    setup_time: Mutex<Duration>,
 }
 
 #[derive(Clone, Debug)]
@@ -44,12 +46,24 @@ enum State {
 impl Broker {
     pub(crate) fn new(dialer: Dialer, random: Random, peer: Peer) -> Broker {
         let (state, _) = watch::channel(State::Idle);
-        Broker(Arc::new(Shared { dialer, random, peer: Mutex::new(peer), state, failures: Mutex::new(0) }))
+        Broker(Arc::new(Shared {
+            dialer,
+            random,
+            peer: Mutex::new(peer),
+            state,
+            failures: Mutex::new(0),
+            setup_time: Mutex::default(),
+        }))
     }
 
     /// The node's id; `None` for a bootstrap address.
     pub(crate) fn node(&self) -> Option<i32> {
         self.0.peer.lock().node
+    }
+
+    /// How long the last successful connection setup took: two round trips or more.
+    pub(crate) fn setup_time(&self) -> Duration {
+        *self.0.setup_time.lock()
     }
 
     /// The same handle?
@@ -140,10 +154,12 @@ impl Broker {
         let peer = self.peer();
         let config = &shared.dialer.config;
         let setup = Backoff::new(config.connection_setup_timeout, config.connection_setup_timeout_max);
+        let began = Instant::now();
         let outcome = shared.dialer.connect(peer.clone(), setup.pause(failures + 1, &shared.random)).await;
         let next = match outcome {
             Ok(connection) => {
                 *shared.failures.lock() = 0;
+                *shared.setup_time.lock() = began.elapsed();
                 State::Ready(connection)
             }
             Err(error) => {

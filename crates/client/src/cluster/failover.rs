@@ -21,7 +21,9 @@ use super::{Broker, Cluster, Handle, Metadata, Purpose, hedge};
 use crate::connection::{FailoverCheck, LATE_AFTER, ServerKind};
 use crate::together::Boxed;
 
-const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
+/// A probe gets twice the measured connection setup time, within these bounds.
+const MIN_PROBE_TIMEOUT: Duration = Duration::from_millis(200);
+const MAX_PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval between checks of a silent node is a twentieth of its silence, within these bounds.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_INTERVAL: Duration = Duration::from_secs(1);
@@ -121,7 +123,9 @@ impl NodeCheck {
         let is_idle = |broker: &Broker| broker.ready().is_some_and(|connection| connection.in_flight() == 0);
         let idle = cluster.broker(self.node, Purpose::Data).ok().filter(is_idle);
         let Some(broker) = idle.or_else(|| cluster.broker(self.node, Purpose::Probe).ok()) else { return false };
-        matches!(timeout(PROBE_TIMEOUT, hedge::probe(broker)).await, Ok(Ok(_)))
+        let setup_time = cluster.broker(self.node, self.purpose).map_or(Duration::ZERO, |it| it.setup_time());
+        let limit = (setup_time * 2).clamp(MIN_PROBE_TIMEOUT, MAX_PROBE_TIMEOUT);
+        matches!(timeout(limit, hedge::probe(broker)).await, Ok(Ok(_)))
     }
 
     async fn look_up_coordinators(&self, cluster: &Cluster) {
