@@ -18,7 +18,7 @@ fn cluster(min_in_sync: &str) -> Cluster {
         cluster.heartbeat(broker);
     }
     cluster.create_assigned("t", &[&[1, 2, 3]]);
-    cluster.set_config(ConfigResource::topic("t"), "min.insync.replicas", Some(min_in_sync)).unwrap();
+    cluster.set_config(ConfigResource::topic("t"), "min.insync.replicas", Some(min_in_sync)).expect("a valid value");
     cluster
 }
 
@@ -34,7 +34,7 @@ fn report(cluster: &mut Cluster, broker: NodeId, completeness: Completeness, log
         completeness,
     };
     let mut report = LogReport::default();
-    report.logs.insert((cluster.image().topic_id("t").unwrap(), 0), log);
+    report.logs.insert((cluster.image().topic_id("t").expect("the topic exists"), 0), log);
     report.covered = covered.iter().map(|id| (*id, cluster.epoch(*id))).collect();
     cluster.ask(Command::HeartbeatWithLogs(cluster.heartbeat_of(broker), report));
 }
