@@ -15,7 +15,6 @@ mod lease;
 mod lookups;
 mod placement;
 mod produce;
-pub(crate) mod query;
 mod read;
 mod registry;
 mod replica_fetches;

@@ -5,6 +5,7 @@ mod brokers;
 mod connection;
 mod lost;
 mod pool;
+pub(crate) mod query;
 mod security;
 mod tcp;
 #[cfg(test)]

@@ -9,7 +9,7 @@ use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_OFFSET, Offset};
 use wire::offset_for_leader_epoch_response::{Partition, Topic};
 use wire::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 
-use crate::partition::query;
+use crate::peers::query;
 use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {

@@ -1,4 +1,4 @@
-//! Responds to another replica's query (`partition/query.rs`) for compaction or a repair, as leader or as follower.
+//! Responds to another replica's query (`peers/query.rs`) for compaction or a repair, as leader or as follower.
 //!
 //! Authorization: ClusterAction on the cluster.
 

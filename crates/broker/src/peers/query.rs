@@ -4,8 +4,8 @@
 use types::NodeId;
 use wire::{ApiKey, Message, OffsetForLeaderEpochRequest, Reader, ReplicaQuery, ReplicaReport, UnknownTags};
 
-use super::Partition;
-use crate::peers::{BrokerClient, PeerError};
+use super::{BrokerClient, PeerError};
+use crate::partition::Partition;
 
 const TAG: u32 = 10042;
 /// The unknown tagged fields in a query or a report. A query is decoded before it is authorized.
