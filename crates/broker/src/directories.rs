@@ -27,7 +27,7 @@ pub(crate) struct Directories {
     damaged: Mutex<HashMap<TopicPartition, usize>>,
     /// Logs among `loaded` that lack a closed segment, with its base offset.
     incomplete: BTreeMap<TopicPartition, Offset>,
-    /// The last epoch and the end offset of those that are among `damaged`.
+    /// The last epoch and the end offset of those that were taken out of use.
     incomplete_ends: Mutex<HashMap<TopicPartition, (LeaderEpoch, Offset)>>,
     /// Logs that were found at the start and that nobody has asked for yet.
     loaded: Mutex<HashMap<TopicPartition, (Arc<Log>, usize)>>,
@@ -219,6 +219,9 @@ impl Directories {
         options: Arc<LogOptions>,
     ) -> Result<(Arc<Log>, usize), StorageError> {
         self.check_segments(name, place)?;
+        if place.is_new {
+            self.incomplete_ends.lock().remove(name);
+        }
         if self.is_damaged(&name.topic, name.partition) {
             if !place.is_new && !place.can_be_fetched {
                 return Err(StorageError::Offline {
@@ -246,7 +249,7 @@ impl Directories {
         self.incomplete.keys()
     }
 
-    /// The last epoch and the end offset of such a log while it is offline.
+    /// The last epoch and the end offset of such a log, also after it was set aside.
     pub(crate) fn incomplete_end(&self, topic: &str, partition: i32) -> Option<(LeaderEpoch, Offset)> {
         self.incomplete_ends.lock().get(&TopicPartition::new(topic, partition)).copied()
     }
@@ -285,7 +288,6 @@ impl Directories {
             }
         }
         self.damaged.lock().remove(name);
-        self.incomplete_ends.lock().remove(name);
         Ok(())
     }
 

@@ -5,6 +5,7 @@ use metadata::ClusterImage;
 use metadata::controller::{Completeness, LogReport, ReportedLog};
 use types::{NO_EPOCH, NO_NODE};
 
+use crate::directories::is_electable;
 use crate::directories::leaderless::Key;
 use crate::node::Node;
 use crate::tasks;
@@ -32,7 +33,8 @@ pub(crate) fn report(node: &Node) -> Option<LogReport> {
 /// `None` if the replica's role has changed since the image.
 fn describe(node: &Node, image: &ClusterImage, key: Key, completeness: Completeness) -> Option<ReportedLog> {
     let (topic, number) = (image.topic_by_id(key.0)?, key.1);
-    let leader_epoch = topic.partitions.get(&number).filter(|it| !it.has_leader())?.leader_epoch;
+    let registration = topic.partitions.get(&number).filter(|it| !it.has_leader())?;
+    let leader_epoch = registration.leader_epoch;
     let without_log = |completeness| ReportedLog {
         leader_epoch,
         last_epoch: NO_EPOCH,
@@ -54,6 +56,13 @@ fn describe(node: &Node, image: &ClusterImage, key: Key, completeness: Completen
         return Some(without_log(Completeness::Unreadable));
     }
     let position = replica.position(leader_epoch);
+    // The leader was lost before this replica had fetched all that its old log holds.
+    if let Some((last_epoch, end_offset)) = directories.incomplete_end(&topic.name, number)
+        && (last_epoch, end_offset) > (position.last_fetched_epoch, position.fetch_offset)
+        && !is_electable(registration, node.id)
+    {
+        return Some(ReportedLog { last_epoch, end_offset, ..without_log(Completeness::Unreadable) });
+    }
     // The start matters only if the epoch has no committed record, and looking it up can read a file.
     let last_epoch_start = match replica.high_watermark() < position.fetch_offset {
         true => replica.log().epoch_starts().ok()?.last().map_or(-1, |it| it.start_offset),

@@ -149,7 +149,7 @@ pub(super) fn remove_from_partitions(
         let is_trusted = departure == Departure::Clean || departure == Departure::Intact && is_compared();
         change.unclean_shutdown = (!is_trusted).then_some(broker);
         // If the brokers failed together, all of them are complete. A smaller ISR would leave only the last eligible.
-        let are_silent = partition.isr.contains(&broker) && change.isr.iter().all(|id| draft.silent.contains(id));
+        let are_silent = change.isr.iter().all(|id| draft.silent.contains(id));
         if are_silent && draft.keeps_eligible_replicas() && is_compared() {
             change.isr.clear();
         }

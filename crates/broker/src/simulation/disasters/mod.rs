@@ -273,3 +273,9 @@ fn acknowledged_records_on_any_disk_are_served() {
 fn acknowledged_records_survive_many_disasters() {
     run_all(super::seeds_for_minutes());
 }
+
+/// The longest log lacks a closed segment, and its broker returns while a dead one still counts as the leader.
+#[test]
+fn incomplete_log_is_not_given_up_for_a_dead_leader() {
+    run_all([1_798_426_524_683].into_iter());
+}
