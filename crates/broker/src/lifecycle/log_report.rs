@@ -24,7 +24,9 @@ pub(crate) fn report(node: &Node) -> Option<LogReport> {
     };
     report.covered = inherited.covered;
     for (key, is_unconfirmed) in replicas {
-        let completeness = if is_unconfirmed { unconfirmed } else { Completeness::Complete };
+        let registration = image.topic_by_id(key.0).and_then(|topic| topic.partitions.get(&key.1));
+        let is_confirmed = !is_unconfirmed && registration.is_some_and(|it| is_electable(it, node.id));
+        let completeness = if is_confirmed { Completeness::Complete } else { unconfirmed };
         report.logs.extend(describe(node, &image, key, completeness).map(|log| (key, log)));
     }
     Some(report)

@@ -222,3 +222,18 @@ fn replica_that_lacks_a_closed_segment_is_fetched_again() {
         assert!(world.machine(A).node().unwrap().directories.at(0).unwrap().missing_segments().unwrap().is_empty());
     }
 }
+
+#[test]
+fn wiped_replica_does_not_confirm_a_killed_one_against_a_corrupt_log() {
+    let mut world = with_records(&shape(2));
+    // Below the recovery point, an incomplete batch is corruption.
+    world.machine(C).maintain();
+    kill_all(&mut world);
+    for (broker, loss) in [(A, Loss::Partition), (C, Loss::Tail), (B, Loss::None)] {
+        inflict(&mut world, broker, loss);
+        world.restart(broker);
+    }
+    assert!(world.machine(C).node().unwrap().directories.is_damaged(TOPIC, 0));
+    world.run_for(20_000);
+    assert!(!world.registration().has_leader(), "P1: the corrupt log could hold more");
+}
