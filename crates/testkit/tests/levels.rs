@@ -1,7 +1,7 @@
 //! Crates stand in levels: each depends on lower ones only, and siblings never see each other (ARCHITECTURE.md).
 #![allow(clippy::disallowed_methods, reason = "the test reads the source tree")]
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// The level of every crate; a crate that is missing here fails the test.
@@ -101,8 +101,10 @@ fn each_crate_has_one_test_binary_with_all_its_test_files() {
     }
 }
 
-/// The top-level modules of `broker`, from the lowest layer up. A module imports only from the layers before its own.
-const BROKER_LAYERS: &[&[&str]] = &[
+/// The top-level modules of a crate, from the lowest layer up. A module imports only from the layers before its own.
+type Layers = &'static [&'static [&'static str]];
+
+const BROKER: Layers = &[
     &["tasks", "format_scram", "live_config", "memory", "metrics", "pace", "authentication", "authorization", "quotas"],
     &["cluster", "partition"],
     &["activity", "peers", "directories", "fetch_sessions"],
@@ -118,40 +120,104 @@ const BROKER_LAYERS: &[&[&str]] = &[
     &["simulation"],
 ];
 
-/// The modules that the source files under `path` name after `crate::`, without their tests.
-fn imports(path: &Path) -> Vec<String> {
-    if path.is_dir() {
-        let entries = std::fs::read_dir(path).expect("a folder");
-        return entries.flat_map(|entry| imports(&entry.expect("an entry").path())).collect();
+#[test]
+fn broker_modules_import_from_lower_layers_only() {
+    // In test builds, `tasks` runs on the simulation's executor.
+    assert_eq!(layer_violations("broker", BROKER), ["tasks imports simulation"]);
+}
+
+/// The imports of the crate in `crates/<folder>` that do not lead to a lower layer, and the errors of the table itself.
+fn layer_violations(folder: &str, layers: Layers) -> Vec<String> {
+    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(folder).join("src");
+    let layer_of = |module: &str| layers.iter().position(|layer| layer.contains(&module));
+    let root = code(&sources.join("lib.rs"));
+    let exported = root_imports(&root);
+    let (mut wrong, mut modules) = (BTreeSet::new(), BTreeSet::new());
+    wrong.extend(exported.get("*").map(|module| format!("lib.rs imports {module}::*; list the names")));
+    for entry in std::fs::read_dir(&sources).expect("the sources") {
+        let path = entry.expect("an entry").path();
+        let module = path.file_stem().and_then(|name| name.to_str()).expect("a plain name");
+        if ["lib", "tests"].contains(&module) || path.extension().is_some_and(|it| it != "rs") {
+            continue;
+        }
+        modules.insert(module.to_owned());
+        let Some(layer) = layer_of(module) else {
+            wrong.insert(format!("{module} has no layer"));
+            continue;
+        };
+        for name in imports(&path, 1) {
+            let origin = exported.get(name.as_str()).filter(|_| layer_of(&name).is_none());
+            let target = origin.copied().unwrap_or(&name);
+            if target != module && layer_of(target).is_some_and(|of| of >= layer) {
+                let prefix = origin.map(|origin| format!("{origin}::")).unwrap_or_default();
+                wrong.insert(format!("{module} imports {prefix}{name}"));
+            }
+        }
     }
+    let missing = layers.iter().copied().flatten().filter(|module| !modules.contains(**module));
+    wrong.extend(missing.map(|module| format!("{module} does not exist")));
+    wrong.into_iter().collect()
+}
+
+/// A source file without its comment lines and its tests.
+fn code(path: &Path) -> String {
     let text = std::fs::read_to_string(path).expect("a source file");
-    let is_test_file = path.to_string_lossy().ends_with("tests.rs");
-    let source = text.split("#[cfg(test)]\nmod tests {").next().filter(|_| !is_test_file).unwrap_or_default();
-    let after_crate = source.split("crate::").skip(1);
-    let paths = after_crate.flat_map(|rest| match rest.strip_prefix('{') {
-        Some(list) => list.split(';').next().unwrap_or_default().split(',').collect(),
-        None => vec![rest],
-    });
-    paths.map(|path| path.trim().chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect()).collect()
+    let lines = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default().lines();
+    lines.filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n")
+}
+
+/// The names of the crate root that the files under `path` use. `depth` is 1 for a top-level module.
+fn imports(path: &Path, depth: usize) -> Vec<String> {
+    if path.file_stem().is_some_and(|name| name.to_string_lossy().ends_with("tests")) {
+        Vec::new()
+    } else if path.is_dir() {
+        let entries = std::fs::read_dir(path).expect("a folder").map(|entry| entry.expect("an entry").path());
+        entries.flat_map(|path| imports(&path, depth + usize::from(!path.ends_with("mod.rs")))).collect()
+    } else if path.extension().is_some_and(|it| it == "rs") {
+        root_names(&code(path), depth)
+    } else {
+        Vec::new()
+    }
+}
+
+/// The names that follow `crate::`, or as many `super::` as lead from `depth` to the crate root.
+fn root_names(code: &str, depth: usize) -> Vec<String> {
+    let mut names = Vec::new();
+    for rest in code.replace(&"super::".repeat(depth), "crate::").split("crate::").skip(1) {
+        let mut braces = 0;
+        for (at, c) in rest.char_indices() {
+            braces += i32::from(c == '{') - i32::from(c == '}');
+            match (braces, c) {
+                (..=0, _) => break,
+                (1, '{' | ',') => names.push(first_name(&rest[at + 1..]).to_owned()),
+                _ => {}
+            }
+        }
+        names.push(first_name(rest).to_owned());
+    }
+    names.retain(|name| !name.is_empty());
+    names
+}
+
+/// Maps each name that a crate root imports or re-exports to the top-level module that it comes from.
+fn root_imports(root: &str) -> BTreeMap<&str, &str> {
+    let mut origins = BTreeMap::new();
+    for path in root.split(';').filter_map(|statement| Some(statement.rsplit_once("use ")?.1)) {
+        let module = first_name(path.trim_start_matches("crate::").trim_start_matches("self::"));
+        let names = path.split([',', '}']).filter_map(|item| item.trim().rsplit([':', '{', ' ']).next());
+        origins.extend(names.filter(|name| !name.is_empty()).map(|name| (name, module)));
+    }
+    origins
+}
+
+fn first_name(text: &str) -> &str {
+    text.trim_start().split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or_default()
 }
 
 #[test]
-fn broker_modules_import_from_lower_layers_only() {
-    let layer_of = |module: &str| BROKER_LAYERS.iter().position(|layer| layer.contains(&module));
-    let mut wrong = Vec::new();
-    for entry in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../broker/src")).expect("the sources") {
-        let path = entry.expect("an entry").path();
-        let module = path.file_stem().and_then(|name| name.to_str()).expect("a plain name");
-        if module == "lib" {
-            continue;
-        }
-        let layer = layer_of(module).unwrap_or_else(|| panic!("{module} has no layer"));
-        // In test builds, `tasks` runs on the simulation's executor.
-        let is_exempt = |import: &String| import == module || (module, import.as_str()) == ("tasks", "simulation");
-        let upward =
-            imports(&path).into_iter().filter(|it| !is_exempt(it) && layer_of(it).is_some_and(|of| of >= layer));
-        wrong.extend(upward.map(|import| format!("{module} imports {import}")));
-    }
-    wrong.dedup();
-    assert!(wrong.is_empty(), "{wrong:#?}");
+fn layer_check_sees_relative_paths_lists_and_reexports() {
+    let code = "use super::sibling; use super::super::a::A; use crate::{b::{B, inner}, C}; crate::d::run(x, y);";
+    assert_eq!(root_names(code, 2), ["a", "b", "C", "d"]);
+    let root = "mod a;\npub use a::{A, deep::B as C};\npub(crate) use crate::d::D;";
+    assert_eq!(Vec::from_iter(root_imports(root)), [("A", "a"), ("C", "a"), ("D", "d")]);
 }
