@@ -5,7 +5,7 @@ use std::fmt::{self, Debug, Formatter};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use crate::Pattern;
+use crate::{Pattern, Warnings};
 
 /// Keys with their values as text.
 pub type Properties = BTreeMap<String, String>;
@@ -73,6 +73,10 @@ pub struct Key {
     pub aliases: Vec<String>,
     /// How prominently a form shows it.
     pub importance: Importance,
+    /// Why the key has no effect. A configuration that sets it to anything but the default gets a warning.
+    pub ignored: Option<String>,
+    /// Other defaults, each with the value of `connector.class` that selects it.
+    class_defaults: Vec<(String, String)>,
     is_trimmed: bool,
 }
 
@@ -89,6 +93,8 @@ impl Key {
             range: None,
             aliases: Vec::new(),
             importance: Importance::Medium,
+            ignored: None,
+            class_defaults: Vec::new(),
             is_trimmed: true,
         }
     }
@@ -103,6 +109,25 @@ impl Key {
     #[must_use]
     pub fn default(self, value: &str) -> Key {
         Key { default: Some(value.to_owned()), ..self }
+    }
+
+    /// Sets the default for configurations whose `connector.class` is exactly `class`.
+    #[must_use]
+    pub fn default_under(mut self, class: &str, value: &str) -> Key {
+        self.class_defaults.push((class.to_owned(), value.to_owned()));
+        self
+    }
+
+    /// The default for this value of `connector.class`.
+    pub fn default_for(&self, class: &str) -> Option<&str> {
+        let found = self.class_defaults.iter().find(|(known, _)| known == class.trim());
+        found.map(|(_, value)| value.as_str()).or(self.default.as_deref())
+    }
+
+    /// Declares that the key is accepted but has no effect, and why.
+    #[must_use]
+    pub fn ignored(self, reason: &str) -> Key {
+        Key { ignored: Some(reason.to_owned()), importance: Importance::Low, ..self }
     }
 
     /// Allows only these values.
@@ -172,26 +197,40 @@ fn split(list: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Checked properties with their defaults. Keys without a definition are kept as they are.
-#[derive(Clone, Default, PartialEq, Eq)]
-pub struct Config(Properties);
+#[derive(Clone, Default)]
+pub struct Config(Properties, Warnings);
+
+impl PartialEq for Config {
+    fn eq(&self, other: &Config) -> bool {
+        self.0 == other.0
+    }
+}
+
+impl Eq for Config {}
 
 impl Config {
     /// Checks `properties` against the definitions, and returns all errors.
     pub fn parse(keys: &[Key], properties: &Properties) -> Result<Config, Vec<ConfigError>> {
         let (mut values, mut errors) = (properties.clone(), Vec::new());
+        let class = properties.get("connector.class").map_or("", String::as_str);
         for key in keys {
             let given = std::iter::once(&key.name).chain(&key.aliases).find_map(|name| properties.get(name));
             let checked = match given.filter(|value| !(key.required && value.trim().is_empty())) {
                 Some(value) => key.check(value).map(Some),
                 None if key.required => Err(format!("this key is required. {}", key.doc)),
-                None => Ok(key.default.clone()),
+                None => Ok(key.default_for(class).map(str::to_owned)),
             };
             match checked {
                 Ok(value) => values.extend(value.map(|value| (key.name.clone(), value))),
                 Err(message) => errors.push(ConfigError::new(&key.name, message)),
             }
         }
-        if errors.is_empty() { Ok(Config(values)) } else { Err(errors) }
+        if errors.is_empty() { Ok(Config(values, Warnings::default())) } else { Err(errors) }
+    }
+
+    /// Where the plug-in with this configuration reports warnings. The worker adds the plug-in's prefix to their keys.
+    pub fn warnings(&self) -> &Warnings {
+        &self.1
     }
 
     /// All keys and values.

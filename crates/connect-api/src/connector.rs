@@ -30,12 +30,22 @@ pub struct Description {
     pub aliases: Vec<String>,
     /// The plug-in's own keys.
     pub keys: Vec<Key>,
+    /// Keys that the plug-in reads without defining them. A `*` stands for any text. Other keys get a warning.
+    pub other_keys: Vec<String>,
 }
 
 impl Description {
     /// A description.
     pub fn new(class: &str, aliases: &[&str], keys: Vec<Key>) -> Description {
-        Description { class: class.to_owned(), aliases: aliases.iter().map(ToString::to_string).collect(), keys }
+        let aliases = aliases.iter().map(ToString::to_string).collect();
+        Description { class: class.to_owned(), aliases, keys, other_keys: Vec::new() }
+    }
+
+    /// Adds to [`other_keys`](Description::other_keys).
+    #[must_use]
+    pub fn also_reads(mut self, patterns: &[&str]) -> Description {
+        self.other_keys.extend(patterns.iter().map(ToString::to_string));
+        self
     }
 }
 
@@ -106,6 +116,13 @@ pub trait TaskHost: Send + Sync {
     /// writes it to the dead letter queue and returns `Ok`. Otherwise it returns the error, which the task passes on.
     async fn reject(&self, record: &SinkRecord, error: Error) -> Result<()>;
 
+    /// For a sink: reports a record that its configuration tells it to skip. The worker counts it, and logs its topic,
+    /// partition and offset at a limited rate.
+    fn skip(&self, _record: &SinkRecord, _reason: &str) {}
+
+    /// Like [`skip`](TaskHost::skip), for `count` records or events at a `position`, such as a table and an LSN.
+    fn skip_at(&self, _position: &dyn std::fmt::Display, _count: u64, _reason: &str) {}
+
     /// For a sink: commits offsets with their metadata now. It fails if the group has fenced this task.
     async fn commit(&self, offsets: SinkOffsets) -> Result<()>;
 
@@ -132,6 +149,12 @@ pub trait Connector: Send + Sync {
 
     /// Finds the errors that the keys' definitions cannot. It may contact the other system, but changes nothing there.
     async fn validate(&self, _context: &ConnectorContext) -> Vec<ConfigError> {
+        Vec::new()
+    }
+
+    /// Finds keys that have no effect in this configuration, beyond those that are unknown or
+    /// [`ignored`](Key::ignored). The worker reports those of them that the user has set.
+    fn ineffective_keys(&self, _config: &Config) -> Vec<ConfigError> {
         Vec::new()
     }
 

@@ -80,6 +80,7 @@ mod source;
 mod stages;
 pub mod testing;
 mod value;
+mod warnings;
 
 pub use async_trait::async_trait;
 pub use bytes::Bytes;
@@ -96,3 +97,4 @@ pub use source::{Delivered, SourceBatch, SourceOffset, SourcePartition, SourceTa
 pub use stages::{Converter, Encoded, Predicate, RawHeader, Role, Step, Transform, Verdict};
 pub use value::{Struct, Text, Value, java_float};
 pub use vltava_client::{CommittedOffset, ConsumerRecord, TopicPartition};
+pub use warnings::Warnings;

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 
 use crate::{
     Config, ConfigError, Connector, ConnectorContext, Error, FileAccess, Properties, Result, SinkOffsets, SinkRecord,
-    SourceBatch, SourceOffset, SourcePartition, Task, TaskContext, TaskHost,
+    SourceBatch, SourceOffset, SourcePartition, Task, TaskContext, TaskHost, Warnings,
 };
 
 /// What a [`TestHost`] has stored.
@@ -25,9 +25,19 @@ pub struct Stored {
 
 /// A host in memory. It allows all files, tolerates all rejected records and never interrupts.
 #[derive(Debug, Default)]
-pub struct TestHost(Mutex<Stored>);
+pub struct TestHost(Mutex<Stored>, Warnings, Mutex<Vec<String>>);
 
 impl TestHost {
+    /// The warnings of the tasks that it has started.
+    pub fn warnings(&self) -> &Warnings {
+        &self.1
+    }
+
+    /// What its tasks have skipped, each as `POSITION: REASON`. A sink's position is `TOPIC-PARTITION@OFFSET`.
+    pub fn skipped(&self) -> Vec<String> {
+        self.2.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
     /// What it has stored.
     pub fn stored(&self) -> MutexGuard<'_, Stored> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
@@ -55,7 +65,9 @@ impl TestHost {
             return Err(error.into());
         }
         properties.extend(connector.tasks(&whole, 1).await?.into_iter().next().unwrap_or_default());
-        connector.start(TaskContext::new(context(&properties)?, 0, self.clone())).await
+        let (context, warnings) = (context(&properties)?, self.1.clone());
+        context.config.warnings().forward(move |key, message| warnings.warn(key, message));
+        connector.start(TaskContext::new(context, 0, self.clone())).await
     }
 }
 
@@ -78,6 +90,15 @@ impl TaskHost for TestHost {
     async fn reject(&self, record: &SinkRecord, error: Error) -> Result<()> {
         self.stored().rejected.push((record.clone(), error));
         Ok(())
+    }
+
+    fn skip(&self, record: &SinkRecord, reason: &str) {
+        let (partition, offset) = (&record.origin.partition, record.origin.offset);
+        self.skip_at(&format_args!("{}-{}@{offset}", partition.topic, partition.partition), 1, reason);
+    }
+
+    fn skip_at(&self, position: &dyn std::fmt::Display, _count: u64, reason: &str) {
+        self.2.lock().unwrap_or_else(PoisonError::into_inner).push(format!("{position}: {reason}"));
     }
 
     async fn commit(&self, offsets: SinkOffsets) -> Result<()> {

@@ -1,0 +1,56 @@
+//! Warnings of a running plug-in, which the worker writes to its log and to the task's status.
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Debug, Display, Formatter};
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// The limit on keys with a warning. Further ones are dropped.
+const MAX_KEYS: usize = 256;
+
+type Listener = Box<dyn Fn(&str, &str) + Send>;
+
+/// Collects the first warning for each configuration key. Clones share their warnings.
+///
+/// A task, converter, transform or predicate gets it from [`Config::warnings`](crate::Config::warnings).
+#[derive(Clone, Default)]
+pub struct Warnings(Arc<Mutex<State>>);
+
+#[derive(Default)]
+struct State {
+    messages: BTreeMap<String, String>,
+    listener: Option<Listener>,
+}
+
+impl Warnings {
+    /// Reports that the setting `key` has changed a value or has no effect. Only the first call for a key counts, and
+    /// only that call formats `message`, so pass `format_args!`. The message must not contain the values of records.
+    #[cold]
+    pub fn warn(&self, key: &str, message: impl Display) {
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if state.messages.len() < MAX_KEYS && !state.messages.contains_key(key) {
+            let message = message.to_string();
+            if let Some(listener) = &state.listener {
+                listener(key, &message);
+            }
+            state.messages.insert(key.to_owned(), message);
+        }
+    }
+
+    /// The warnings so far, by key.
+    pub fn messages(&self) -> BTreeMap<String, String> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).messages.clone()
+    }
+
+    /// Passes the key and the message of each past and future warning to `listener`, which must not call this value.
+    pub fn forward(&self, listener: impl Fn(&str, &str) + Send + 'static) {
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        state.messages.iter().for_each(|(key, message)| listener(key, message));
+        state.listener = Some(Box::new(listener));
+    }
+}
+
+impl Debug for Warnings {
+    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
+        Debug::fmt(&self.messages(), out)
+    }
+}
