@@ -62,6 +62,22 @@ def wrong_value_stops_one_pod_until_the_rollback() -> None:
         expect(before.items() <= ready_pods().items(), "the rollback replaced a healthy pod")
 
 
+def upgrade_waits_for_the_repair_of_a_pod() -> None:
+    change = r"config.log\.retention\.hours=98"
+    with load("repair", SERVERS):
+        others = ready_pods()
+        del others[PODS[0]]
+        run(*UPGRADE, "--set=updateStrategy=OnDelete", WRONG_VALUE)
+        kubectl("delete", "pod", PODS[0])
+        wait_until("the pod fails", lambda: container(PODS[0]).get("restartCount"))
+        is_refused(change, "updateStrategy=OnDelete")
+        run(*UPGRADE, "--set=updateStrategy=OnDelete", "--set", change)
+        kubectl("delete", "pod", PODS[0])
+        wait_until("all pods are ready", lambda: sorted(ready_pods()) == PODS)
+        expect(others.items() <= ready_pods().items(), "a healthy pod was replaced")
+        roll(*UPGRADE, "--set", change)
+
+
 def release_of_the_earlier_chart_upgrades_in_place() -> None:
     # The earlier binary cannot be probed over IPv6.
     image = [] if socket.AF_INET6 == FAMILY else [f"--set=image.tag={earlier.COMMIT}"]

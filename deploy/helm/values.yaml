@@ -19,6 +19,8 @@ clusterDomain: cluster.local
 ipFamilyPolicy: ""
 # The wait between two pods of an upgrade. It should cover the time for which DNS caches keep a pod's old address.
 minReadySeconds: 30
+# OnDelete: an upgrade stops no pod, and a pod gets the new values when you delete it. Use it to repair a pod that is down.
+updateStrategy: RollingUpdate
 
 controllers:
   count: 3

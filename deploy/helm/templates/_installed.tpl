@@ -3,15 +3,13 @@
 {{- lookup (index . 1) (index . 2) (first .).Release.Namespace (last .) | toJson -}}
 {{- end }}
 
-{{/* "vltava.peering" of each installed pod and pod template, as JSON by name. Empty without access to Kubernetes. */}}
+{{/* "vltava.peering" and the state of each installed pod and pod template, as JSON by name. Empty without access to Kubernetes. */}}
 {{- define "vltava.installedPods" -}}
 {{- $pods := dict -}}
-{{- $replacedFirst := list -}}
 {{- range $role, $set := include "vltava.sets" . | fromYaml -}}
   {{- $name := printf "%s-%s" (include "vltava.name" $) $role -}}
   {{- $spec := (include "vltava.lookup" (list $ "apps/v1" "StatefulSet" $name) | fromJson).spec | default dict -}}
   {{- if $spec.replicas }}{{ $_ := set $pods (print "statefulset/" $name) $spec.template }}{{ end -}}
-  {{- $replacedFirst = append $replacedFirst (printf "pod/%s-%d" $name (sub $spec.replicas 1)) -}}
   {{- range until (int (max $set.count $spec.replicas)) -}}
     {{- with include "vltava.lookup" (list $ "v1" "Pod" (printf "%s-%d" $name .)) | fromJson -}}
       {{- $_ := set $pods (print "pod/" .metadata.name) . -}}
@@ -32,10 +30,10 @@
     {{- end }}{{ end }}{{ end }}{{ end -}}
     {{- $peering = dict "listeners" (list (print $protocol " on set 1")) "passwords" $passwords "mountsConfigMap" true -}}
   {{- end -}}
-  {{- /* A rollout stops the last pod without looking at the others. */ -}}
-  {{- if and $pod.status (not (has $name $replacedFirst)) -}}
-    {{- $_ := set $peering "blocksRollout" true -}}
-    {{- range $pod.status.conditions }}{{ if eq .type "Ready" }}{{ $_ := set $peering "blocksRollout" (ne .status "True") }}{{ end }}{{ end -}}
+  {{- $_ := set $peering "revision" (dig "metadata" "annotations" "vltava/revision" "" $pod) -}}
+  {{- $_ := set $peering "serviceAccount" $pod.spec.serviceAccountName -}}
+  {{- range dig "status" "conditions" list $pod -}}
+    {{- if and (eq .type "Ready") (eq .status "True") (not $pod.metadata.deletionTimestamp) }}{{ $_ := set $peering "isReady" true }}{{ end -}}
   {{- end -}}
   {{- $_ := set $found $name $peering -}}
 {{- end -}}

@@ -22,6 +22,16 @@
   {{- fail (printf "clusterId cannot change after the installation; it is %s" $installed.clusterId) -}}
 {{- end -}}
 
+{{- /* This comes after the check of the voters, so that it never advises to stop one. */ -}}
+{{- $running := include "vltava.lookup" (list . "apps/v1" "StatefulSet" (print $name "-broker")) | fromJson | dig "spec" "replicas" 0 | int -}}
+{{- if lt $brokers $running -}}
+  {{- fail (printf "a step is skipped: brokers.count=%d would stop brokers that may hold the only replicas of a partition. First run `vltava cluster drain ID` for the ids %d to %d, and then `kubectl scale statefulset %s-broker --replicas=%d`" $brokers $brokers (sub $running 1) $name $brokers) -}}
+{{- end -}}
+{{- $minimums := pick $v.config "min.insync.replicas" "transaction.state.log.min.isr" -}}
+{{- if and $installed (gt $running 0) (lt $running 3) (ge $brokers 3) (lt (len $minimums) 2) (contains "\nmin.insync.replicas=1\n" (get ($installed | default dict) "server.properties")) -}}
+  {{- fail "a third broker raises the minimum ISR to 2, so the existing topics would reject writes during a restart. Set min.insync.replicas and transaction.state.log.min.isr to 1 under config until all topics have three replicas" -}}
+{{- end -}}
+
 {{- $own := include "vltava.ownKeys" . | fromYaml -}}
 {{- $perPod := list "node.id" "broker.id" "process.roles" "listeners" "advertised.listeners" "log.dir" "metadata.log.dir" "controller.quorum.bootstrap.servers" -}}
 {{- range $key, $value := $v.config -}}
@@ -79,6 +89,13 @@
   {{- $hasSasl := hasPrefix "SASL" .protocol -}}
   {{- if or (and $hasSasl (not $v.auth.enabled)) (and (hasSuffix "SSL" .protocol) (not $v.tls.enabled)) -}}
     {{- fail (printf "listeners.previousProtocol=%s needs its tls and auth values. To turn them off, take the steps in reverse order" .protocol) -}}
+  {{- end -}}
+  {{- if and (eq .protocol "SSL") $v.auth.enabled (not (hasKey $v.config "super.users")) -}}
+    {{- range $key, $value := $v.config -}}
+      {{- if and (hasSuffix "ssl.client.auth" $key) (ne (toString $value) "none") -}}
+        {{- fail (printf "with config.%s, the principals of the previous listeners come from certificates and have no ACLs yet. Until listeners.step=done, list those of the nodes and clients in config.super.users" $key) -}}
+      {{- end -}}
+    {{- end -}}
   {{- end -}}
   {{- if and $v.external.enabled $v.auth.enabled (not $hasSasl) (not $v.external.allowUnauthenticated) -}}
     {{- fail "the previous listeners have no authentication: set external.enabled after listeners.step=done, or set external.allowUnauthenticated=true" -}}

@@ -1,4 +1,9 @@
-{{- if .Values.rack.enabled }}
+{{- /* A pod that the rollout has not reached still needs the account when it restarts. */}}
+{{- $isUsed := .Values.rack.enabled }}
+{{- range include "vltava.installedPods" . | fromJson }}
+  {{- if eq (toString .serviceAccount) (include "vltava.name" $) }}{{ $isUsed = true }}{{ end }}
+{{- end }}
+{{- if $isUsed }}
 {{- $name := printf "%s-%s-rack" .Release.Namespace (include "vltava.name" .) }}
 apiVersion: v1
 kind: ServiceAccount

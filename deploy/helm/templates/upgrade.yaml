@@ -4,10 +4,11 @@
 {{- $uses := first $new.listeners -}}
 {{- $then := "Wait until each step has reached all pods; see docs/kubernetes.md" -}}
 {{- $passwordsInUse := list -}}
+{{- $pods := include "vltava.installedPods" . | fromJson -}}
 
 {{- /* Each side must accept what the other one connects with. A single node has no other side. */ -}}
 {{- if gt (int .Values.controllers.count) 1 -}}
-{{- range $pod, $old := include "vltava.installedPods" . | fromJson -}}
+{{- range $pod, $old := $pods -}}
   {{- $used := first $old.listeners -}}
   {{- if and (not (has $uses $old.listeners)) (eq (len $old.listeners) 1) -}}
     {{- $step := printf "listeners.step=open,listeners.set=%d,listeners.previousProtocol=%s" (ternary 2 1 (hasSuffix "1" $used)) (first (splitList " " $used)) -}}
@@ -22,9 +23,6 @@
   {{- else if and (hasPrefix "SASL" $used) (not (has (first $old.passwords) $new.passwords)) -}}
     {{- fail (printf "a step is skipped: %s still connects with the old password. First upgrade with auth.adminSecretName=%s,auth.alternateSecretName=%s. %s" $pod (first $new.passwords) (first $old.passwords) $then) -}}
   {{- end -}}
-  {{- if and $old.blocksRollout (not (deepEqual $new (pick $old "listeners" "passwords"))) -}}
-    {{- fail (printf "%s is not ready, and this step would stop a second pod. %s" $pod $then) -}}
-  {{- end -}}
   {{- $passwordsInUse = concat $passwordsInUse $old.passwords -}}
 {{- end -}}
 {{- end -}}
@@ -38,6 +36,34 @@
     {{- else if ne ($claim.storageClassName | default "") $.Values.storageClass -}}
       {{- fail (printf "a StatefulSet cannot change storageClass. To change it for new claims, %s" $orphan) -}}
     {{- end -}}
+  {{- end -}}
+{{- end -}}
+
+{{- /* A rollout goes from the last pod to the first, and stops each without looking at those before it. */ -}}
+{{- if ne (toString .Values.updateStrategy) "OnDelete" -}}
+{{- range $role, $set := include "vltava.sets" . | fromYaml -}}
+  {{- $revision := include "vltava.node" (list $ $role) | fromYaml | dig "metadata" "annotations" "vltava/revision" "" -}}
+  {{- $down := "" -}}
+  {{- range until (int $set.count) -}}
+    {{- $id := printf "pod/%s-%s-%d" $name $role . -}}
+    {{- $pod := get $pods $id | default dict -}}
+    {{- if not $pod.isReady -}}
+      {{- $down = $id -}}
+    {{- else if and $down (ne $pod.revision $revision) -}}
+      {{- fail (printf "%s is not ready, and this upgrade would also stop %s. Wait until it is ready. If it needs the new values, upgrade with updateStrategy=OnDelete and delete it; see docs/kubernetes.md" $down $id) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{- /* A Service changes at once, but a pod advertises its old port until the rollout reaches it. */ -}}
+{{- $external := .Values.external -}}
+{{- $service := (include "vltava.lookup" (list . "v1" "Service" (print $name "-external-0")) | fromJson).spec -}}
+{{- if and $external.enabled $service $pods -}}
+  {{- $port := first $service.ports -}}
+  {{- $firstNodePort := sub $port.nodePort (sub $port.port 9095) -}}
+  {{- if or (ne $service.type $external.type) (and (eq $external.type "NodePort") (ne $firstNodePort (int64 $external.firstNodePort))) -}}
+    {{- fail (printf "a change of external.type or external.firstNodePort can disconnect outside clients until all brokers have restarted. To accept that, first run `kubectl delete service %s-external-0`" $name) -}}
   {{- end -}}
 {{- end -}}
 
