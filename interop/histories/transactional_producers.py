@@ -2,7 +2,8 @@
 
     transactional_producers.py SERVERS TOPIC
 
-For each input line, every producer refreshes its metadata and commits one transaction. Then the line is printed.
+For the input line `commit`, every producer refreshes its metadata and commits one transaction. For `list`, it lists
+all topics, which destroys its handles of stopped brokers. Then the line is printed.
 The process exits with 1 if a producer hangs.
 """
 
@@ -28,6 +29,10 @@ class Worker:
         self.settings = {"bootstrap.servers": servers, "transactional.id": name, "log_level": "0"}
         self.group = Consumer({"group.id": name, "log_level": "0"}).consumer_group_metadata()
         self.producer: Producer | None = None
+
+    def list_all(self) -> None:
+        if self.producer is not None:
+            self.producer.list_topics(None, HANG_TIMEOUT_SECONDS)
 
     def commit(self) -> None:
         while True:
@@ -58,7 +63,7 @@ def main(servers: str, topic: str) -> None:
     with ThreadPoolExecutor(PRODUCERS) as pool:
         for line in sys.stdin:
             faulthandler.dump_traceback_later(HANG_TIMEOUT_SECONDS, exit=True)
-            list(pool.map(Worker.commit, workers))
+            list(pool.map(Worker.list_all if line == "list\n" else Worker.commit, workers))
             faulthandler.cancel_dump_traceback_later()
             print(line, end="", flush=True)
 

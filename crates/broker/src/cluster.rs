@@ -75,6 +75,11 @@ impl Cluster {
         self.0.departures.lock().get(&broker).is_some_and(|&at| tasks::now() - at < time)
     }
 
+    /// True if any broker stopped being active within this time.
+    pub(crate) fn any_left_within(&self, time: Duration) -> bool {
+        self.0.departures.lock().values().any(|&at| tasks::now() - at < time)
+    }
+
     fn record_departures(&self, next: &ClusterImage) {
         let (image, mut departures) = (self.image(), self.0.departures.lock());
         let left = image.brokers().values().filter(|it| it.is_active() && !next.is_active(it.id));

@@ -84,6 +84,11 @@ impl ClientUsage {
         ClientUsage { connected_ms, client_id: OnceLock::new(), throttled_ms, throttled_at_ms }
     }
 
+    /// The time since the connection opened.
+    pub(crate) fn age(&self, now_ms: TimestampMs) -> Duration {
+        Duration::from_millis(now_ms.saturating_sub(self.connected_ms).max(0) as u64)
+    }
+
     /// Stores the client id of the connection's first request.
     pub(crate) fn set_client_id(&self, client_id: &str) {
         self.client_id.get_or_init(|| shortened(client_id).into());

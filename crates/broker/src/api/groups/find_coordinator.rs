@@ -4,19 +4,28 @@
 //! Authorization: Describe on the group or the transactional id.
 //! Skipped: share groups (2): a clear error instead of one that clients retry for ever.
 
+use std::time::Duration;
+
 use security::{Operation, Resource};
 use types::{CONSUMER_OFFSETS, ErrorCode, Str, TRANSACTION_STATE};
 use wire::find_coordinator_response::Coordinator;
 use wire::{FindCoordinatorRequest, FindCoordinatorResponse};
 
 use crate::api::topics::auto_create::auto_create;
+use crate::api::topics::listed_brokers::GRACE_PERIOD;
 use crate::coordinator::partition_of;
 use crate::request::Context;
+use crate::tasks;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
+/// librdkafka's minimum interval between two lookups of a group coordinator, plus a margin.
+const LOOKUP_INTERVAL: Duration = Duration::from_millis(1_200);
 
 pub(crate) async fn handle(context: Context, request: FindCoordinatorRequest) -> FindCoordinatorResponse {
+    if request.key_type == TRANSACTION && context.session.is_librdkafka() {
+        outlast_lookup_interval(&context).await;
+    }
     context.node.lost_brokers.await_failover().await;
     if context.version() >= 4 {
         let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());
@@ -33,6 +42,18 @@ pub(crate) async fn handle(context: Context, request: FindCoordinatorRequest) ->
         host: found.host,
         port: found.port,
         ..FindCoordinatorResponse::default()
+    }
+}
+
+/// After a failover, delays the response until the connection is older than [`LOOKUP_INTERVAL`].
+///
+/// A librdkafka producer that waits for a destroyed group coordinator handle (see `add_offsets_to_txn.rs`) repeats the
+/// lookup only when a connection opens or closes, and at most once a second. If it has lost all connections, it wastes
+/// that attempt. Its last chance is the connection to the transaction coordinator, so that must open a second later.
+async fn outlast_lookup_interval(context: &Context) {
+    let age = context.session.usage().age(context.node.clock.now_ms());
+    if age < LOOKUP_INTERVAL && context.node.cluster.any_left_within(GRACE_PERIOD) {
+        tasks::sleep(LOOKUP_INTERVAL.saturating_sub(age)).await;
     }
 }
 

@@ -15,7 +15,7 @@ use wire::metadata_response::Broker;
 use crate::request::Context;
 
 /// Three times librdkafka's `reconnect.backoff.max.ms`.
-const GRACE_PERIOD: Duration = Duration::from_secs(30);
+pub(crate) const GRACE_PERIOD: Duration = Duration::from_secs(30);
 
 pub(super) fn listed_brokers(context: &Context, request: &MetadataRequest) -> Vec<Broker> {
     let cluster = &context.node.cluster;

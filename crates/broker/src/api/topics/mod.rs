@@ -5,6 +5,6 @@ pub(crate) mod create_partitions;
 pub(crate) mod create_topics;
 pub(crate) mod delete_topics;
 pub(crate) mod describe_topic_partitions;
-mod listed_brokers;
+pub(crate) mod listed_brokers;
 pub(crate) mod metadata;
 pub(crate) mod placement;
