@@ -69,32 +69,32 @@
 mod config;
 mod connector;
 mod date_pattern;
-mod decimal;
-mod error;
-pub mod json;
 mod pattern;
 mod record;
-mod schema;
 mod sink;
 mod source;
 mod stages;
 pub mod testing;
-mod value;
 mod warnings;
 
 pub use async_trait::async_trait;
 pub use bytes::Bytes;
 pub use config::{Config, ConfigError, Importance, Key, KeyType, Properties};
 pub use connector::{Connector, ConnectorContext, ConnectorType, Description, FileAccess, Task, TaskContext, TaskHost};
+pub use data::{
+    Decimal, Error, ErrorKind, Field, Logical, Result, Schema, SchemaParts, Struct, Text, Type, Value, java_float, json,
+};
 pub use date_pattern::DatePattern;
-pub use decimal::Decimal;
-pub use error::{Error, ErrorKind, Result};
 pub use pattern::Pattern;
 pub use record::{Data, Header, Record};
-pub use schema::{Field, Logical, Schema, SchemaParts, Type};
 pub use sink::{SinkOffsets, SinkRecord, SinkTask};
 pub use source::{Delivered, SourceBatch, SourceOffset, SourcePartition, SourceTask};
 pub use stages::{Converter, Encoded, Predicate, RawHeader, Role, Step, Transform, Verdict};
-pub use value::{Struct, Text, Value, java_float};
 pub use vltava_client::{CommittedOffset, ConsumerRecord, TopicPartition};
 pub use warnings::Warnings;
+
+impl From<ConfigError> for Error {
+    fn from(error: ConfigError) -> Error {
+        Error::fatal(error)
+    }
+}

@@ -13,7 +13,10 @@ pub mod protobuf;
 pub mod schema;
 pub mod text;
 mod tree;
+pub mod values;
 pub mod wire;
+
+pub use data;
 
 pub use self::codec::Codec;
 pub use self::decoder::{Decoder, Lookup, Payload};

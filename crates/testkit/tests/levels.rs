@@ -6,7 +6,7 @@ use std::path::Path;
 
 /// The level of every crate; a crate that is missing here fails the test.
 const LEVELS: &[(u8, &[&str])] = &[
-    (0, &["types", "schema"]),
+    (0, &["types", "schema", "data"]),
     (1, &["wire", "batch", "config", "runtime", "observe", "machine"]),
     (2, &["records", "security", "tls", "streams-plan"]),
     (3, &["quorum", "metadata", "replication", "groups", "transactions", "storage", "net", "oauth"]),

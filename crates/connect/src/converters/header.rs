@@ -7,11 +7,11 @@ use bytes::Bytes;
 use connect_api::{
     Config, Converter, Data, Decimal, Encoded, Error, Logical, RawHeader, Result, Role, Schema, Step, Text, Type, Value,
 };
+pub(crate) use formats::data::time::DAY_MS;
 use jiff::Timestamp;
 
 use crate::plugins::Built;
 
-pub(crate) const DAY_MS: i64 = 86_400_000;
 /// Text with a deeper nesting of arrays and maps stays a string.
 const MAX_DEPTH: usize = 32;
 /// Text with a longer number or a larger exponent stays a string.

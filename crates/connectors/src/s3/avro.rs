@@ -1,67 +1,73 @@
-//! Avro's binary encoding, schemas and container files. Files for Parquet buffer their rows in this encoding too.
+//! The Avro schema of a file, and its rows. Files for Parquet buffer their rows in Avro's encoding too.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
-use apache_avro::Codec;
-use connect_api::{Bytes, Decimal, Error, Result, Text, Value};
+use connect_api::{Bytes, Error, Result, Schema, Text, Value};
+use formats::avro::AvroSchema;
+use formats::avro::container::{self, Compression};
+use formats::schema::{Schema as Parsed, SchemaType};
+use formats::values::{AvroWriter, Options};
 use serde_json::{Value as Json, json};
 
 use super::format::{Block, write_json};
 use super::plan::hash;
 use super::shape::{Kind, Shape};
 
-/// Appends a value. Fields are matched by name, so the value may have another version of the schema, or none.
-pub(super) fn encode(shape: &Shape, value: &Value, out: &mut Vec<u8>) -> Result<()> {
-    if shape.optional {
-        write_long(i64::from(!value.is_null()), out);
+/// The Avro schema for rows of this shape.
+pub(super) fn schema(shape: &Shape) -> Result<Arc<AvroSchema>> {
+    match Parsed::parse_stored(SchemaType::Avro, &Names::default().schema(shape).to_string(), &[]) {
+        Ok(Parsed::Avro(schema)) => Ok(schema),
+        other => Err(Error::data(other.err().map(|it| it.reason).unwrap_or_default()).context("the file's schema")),
     }
-    let mismatch = || Error::data(format!("a value of the type {} does not fit the schema", value.type_name()));
-    match (&shape.kind, value) {
-        (_, Value::Null) if shape.optional => {}
-        (_, Value::Null) => {
-            return encode(shape, shape.default.as_ref().filter(|value| !value.is_null()).ok_or_else(mismatch)?, out);
-        }
-        (Kind::Boolean, Value::Boolean(value)) => out.push(u8::from(*value)),
-        (Kind::Date, Value::Date(number)) | (Kind::Time, Value::Time(number)) => write_long((*number).into(), out),
-        (Kind::Timestamp, Value::Timestamp(ms)) => write_long(*ms, out),
-        (Kind::Int(_) | Kind::Date | Kind::Time, _) => {
-            write_long(value.as_i64().filter(|number| i32::try_from(*number).is_ok()).ok_or_else(mismatch)?, out);
-        }
-        (Kind::Long | Kind::Timestamp, _) => write_long(value.as_i64().ok_or_else(mismatch)?, out),
-        (Kind::Float, _) => out.extend((as_f64(value).ok_or_else(mismatch)? as f32).to_le_bytes()),
-        (Kind::Double, _) => out.extend(as_f64(value).ok_or_else(mismatch)?.to_le_bytes()),
-        (Kind::Text | Kind::Unknown, Value::String(text)) => write_bytes(text.as_bytes(), out),
-        (Kind::Text | Kind::Unknown, _) => {
+}
+
+/// Writes a value into the empty buffer `out`. `own` is its schema, if the shape was derived from that.
+pub(super) fn encode(
+    shape: &Shape,
+    avro: &AvroSchema,
+    own: Option<&Schema>,
+    value: &Value,
+    out: &mut Vec<u8>,
+) -> Result<()> {
+    let mut options = Options::default();
+    (options.is_derived, options.ignores_defaults, options.prefixes_bytes) = (true, true, true);
+    let writer = AvroWriter::new(avro, options);
+    if own.is_some() && writer.append(own, value, out).is_ok() {
+        return Ok(());
+    }
+    out.clear();
+    writer.append(None, &project(shape, value)?, out)
+}
+
+/// The value in the file's shape. Fields are matched by name, so it may have another version of the schema, or none.
+fn project(shape: &Shape, value: &Value) -> Result<Value> {
+    Ok(match (&shape.kind, value) {
+        (_, Value::Null) => match shape.default.as_ref().filter(|default| !shape.optional && !default.is_null()) {
+            Some(default) => project(shape, default)?,
+            None => Value::Null,
+        },
+        (Kind::Text | Kind::Unknown, _) if value.as_str().is_none() => {
             let mut text = Vec::new();
             write_json(None, value, true, &mut text)?;
-            write_bytes(&text, out);
-        }
-        (Kind::Bytes, Value::Bytes(bytes)) => write_bytes(bytes, out),
-        (Kind::Decimal { precision, scale }, Value::Decimal(decimal)) => {
-            write_bytes(fitted(decimal, *precision, *scale)?.unscaled(), out);
+            String::from_utf8(text).map_err(Error::data)?.into()
         }
         (Kind::List(item), Value::Array(items)) => {
-            write_count(items.len(), out);
-            items.iter().try_for_each(|value| encode(item, value, out))?;
-            out.push(0);
+            Value::Array(items.iter().map(|it| project(item, it)).collect::<Result<_>>()?)
         }
-        (Kind::Map(key_shape, value_shape), Value::Map(entries)) => {
-            write_count(entries.len(), out);
-            for (key, value) in entries {
-                encode(key_shape, key, out)?;
-                encode(value_shape, value, out)?;
-            }
-            out.push(0);
+        (Kind::Map(key, item), Value::Map(entries)) => {
+            let entries = entries.iter().map(|it| Ok((project(key, &it.0)?, project(item, &it.1)?)));
+            Value::Map(entries.collect::<Result<_>>()?)
         }
         (Kind::Record { fields, .. }, Value::Struct(_) | Value::Map(_)) => {
-            for (position, (name, shape)) in fields.iter().enumerate() {
-                let value = field(value, position, name).or(shape.default.as_ref()).unwrap_or(&Value::Null);
-                encode(shape, value, out).map_err(|error| error.context(format_args!("field `{name}`")))?;
-            }
+            let values = fields.iter().enumerate().map(|(position, (name, shape))| {
+                project(shape, field(value, position, name).or(shape.default.as_ref()).unwrap_or(&Value::Null))
+            });
+            Value::Array(values.collect::<Result<_>>()?)
         }
-        _ => return Err(mismatch()),
-    }
-    Ok(())
+        (_, Value::Array(_)) => return Err(Error::data("an array does not fit the schema")),
+        _ => value.clone(),
+    })
 }
 
 /// A field by name. It is usually at `position`.
@@ -76,77 +82,25 @@ fn field<'a>(record: &'a Value, position: usize, name: &str) -> Option<&'a Value
     expected.filter(|(found, _)| *found == Some(name)).map(|(_, value)| value).or_else(|| record.get(name))
 }
 
-fn as_f64(value: &Value) -> Option<f64> {
-    match *value {
-        Value::Float32(number) => Some(number.into()),
-        Value::Float64(number) => Some(number),
-        _ => value.as_i64().map(|number| number as f64),
-    }
-}
-
-fn fitted(decimal: &Decimal, precision: i32, scale: i32) -> Result<Decimal> {
-    let decimal = decimal.with_scale(scale)?;
-    // A byte adds fewer than 2.5 digits.
-    if decimal.unscaled().len() * 5 > precision as usize * 2 {
-        let digits = decimal.to_string().trim_start_matches(['-', '0', '.']).bytes().filter(u8::is_ascii_digit).count();
-        if digits > precision as usize {
-            return Err(Error::data(format!(
-                "a decimal has {digits} digits, but its schema's connect.decimal.precision is {precision}"
-            )));
-        }
-    }
-    Ok(decimal)
-}
-
-fn write_long(number: i64, out: &mut Vec<u8>) {
-    let mut rest = ((number << 1) ^ (number >> 63)) as u64;
-    while rest >= 0x80 {
-        out.push(rest as u8 | 0x80);
-        rest >>= 7;
-    }
-    out.push(rest as u8);
-}
-
-fn write_bytes(bytes: &[u8], out: &mut Vec<u8>) {
-    write_long(bytes.len() as i64, out);
-    out.extend_from_slice(bytes);
-}
-
-/// Starts the only block of an array or a map. An empty one has no block.
-fn write_count(count: usize, out: &mut Vec<u8>) {
-    if count > 0 {
-        write_long(count as i64, out);
-    }
-}
-
 /// A container file. Its sync marker derives from `name`, so a replay gives the same bytes.
-pub(super) fn container(shape: &Shape, blocks: Vec<Block>, codec: Codec, name: &str) -> Result<Vec<Bytes>> {
-    let marker: Vec<u8> = (0..4).flat_map(|round| hash(&format!("{round}{name}")).to_le_bytes()).collect();
-    let schema = Names::default().schema(shape).to_string();
-    let mut header = b"Obj\x01".to_vec();
-    write_long(2, &mut header);
-    for text in ["avro.schema", &schema, "avro.codec", codec.into()] {
-        write_bytes(text.as_bytes(), &mut header);
-    }
-    header.push(0);
-    header.extend(&marker);
-    let mut pieces = vec![header.into()];
-    for Block { rows, mut bytes } in blocks {
-        codec.compress(&mut bytes).map_err(Error::failed)?;
-        let mut piece = Vec::with_capacity(bytes.len() + 40);
-        write_long(rows as i64, &mut piece);
-        write_bytes(&bytes, &mut piece);
-        piece.extend(&marker);
-        pieces.push(piece.into());
-    }
-    Ok(pieces)
+pub(super) fn container(shape: &Shape, blocks: Vec<Block>, codec: Compression, name: &str) -> Result<Vec<Bytes>> {
+    let marker = std::array::from_fn(|index| hash(&format!("{}{name}", index / 4)).to_le_bytes()[index % 4]);
+    let header = container::header(&Names::default().schema(shape).to_string(), codec, &marker);
+    let blocks = blocks.into_iter().map(|block| container::block(block.rows, block.bytes, codec, &marker));
+    [Ok(header)].into_iter().chain(blocks).map(|piece| piece.map(Bytes::from).map_err(Error::failed)).collect()
 }
 
 /// The records that a schema has defined so far. Avro allows one definition for each name.
-#[derive(Default)]
 struct Names<'a> {
     defined: Vec<(&'a Kind, String)>,
     taken: HashSet<String>,
+}
+
+impl Default for Names<'_> {
+    fn default() -> Self {
+        let primitives = ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
+        Names { defined: Vec::new(), taken: primitives.map(str::to_owned).into() }
+    }
 }
 
 impl<'a> Names<'a> {

@@ -4,11 +4,12 @@
 //! Parquet rows without a schema are buffered as JSON, because their shape is known only when the file ends.
 
 use std::io::Write;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use apache_avro::{Codec, DeflateSettings};
 use connect_api::{Bytes, Config, ConfigError, Data, Error, Result, Schema, Value, json};
 use flate2::write::GzEncoder;
+use formats::avro::AvroSchema;
+use formats::avro::container::Compression as Codec;
 use parquet::basic::Compression;
 
 use super::config::{Compatibility, name_part};
@@ -42,7 +43,7 @@ impl Format {
                 separator: separator(config)?,
             },
             "avro.AvroFormat" | "AvroFormat" | "avro" => Format::Avro(match config.text("avro.codec") {
-                "deflate" => Codec::Deflate(DeflateSettings::default()),
+                "deflate" => Codec::Deflate,
                 "snappy" => Codec::Snappy,
                 _ => Codec::Null,
             }),
@@ -78,7 +79,7 @@ impl Format {
         matches!(self, Format::Avro(_) | Format::Parquet(_))
     }
 
-    /// Appends the row of `data` in a file with this layout.
+    /// Writes the row of `data` in a file with this layout into the empty buffer `out`.
     pub(super) fn encode(&self, layout: Option<&Layout>, data: &Data, out: &mut Vec<u8>) -> Result<()> {
         match (self, layout) {
             (Format::Bytes { separator, .. }, _) => {
@@ -97,7 +98,11 @@ impl Format {
                 out.push(b'\n');
             }
             _ if data.value.is_null() => return Err(Error::data("Avro and Parquet files cannot contain a null key")),
-            (_, Some(layout)) => avro::encode(&layout.shape, &data.value, out)?,
+            (_, Some(layout)) => {
+                let schema = layout.avro.get_or_init(|| avro::schema(&layout.shape)).as_ref().map_err(Error::clone)?;
+                let own = data.schema.as_ref().filter(|own| **own == layout.schema);
+                avro::encode(&layout.shape, schema, own, &data.value, out)?;
+            }
             (_, None) => {
                 write_json(None, &data.value, true, out)?;
                 out.push(b'\n');
@@ -126,11 +131,12 @@ pub(super) fn write_json(schema: Option<&Schema>, value: &Value, numeric: bool, 
 pub(super) struct Layout {
     pub schema: Schema,
     shape: Shape,
+    avro: OnceLock<Result<Arc<AvroSchema>>>,
 }
 
 impl Layout {
     pub(super) fn new(schema: &Schema) -> Arc<Layout> {
-        Arc::new(Layout { schema: schema.clone(), shape: Shape::of(schema).into_root() })
+        Arc::new(Layout { schema: schema.clone(), shape: Shape::of(schema).into_root(), avro: OnceLock::new() })
     }
 }
 
@@ -212,11 +218,12 @@ impl Buffer {
             return Ok((layout.shape.clone(), self.blocks));
         }
         let (shape, mut blocks, mut row) = (self.inference.finish(), Vec::new(), Vec::new());
+        let schema = avro::schema(&shape)?;
         for block in self.blocks {
             let lines = Bytes::from(block.bytes);
             for line in lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
                 row.clear();
-                avro::encode(&shape, &json::parse(&lines.slice_ref(line))?, &mut row)?;
+                avro::encode(&shape, &schema, None, &json::parse(&lines.slice_ref(line))?, &mut row)?;
                 push_row(&mut blocks, &row);
             }
         }

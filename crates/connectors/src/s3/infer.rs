@@ -9,6 +9,9 @@ use super::shape::{Kind, Shape};
 
 /// The most fields of a file. An object that would add more becomes a string of JSON.
 const MAX_FIELDS: usize = 2000;
+/// Deeper values and objects with longer keys also become strings, so that the Avro schema stays within its limits.
+const MAX_DEPTH: usize = 24;
+const MAX_NAME_BYTES: usize = 300;
 
 #[derive(Default)]
 pub(super) struct Inference {
@@ -18,7 +21,7 @@ pub(super) struct Inference {
 
 impl Inference {
     pub(super) fn add(&mut self, value: &Value) {
-        widen(&mut self.root, value, &mut self.fields);
+        widen(&mut self.root, value, &mut self.fields, 0);
     }
 
     /// An estimate of its memory.
@@ -32,7 +35,7 @@ impl Inference {
     }
 }
 
-fn widen(shape: &mut Shape, value: &Value, field_count: &mut usize) {
+fn widen(shape: &mut Shape, value: &Value, field_count: &mut usize, depth: usize) {
     shape.optional = true;
     let seen = match value {
         Value::Null => return,
@@ -43,16 +46,17 @@ fn widen(shape: &mut Shape, value: &Value, field_count: &mut usize) {
         Value::Date(_) => Kind::Date,
         Value::Time(_) => Kind::Time,
         Value::Timestamp(_) => Kind::Timestamp,
+        _ if depth == MAX_DEPTH => Kind::Text,
         Value::Array(items) => {
             if shape.kind == Kind::Unknown {
                 shape.kind = Kind::List(Box::new(Shape { optional: true, ..Shape::default() }));
             }
             match &mut shape.kind {
-                Kind::List(item) => return items.iter().for_each(|value| widen(item, value, field_count)),
+                Kind::List(item) => return items.iter().for_each(|value| widen(item, value, field_count, depth + 1)),
                 _ => Kind::Text,
             }
         }
-        Value::Map(entries) => match widen_record(shape, entries, field_count) {
+        Value::Map(entries) => match widen_record(shape, entries, field_count, depth + 1) {
             Some(()) => return,
             None => Kind::Text,
         },
@@ -67,7 +71,7 @@ fn widen(shape: &mut Shape, value: &Value, field_count: &mut usize) {
 }
 
 /// Returns `None` if the shape cannot be a record with these entries.
-fn widen_record(shape: &mut Shape, entries: &[(Value, Value)], field_count: &mut usize) -> Option<()> {
+fn widen_record(shape: &mut Shape, entries: &[(Value, Value)], field_count: &mut usize, depth: usize) -> Option<()> {
     if shape.kind == Kind::Unknown {
         shape.kind = Kind::Record { name: None, fields: Vec::new() };
     }
@@ -78,7 +82,7 @@ fn widen_record(shape: &mut Shape, entries: &[(Value, Value)], field_count: &mut
         let known = fields.get(position).is_some_and(is_match).then_some(position);
         let index = match known.or_else(|| fields.iter().position(is_match)) {
             Some(index) => index,
-            None if *field_count >= MAX_FIELDS => return None,
+            None if *field_count >= MAX_FIELDS || key.len() > MAX_NAME_BYTES => return None,
             None => {
                 *field_count += 1;
                 // The name is copied, because the key may share the buffer of a whole fetch.
@@ -86,7 +90,7 @@ fn widen_record(shape: &mut Shape, entries: &[(Value, Value)], field_count: &mut
                 fields.len() - 1
             }
         };
-        widen(&mut fields[index].1, value, field_count);
+        widen(&mut fields[index].1, value, field_count, depth);
     }
     Some(())
 }

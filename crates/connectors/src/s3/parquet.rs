@@ -175,15 +175,10 @@ fn push_levels(width: usize, levels: Levels, columns: &mut [Column]) -> &mut [Co
 }
 
 fn read_long(row: &mut Bytes) -> i64 {
-    let (mut number, mut shift) = (0u64, 0);
-    loop {
-        let byte = row.get_u8();
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return (number >> 1) as i64 ^ -((number & 1) as i64);
-        }
-        shift += 7;
-    }
+    let mut reader = formats::avro::binary::Reader::new(row);
+    let number = reader.long().expect("the sink has encoded the row");
+    row.advance(row.len() - reader.rest().len());
+    number
 }
 
 fn write_group(file: &mut SerializedFileWriter<Vec<u8>>, columns: &mut [Column]) -> Result<()> {

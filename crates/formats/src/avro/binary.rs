@@ -161,7 +161,8 @@ impl<'a> Reader<'a> {
         DataError::new(format_args!("a value needs {needed} bytes, but only {} are left", self.rest.len()))
     }
 
-    pub(crate) fn rest(&self) -> &'a [u8] {
+    /// The bytes that are not yet read.
+    pub fn rest(&self) -> &'a [u8] {
         self.rest
     }
 }

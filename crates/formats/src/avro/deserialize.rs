@@ -53,7 +53,11 @@ impl<'a, 'de> Datum<'a, 'de> {
                 return Ok(Some(Guid(self.binary()?.try_into().map_err(DataError::new)?).to_string()));
             }
             Some(Logical::Decimal { scale, .. }) => logical::write_decimal(self.binary()?, scale, &mut text)?,
-            Some(time) => logical::write_time(time, self.reader.long()?, &mut text)
+            Some(_) => self
+                .node
+                .temporal()
+                .zip(Some(self.reader.long()?))
+                .and_then(|(kind, number)| data::time::write(kind, number, &mut text))
                 .ok_or_else(|| DataError::new("the date or time is out of range"))?,
         }
         String::from_utf8(text).map(Some).map_err(DataError::new)

@@ -149,6 +149,13 @@ impl<'a> Encoder<'a> {
 
     fn scalar(&mut self, id: NodeId, tree: &Tree) -> Encoded {
         let node = self.schema.node(id);
+        if let (Value::Number(digits) | Value::String(digits), Some(Logical::Decimal { scale, .. })) =
+            (&tree.value, node.logical)
+            && !self.is_default
+            && tree::is_number(digits)
+        {
+            return node.encode_decimal(&logical::parse_decimal(digits, scale)?, self.out).map_err(DataError::new);
+        }
         let written = match (&node.kind, &tree.value) {
             (Kind::Null, Value::Null) => Some(()),
             (Kind::Boolean, Value::Bool(value)) => {
@@ -163,9 +170,9 @@ impl<'a> Encoder<'a> {
                 let index = enumeration.symbols.iter().position(|symbol| symbol == given);
                 index.map(|index| write_long(self.out, index as i64))
             }
-            (Kind::Bytes, value) => self.bytes(node, value, 0)?.map(|bytes| write_bytes(self.out, &bytes)),
+            (Kind::Bytes, value) => Self::bytes(node, value).map(|bytes| write_bytes(self.out, &bytes)),
             (Kind::Fixed(fixed), value) => {
-                let bytes = self.bytes(node, value, fixed.size)?.filter(|bytes| bytes.len() == fixed.size);
+                let bytes = Self::bytes(node, value).filter(|bytes| bytes.len() == fixed.size);
                 bytes.map(|bytes| self.out.extend_from_slice(&bytes))
             }
             _ => None,
@@ -173,17 +180,9 @@ impl<'a> Encoder<'a> {
         written.ok_or_else(|| self.mismatch(id, tree))
     }
 
-    /// A decimal is sign-extended to `size` bytes.
-    fn bytes<'v>(&self, node: &Node, value: &'v Value, size: usize) -> Encoded<Option<Cow<'v, [u8]>>> {
+    fn bytes<'v>(node: &Node, value: &'v Value) -> Option<Cow<'v, [u8]>> {
         let bytes = match (value, node.logical) {
-            (Value::Bytes(bytes), _) => return Ok(Some(Cow::Borrowed(bytes))),
-            (Value::Number(digits) | Value::String(digits), Some(Logical::Decimal { precision, scale }))
-                if !self.is_default && tree::is_number(digits) && size <= MAX_DECODED_BYTES =>
-            {
-                let bytes = logical::parse_decimal(digits, precision, scale)?;
-                let sign = if bytes[0] >= 0x80 { 0xff } else { 0 };
-                Some([vec![sign; size.saturating_sub(bytes.len())], bytes].concat())
-            }
+            (Value::Bytes(bytes), _) => return Some(Cow::Borrowed(bytes)),
             (Value::String(text), Some(Logical::Uuid)) if text.len() == 36 => {
                 Guid::parse(text).map(|uuid| uuid.0.to_vec())
             }
@@ -191,7 +190,7 @@ impl<'a> Encoder<'a> {
             (Value::Array(items), _) => items.iter().map(|item| u8::try_from(item.as_i64()?).ok()).collect(),
             _ => None,
         };
-        Ok(bytes.map(Cow::Owned))
+        bytes.map(Cow::Owned)
     }
 }
 
@@ -214,7 +213,7 @@ fn may_accept(node: &Node, value: &Value) -> bool {
 }
 
 fn integer(node: &Node, tree: &Tree) -> Option<i64> {
-    let value = tree.as_i64().or_else(|| logical::parse_time(node.logical?, tree.as_str()?))?;
+    let value = tree.as_i64().or_else(|| data::time::parse(node.temporal()?, tree.as_str()?))?;
     (matches!(node.kind, Kind::Long) || i32::try_from(value).is_ok()).then_some(value)
 }
 

@@ -1,6 +1,7 @@
 //! Avro: the schema tree, the binary encoding, and conversion to and from JSON and serde's types.
 
 pub mod binary;
+pub mod container;
 mod deserialize;
 mod encode;
 mod logical;

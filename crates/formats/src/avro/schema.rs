@@ -1,5 +1,7 @@
 //! The tree of an Avro schema. Nodes refer to each other by index, so a recursive type is a cycle of indexes.
 
+pub use data::time::TimeUnit;
+
 use crate::tree::{Members, Numbers, Tree};
 
 /// A parsed Avro schema with the types of its references. [`crate::schema::Schema::parse`] makes one.
@@ -264,17 +266,6 @@ pub enum Logical {
     Timestamp(TimeUnit),
     /// The time since 1970-01-01 00:00 in no particular time zone.
     LocalTimestamp(TimeUnit),
-}
-
-/// The unit of a time or a timestamp.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TimeUnit {
-    /// Milliseconds.
-    Millis,
-    /// Microseconds.
-    Micros,
-    /// Nanoseconds.
-    Nanos,
 }
 
 impl Logical {

@@ -2,6 +2,8 @@
 
 use std::io::Write;
 
+use data::json::write_utf8_string;
+
 use super::binary::Reader;
 use super::{AvroSchema, Kind, Logical, Node, NodeId, Record, logical};
 use crate::DataError;
@@ -65,7 +67,7 @@ impl Printer<'_> {
         while let count @ 1.. = self.reader.block()? {
             for _ in 0..count {
                 if is_map {
-                    string(self.reader.string()?, self.out)?;
+                    write_utf8_string(self.out, self.reader.string()?);
                     self.out.push(b':');
                 }
                 self.value(inner).map_err(|error| error.within("[]"))?;
@@ -87,12 +89,12 @@ impl Printer<'_> {
 fn scalar(node: &Node, reader: &mut Reader<'_>, out: &mut Vec<u8>) -> Written {
     match &node.kind {
         Kind::Boolean => out.extend_from_slice(if reader.boolean()? { b"true" } else { b"false" }),
-        Kind::Int => integer(reader.int()?.into(), node.logical, out),
-        Kind::Long => integer(reader.long()?, node.logical, out),
+        Kind::Int => integer(reader.int()?.into(), node, out),
+        Kind::Long => integer(reader.long()?, node, out),
         Kind::Float => float(reader.float()?, out)?,
         Kind::Double => float(reader.double()?, out)?,
-        Kind::String => string(reader.string()?, out)?,
-        Kind::Enum(enumeration) => string(reader.symbol(enumeration)?, out)?,
+        Kind::String => write_utf8_string(out, reader.string()?),
+        Kind::Enum(enumeration) => write_utf8_string(out, reader.symbol(enumeration)?),
         Kind::Bytes => bytes(reader.bytes()?, node.logical, out)?,
         Kind::Fixed(fixed) => bytes(reader.fixed(fixed.size)?, node.logical, out)?,
         _ => out.extend_from_slice(b"null"),
@@ -101,10 +103,10 @@ fn scalar(node: &Node, reader: &mut Reader<'_>, out: &mut Vec<u8>) -> Written {
 }
 
 #[inline]
-fn integer(value: i64, logical: Option<Logical>, out: &mut Vec<u8>) {
-    if let Some(logical) = logical {
+fn integer(value: i64, node: &Node, out: &mut Vec<u8>) {
+    if let Some(kind) = node.temporal() {
         out.push(b'"');
-        if logical::write_time(logical, value, out).is_some() {
+        if data::time::write(kind, value, out).is_some() {
             return out.push(b'"');
         }
         out.pop();
@@ -114,21 +116,9 @@ fn integer(value: i64, logical: Option<Logical>, out: &mut Vec<u8>) {
 
 fn float<F: Into<f64> + Copy + serde::Serialize>(value: F, out: &mut Vec<u8>) -> Written {
     match crate::tree::non_finite_name(value.into()) {
-        Some(name) => string(name, out),
+        Some(name) => write!(out, "\"{name}\"").map_err(DataError::new),
         None => serde_json::to_writer(out, &value).map_err(DataError::new),
     }
-}
-
-#[inline]
-fn string(text: &str, out: &mut Vec<u8>) -> Written {
-    // Without an early exit, the compiler vectorizes this loop.
-    if text.bytes().fold(false, |found, byte| found | (byte < b' ') | (byte == b'"') | (byte == b'\\')) {
-        return serde_json::to_writer(out, text).map_err(DataError::new);
-    }
-    out.push(b'"');
-    out.extend_from_slice(text.as_bytes());
-    out.push(b'"');
-    Ok(())
 }
 
 fn bytes(bytes: &[u8], logical: Option<Logical>, out: &mut Vec<u8>) -> Written {

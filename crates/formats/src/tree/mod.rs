@@ -1,15 +1,14 @@
 //! A JSON tree that keeps the order of keys, the digits of numbers and the position of each value.
-//!
-//! `serde_json` keeps the first two only with features that would change every crate of a build.
 
 mod parse;
 mod print;
 mod serialize;
 
+pub(crate) use data::decimal::parts as decimal_parts;
 use indexmap::IndexMap;
 
 pub(crate) use self::parse::{is_number, parse, parse_with_comments};
-pub(crate) use self::print::{Numbers, decimal_parts, java_double, non_finite_name, quote};
+pub(crate) use self::print::{Numbers, non_finite_name, quote};
 pub(crate) use self::serialize::to_tree;
 
 const MAX_EXCERPT_BYTES: usize = 120;
@@ -92,6 +91,10 @@ impl Tree {
         self.print(Numbers::AsWritten, false, &mut text);
         shorten(text)
     }
+}
+
+pub(crate) fn java_double(number: f64) -> String {
+    data::java_float(number)
 }
 
 /// Truncates text that a message quotes.

@@ -1,11 +1,9 @@
 //! Prints JSON without spaces, as Java's Jackson does. Schema ids depend on these bytes.
 
-use std::fmt::Write;
-
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use super::{Tree, Value};
+use super::{Tree, Value, decimal_parts, java_double};
 
 /// How numbers with a fraction or an exponent are printed.
 #[derive(Clone, Copy)]
@@ -55,21 +53,9 @@ impl Tree {
 
 /// Appends `text` as a JSON string.
 pub(crate) fn quote(text: &str, out: &mut String) {
-    out.push('"');
-    for c in text.chars() {
-        match c {
-            '"' => out.push_str("\\\""),
-            '\\' => out.push_str("\\\\"),
-            '\n' => out.push_str("\\n"),
-            '\r' => out.push_str("\\r"),
-            '\t' => out.push_str("\\t"),
-            '\u{8}' => out.push_str("\\b"),
-            '\u{c}' => out.push_str("\\f"),
-            ..' ' => _ = write!(out, "\\u{:04X}", u32::from(c)),
-            _ => out.push(c),
-        }
-    }
-    out.push('"');
+    let mut quoted = Vec::new();
+    data::json::write_utf8_string(&mut quoted, text);
+    out.push_str(&String::from_utf8_lossy(&quoted));
 }
 
 /// `None` leaves the number as it was written.
@@ -85,35 +71,8 @@ fn number(digits: &str, numbers: Numbers) -> Option<String> {
         }
         _ if is_integer => (digits == "-0").then(|| "0".to_owned()),
         Numbers::Double => digits.parse().ok().filter(|value: &f64| value.is_finite()).map(java_double),
-        Numbers::BigDecimal => java_big_decimal(digits),
+        Numbers::BigDecimal => digits.parse().ok().as_ref().map(data::Decimal::to_java_string),
     }
-}
-
-/// The sign, the digits without leading zeros, and the power of ten by which they are multiplied.
-pub(crate) fn decimal_parts(number: &str) -> Option<(&'static str, String, i64)> {
-    let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
-    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    let exponent = i64::from(exponent.parse::<i32>().ok()?) - fraction.len() as i64;
-    Some(match format!("{whole}{fraction}").trim_start_matches(['-', '0']) {
-        "" => ("", "0".to_owned(), exponent),
-        unscaled => (if whole.starts_with('-') { "-" } else { "" }, unscaled.to_owned(), exponent),
-    })
-}
-
-fn java_big_decimal(number: &str) -> Option<String> {
-    let (sign, unscaled, exponent) = decimal_parts(number)?;
-    let adjusted = exponent + unscaled.len() as i64 - 1;
-    Some(if exponent == 0 {
-        format!("{sign}{unscaled}")
-    } else if exponent < 0 && adjusted >= -6 {
-        let scale = exponent.unsigned_abs() as usize;
-        let padded = format!("{unscaled:0>width$}", width = scale + 1);
-        let (whole, fraction) = padded.split_at(padded.len() - scale);
-        format!("{sign}{whole}.{fraction}")
-    } else {
-        let (first, rest) = unscaled.split_at(1);
-        format!("{sign}{first}{}{rest}E{adjusted:+}", if rest.is_empty() { "" } else { "." })
-    })
 }
 
 /// The string that stands for a number that JSON lacks.
@@ -123,15 +82,6 @@ pub(crate) fn non_finite_name(value: f64) -> Option<&'static str> {
         f64::NEG_INFINITY => Some("-Infinity"),
         _ => value.is_nan().then_some("NaN"),
     }
-}
-
-/// A finite number as Java's `Double.toString` prints it.
-pub(crate) fn java_double(value: f64) -> String {
-    if value == 0.0 || (1e-3..1e7).contains(&value.abs()) {
-        return format!("{value:?}");
-    }
-    let text = format!("{value:E}");
-    if text.contains('.') { text } else { text.replace('E', ".0E") }
 }
 
 #[cfg(test)]

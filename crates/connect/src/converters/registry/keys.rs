@@ -5,6 +5,7 @@ use std::time::Duration;
 use connect_api::{Config, ConfigError, Key, KeyType, Role};
 use formats::client::{Client, ClientOptions};
 use formats::schema::SchemaType;
+use formats::values::Options;
 use formats::{EncoderOptions, Selection, SubjectStrategy};
 
 const URL: &str = "schema.registry.url";
@@ -54,36 +55,20 @@ pub(super) fn keys(format: SchemaType) -> Vec<Key> {
     keys
 }
 
-/// The keys that affect how schemas and values are mapped.
-#[derive(Clone, Copy)]
-pub(super) struct Options {
-    pub ignores_defaults: bool,
-    pub scrubs_names: bool,
-    pub has_metadata: bool,
-    pub is_enhanced: bool,
-    pub prefixes_bytes: bool,
-    pub uses_optional: bool,
-    pub uses_wrappers: bool,
-    pub numeric_decimals: bool,
-    pub is_open: bool,
-    pub validates: bool,
-}
-
-impl Options {
-    pub fn new(config: &Config) -> Options {
-        Options {
-            ignores_defaults: config.flag("ignore.default.for.nullables"),
-            scrubs_names: config.flag("scrub.invalid.names"),
-            has_metadata: config.flag("connect.meta.data"),
-            is_enhanced: config.flag("enhanced.avro.schema.support") || config.flag("enhanced.protobuf.schema.support"),
-            prefixes_bytes: config.flag("avro.bytes.length.prefix"),
-            uses_optional: config.flag("optional.for.nullables"),
-            uses_wrappers: config.flag("wrapper.for.nullables"),
-            numeric_decimals: config.text("decimal.format") == "NUMERIC",
-            is_open: config.flag("object.additional.properties"),
-            validates: config.flag("json.fail.invalid.schema"),
-        }
-    }
+pub(super) fn options(config: &Config) -> Options {
+    let mut options = Options::default();
+    options.ignores_defaults = config.flag("ignore.default.for.nullables");
+    options.scrubs_names = config.flag("scrub.invalid.names");
+    options.has_metadata = config.flag("connect.meta.data");
+    options.is_enhanced =
+        config.flag("enhanced.avro.schema.support") || config.flag("enhanced.protobuf.schema.support");
+    options.prefixes_bytes = config.flag("avro.bytes.length.prefix");
+    options.uses_optional = config.flag("optional.for.nullables");
+    options.uses_wrappers = config.flag("wrapper.for.nullables");
+    options.numeric_decimals = config.text("decimal.format") == "NUMERIC";
+    options.is_open = config.flag("object.additional.properties");
+    options.validates = config.flag("json.fail.invalid.schema");
+    options
 }
 
 /// Reads the key stores that the keys name. The worker has checked a connector's paths, without surrounding spaces.

@@ -1,6 +1,6 @@
 //! The converters against a real registry.
 
-use connect_api::{Decimal, ErrorKind, Field, Logical, Struct};
+use connect_api::{Decimal, ErrorKind, Field, Logical, Struct, json};
 use formats::client::{Client, ClientOptions, Definition};
 use registry::{Registry, RegistryConfig};
 use testkit::TestBroker;
@@ -80,7 +80,8 @@ fn optional(kind: Type) -> Schema {
 fn envelope() -> Data {
     let (int, text) = (Schema::of(Type::Int32), Schema::of(Type::String));
     let micros = Schema::of(Type::Int64).named("io.debezium.time.MicroTimestamp").with_version(1);
-    let price = Schema::of_logical(Logical::Decimal(2)).with_parameter(PRECISION, "9").with_optional(true);
+    let price =
+        Schema::of_logical(Logical::Decimal(2)).with_parameter("connect.decimal.precision", "9").with_optional(true);
     let after = row(
         "shop.public.orders.Value",
         vec![

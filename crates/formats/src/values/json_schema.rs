@@ -1,17 +1,12 @@
-//! Connect's schemas as JSON Schemas and back, and their payloads.
-//!
-//! A payload is that of `JsonConverter`, with two exceptions. A union is its member's value, and a map without plain
-//! string keys is an array of `{"key": …, "value": …}`.
+//! Connect's schemas as JSON Schemas and back.
 
-use bytes::Bytes;
-use connect_api::{Error, Field, Logical, Result, Schema, Struct, Type, Value, json};
+use data::json::{self, UNION};
+use data::{Field, Logical, Result, Schema, Type};
 use serde_json::{Map, Value as Json, json};
 
 use super::avro_schema::has_plain_keys;
-use super::{Budget, Options, or_default};
+use super::{Budget, Options};
 
-/// The name of a struct that has one optional field for each branch of a `oneOf` or an `anyOf`.
-const UNION: &str = "io.confluent.connect.json.OneOf";
 /// The parameter that marks an enum. Each symbol has a parameter that starts with this and a dot.
 const ENUM: &str = "io.confluent.connect.json.Enum";
 /// Starts the parameters that are not written to `connect.parameters`.
@@ -19,17 +14,13 @@ const NAMESPACE: &str = "io.confluent.connect.json";
 const INDEX: &str = "connect.index";
 const TYPE: &str = "connect.type";
 
-fn is_union(schema: &Schema) -> bool {
-    schema.name.as_deref() == Some(UNION)
-}
-
-fn payload_options(options: Options) -> json::Options {
+pub(super) fn payload_options(options: Options) -> json::Options {
     json::Options { numeric_decimals: options.numeric_decimals, replace_null_with_default: !options.ignores_defaults }
 }
 
 pub(super) fn from_connect(schema: &Schema, options: Options) -> Result<Json> {
     let mut branches = Vec::from_iter(schema.optional.then(|| json!({ "type": "null" })));
-    if is_union(schema) {
+    if schema.name.as_deref() == Some(UNION) {
         for (index, field) in schema.fields().iter().enumerate() {
             branches.push(indexed(required(&field.schema, options)?, index));
         }
@@ -77,7 +68,10 @@ fn required(schema: &Schema, options: Options) -> Result<Json> {
         integer => json!({ "type": "integer", TYPE: integer.name() }),
     };
     let mut default = Vec::new();
-    schema.default.iter().try_for_each(|value| write(schema, value, options, &mut default))?;
+    schema
+        .default
+        .iter()
+        .try_for_each(|value| json::write_instance(&mut default, schema, value, payload_options(options)))?;
     let parameters = schema.parameters.iter().filter(|(key, _)| !key.starts_with(NAMESPACE));
     let parameters: Map<_, _> = parameters.map(|(key, it)| (key.to_string(), json!(**it))).collect();
     let annotations = [
@@ -212,102 +206,4 @@ fn annotated(schema: Schema, node: &Json) -> Schema {
         Some(default) => schema.with_default(default),
         None => schema,
     }
-}
-
-/// Whether the payloads of this schema are those of `JsonConverter`.
-fn is_plain(schema: &Schema) -> bool {
-    match &schema.kind {
-        Type::Array(item) => is_plain(item),
-        Type::Map(key, value) => has_plain_keys(key) && is_plain(value),
-        _ => !is_union(schema) && schema.fields().iter().all(|field| is_plain(&field.schema)),
-    }
-}
-
-pub(super) fn write(schema: &Schema, value: &Value, options: Options, out: &mut Vec<u8>) -> Result<()> {
-    let value = or_default(schema, value, options);
-    let member = |name: &str, schema, value, out: &mut Vec<u8>| {
-        json::write_string(out, name);
-        out.push(b':');
-        write(schema, value, options, out).map_err(|error| error.context(format_args!("the field {name}")))
-    };
-    match (&schema.kind, value) {
-        (Type::Struct(fields), Value::Struct(row)) if is_union(schema) => {
-            match fields.iter().zip(&row.values).find(|(_, value)| !value.is_null()) {
-                Some((field, value)) => write(&field.schema, value, options, out),
-                None => json::write_payload(out, Some(schema), &Value::Null, payload_options(options)),
-            }
-        }
-        (Type::Struct(_), Value::Struct(row)) => {
-            let fields = row.schema.fields().iter().zip(&row.values);
-            write_list(*b"{}", fields, out, |(field, value), out| member(&field.name, &field.schema, value, out))
-        }
-        (Type::Array(item), Value::Array(items)) => {
-            write_list(*b"[]", items.iter(), out, |value, out| write(item, value, options, out))
-        }
-        (Type::Map(key, item), Value::Map(entries)) if has_plain_keys(key) => {
-            write_list(*b"{}", entries.iter(), out, |(key, value), out| member(&key.to_string(), item, value, out))
-        }
-        (Type::Map(key, item), Value::Map(entries)) => write_list(*b"[]", entries.iter(), out, |entry, out| {
-            let parts = [("key", key, &entry.0), ("value", item, &entry.1)].into_iter();
-            write_list(*b"{}", parts, out, |(name, schema, value), out| member(name, schema, value, out))
-        }),
-        _ => json::write_payload(out, Some(schema), value, payload_options(options)),
-    }
-}
-
-fn write_list<T>(
-    [open, close]: [u8; 2],
-    items: impl Iterator<Item = T>,
-    out: &mut Vec<u8>,
-    write: impl Fn(T, &mut Vec<u8>) -> Result<()>,
-) -> Result<()> {
-    out.push(open);
-    for (index, item) in items.enumerate() {
-        out.extend((index > 0).then_some(b','));
-        write(item, out)?;
-    }
-    out.push(close);
-    Ok(())
-}
-
-pub(super) fn read(schema: &Schema, text: &Bytes, options: Options) -> Result<Value> {
-    if is_plain(schema) || text.trim_ascii() == b"null" {
-        return json::parse_payload(text, Some(schema), payload_options(options));
-    }
-    let invalid = || Error::data(format!("the value does not match the schema's type {}", schema.kind.name()));
-    let (items, members) = (|| json::items(text)?.ok_or_else(invalid), |text| json::members(text)?.ok_or_else(invalid));
-    let member = |members: &[(connect_api::Text, Bytes)], name: &str, schema| {
-        let text =
-            members.iter().rfind(|(key, _)| *key == *name).map_or(Bytes::from_static(b"null"), |it| it.1.clone());
-        read(schema, &text, options).map_err(|error| error.context(format_args!("the field {name}")))
-    };
-    Ok(match &schema.kind {
-        Type::Struct(fields) if is_union(schema) => {
-            let mut fitting =
-                fields.iter().enumerate().filter_map(|(at, it)| Some((at, read(&it.schema, text, options).ok()?)));
-            let ((index, value), mut values) = (fitting.next().ok_or_else(invalid)?, vec![Value::Null; fields.len()]);
-            values[index] = value;
-            Struct::new(schema.clone(), values).into()
-        }
-        Type::Struct(fields) => {
-            let members = members(text)?;
-            let values = fields.iter().map(|field| member(&members, &field.name, &field.schema));
-            Struct::new(schema.clone(), values.collect::<Result<_>>()?).into()
-        }
-        Type::Map(key, value) if has_plain_keys(key) => Value::Map(
-            members(text)?
-                .into_iter()
-                .map(|(key, it)| Ok((key.into(), read(value, &it, options)?)))
-                .collect::<Result<_>>()?,
-        ),
-        Type::Map(key, value) => {
-            let entry = |text: &Bytes| {
-                let members = json::members(text)?.ok_or_else(invalid)?;
-                Ok((member(&members, "key", key)?, member(&members, "value", value)?))
-            };
-            Value::Map(items()?.iter().map(entry).collect::<Result<_>>()?)
-        }
-        Type::Array(item) => Value::Array(items()?.iter().map(|it| read(item, it, options)).collect::<Result<_>>()?),
-        _ => return Err(invalid()),
-    })
 }

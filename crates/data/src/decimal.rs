@@ -58,13 +58,23 @@ impl Decimal {
         }
     }
 
+    /// Like [`Self::with_scale`]. It also fails if the result has more than `precision` digits.
+    pub fn fit(&self, precision: u32, scale: i32) -> Result<Decimal> {
+        let (decimal, limit) = (self.with_scale(scale)?, precision as usize);
+        // A byte adds fewer than 2.5 digits.
+        if decimal.unscaled.len() * 5 > limit * 2 && decimal.big().magnitude().to_string().len() > limit {
+            return Err(Error::data(format!("the number does not fit a decimal with the precision {precision}")));
+        }
+        Ok(decimal)
+    }
+
     /// The nearest double.
     pub fn to_f64(&self) -> f64 {
         format!("{}e{}", self.big(), -self.scale).parse().unwrap_or(f64::NAN)
     }
 
     /// Java's `BigDecimal.toString()`, which has an exponent if the scale is negative or the number is tiny.
-    pub(crate) fn to_java_string(&self) -> String {
+    pub fn to_java_string(&self) -> String {
         let unscaled = self.big().to_string();
         let (sign, digits) = unscaled.split_at(usize::from(unscaled.starts_with('-')));
         let exponent = digits.len() as i64 - 1 - i64::from(self.scale);
@@ -102,16 +112,41 @@ impl FromStr for Decimal {
 /// The number without an exponent.
 impl Display for Decimal {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
-        let text = self.big().to_string();
-        let (sign, digits) = text.split_at(usize::from(text.starts_with('-')));
-        let places = self.scale.unsigned_abs() as usize;
-        match self.scale {
-            ..=0 if digits == "0" => out.write_str("0"),
-            ..=0 => write!(out, "{text}{}", "0".repeat(places)),
-            _ if digits.len() <= places => write!(out, "{sign}0.{}{digits}", "0".repeat(places - digits.len())),
-            _ => write!(out, "{sign}{}.{}", &digits[..digits.len() - places], &digits[digits.len() - places..]),
-        }
+        let mut text = Vec::new();
+        write_plain(&self.unscaled, self.scale, &mut text);
+        out.write_str(&String::from_utf8_lossy(&text))
     }
+}
+
+/// Appends the number with this unscaled value, without an exponent.
+pub fn write_plain(unscaled: &[u8], scale: i32, out: &mut Vec<u8>) {
+    let mut buffer = itoa::Buffer::new();
+    let text: &str = if unscaled.len() <= 8 {
+        let sign = if unscaled.first().is_some_and(|byte| *byte >= 0x80) { -1 } else { 0 };
+        buffer.format(unscaled.iter().fold(sign, |value: i64, byte| value << 8 | i64::from(*byte)))
+    } else {
+        &BigInt::from_signed_bytes_be(unscaled).to_string()
+    };
+    let digits = text.trim_start_matches('-').as_bytes();
+    let (whole, fraction) = digits.split_at(digits.len().saturating_sub(scale.max(0) as usize));
+    out.extend(text.starts_with('-').then_some(b'-'));
+    out.extend_from_slice(if whole.is_empty() { b"0" } else { whole });
+    out.extend((scale > 0).then_some(b'.'));
+    if scale > 0 || text != "0" {
+        out.resize(out.len() + scale.unsigned_abs() as usize - fraction.len(), b'0');
+    }
+    out.extend_from_slice(fraction);
+}
+
+/// The sign, the digits without leading zeros, and the power of ten by which they are multiplied.
+pub fn parts(number: &str) -> Option<(&'static str, String, i64)> {
+    let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let exponent = i64::from(exponent.parse::<i32>().ok()?) - fraction.len() as i64;
+    Some(match format!("{whole}{fraction}").trim_start_matches(['-', '0']) {
+        "" => ("", "0".to_owned(), exponent),
+        unscaled => (if whole.starts_with('-') { "-" } else { "" }, unscaled.to_owned(), exponent),
+    })
 }
 
 #[cfg(test)]

@@ -1,19 +1,16 @@
 //! Connect's values as Protobuf messages.
 
 use bytes::Bytes;
-use connect_api::{Decimal, Error, Field, Logical, Result, Schema, Struct, Type, Value};
-use formats::protobuf::prost_reflect::prost::Message;
-use formats::protobuf::prost_reflect::{
-    DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, ReflectMessage, Value as Proto,
-};
-use jiff::civil::Date;
-use jiff::tz::Offset;
+use data::{Decimal, Error, Field, Logical, Result, Schema, Struct, Type, Value};
 
 use super::from_protobuf::{entry, oneofs, plain_fields, wrapped};
 use super::protobuf_schema::{oneof_name, scrub_name};
 use super::{Options, integer, mismatch, or_default};
+use crate::protobuf::prost_reflect::prost::Message;
+use crate::protobuf::prost_reflect::{
+    DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, ReflectMessage, Value as Proto,
+};
 
-const DAY_SECONDS: i64 = 86_400;
 const NANOS_PER_MS: i64 = 1_000_000;
 
 pub(super) fn write(
@@ -40,9 +37,8 @@ fn to_message(kind: &MessageDescriptor, schema: &Schema, value: &Value, options:
             vec![Proto::Bytes(it.unscaled().clone()), Proto::U32(0), Proto::I32(it.scale())]
         }
         ("google.type.Date", Value::Date(days)) => {
-            let time = jiff::Timestamp::from_second(i64::from(*days) * DAY_SECONDS).map_err(Error::data)?;
-            let date = Offset::UTC.to_datetime(time);
-            numbers(&[date.year().into(), date.month().into(), date.day().into()])
+            let date = data::time::date_of((*days).into()).ok_or_else(|| Error::data("the date is out of range"))?;
+            numbers(&date.map(|part| part as i32))
         }
         ("google.type.TimeOfDay", Value::Time(ms)) => {
             numbers(&[ms / 3_600_000, ms / 60_000 % 60, ms / 1000 % 60, ms % 1000 * NANOS_PER_MS as i32])
@@ -160,10 +156,7 @@ fn of_message(message: &DynamicMessage, schema: &Schema) -> Result<Value> {
             Ok(decimal.with_scale(scale).unwrap_or(decimal).into())
         }
         (Some(Logical::Date), _) => {
-            let date =
-                || Date::new(number(1).try_into().ok()?, number(2).try_into().ok()?, number(3).try_into().ok()?).ok();
-            let since = date().ok_or_else(out_of_range)?.duration_since(jiff::civil::date(1970, 1, 1));
-            Ok(Value::Date((since.as_secs() / DAY_SECONDS) as i32))
+            data::time::days_of([1, 2, 3].map(number)).map(Value::Date).ok_or_else(out_of_range)
         }
         (Some(Logical::Time), _) => {
             let seconds = i128::from(number(1)) * 3600 + i128::from(number(2)) * 60 + i128::from(number(3));

@@ -1,10 +1,10 @@
 //! Protobuf messages as Connect's schemas. A struct has a field for each oneof, and then the other fields.
 
-use connect_api::{Field, Logical, Schema, Type};
-use formats::protobuf::prost_reflect::{FieldDescriptor, Kind, MapKey, MessageDescriptor, OneofDescriptor};
+use data::{Field, Logical, Schema, Type};
 
 use super::protobuf_schema::{ENUM, TAG, TYPE, UNION};
 use super::{Budget, Options, PRECISION};
+use crate::protobuf::prost_reflect::{FieldDescriptor, Kind, MapKey, MessageDescriptor, OneofDescriptor};
 
 /// `None` if the message is recursive or too large.
 pub(super) fn schema(message: &MessageDescriptor, options: Options) -> Option<Schema> {

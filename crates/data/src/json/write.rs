@@ -4,7 +4,7 @@ use std::fmt::{Display, LowerExp};
 
 use base64::Engine;
 
-use super::Options;
+use super::{Options, UNION};
 use crate::{Error, Logical, Result, Schema, Struct, Type, Value, java_float};
 
 /// Appends `value` as JSON, without an envelope. It fails if the value does not match the schema, and may then have
@@ -12,8 +12,23 @@ use crate::{Error, Logical, Result, Schema, Struct, Type, Value, java_float};
 ///
 /// Without a schema, a decimal is written as a number, and a date or a time as its number of days or milliseconds.
 pub fn write_payload(out: &mut Vec<u8>, schema: Option<&Schema>, value: &Value, options: Options) -> Result<()> {
+    write::<false>(out, schema, value, options)
+}
+
+/// Like [`write_payload`], for an instance of a JSON Schema. A [`UNION`] is its member's value, and a map without
+/// required string keys is an array of `{"key": …, "value": …}`.
+pub fn write_instance(out: &mut Vec<u8>, schema: &Schema, value: &Value, options: Options) -> Result<()> {
+    write::<true>(out, Some(schema), value, options)
+}
+
+fn write<const INSTANCE: bool>(
+    out: &mut Vec<u8>,
+    schema: Option<&Schema>,
+    value: &Value,
+    options: Options,
+) -> Result<()> {
     match (value, schema.map(|schema| &schema.kind)) {
-        (Value::Null, _) => return write_null(out, schema, options),
+        (Value::Null, _) => return write_null::<INSTANCE>(out, schema, options),
         (Value::String(text), None | Some(Type::String)) => write_string(out, text),
         (Value::Int8(number), None | Some(Type::Int8)) => write_integer(out, (*number).into()),
         (Value::Int16(number), None | Some(Type::Int16)) => write_integer(out, (*number).into()),
@@ -37,14 +52,16 @@ pub fn write_payload(out: &mut Vec<u8>, schema: Option<&Schema>, value: &Value, 
             }
             _ => out.extend_from_slice(decimal.to_java_string().as_bytes()),
         },
-        (Value::Array(items), None) => return write_array(out, None, items, options),
-        (Value::Array(items), Some(Type::Array(item))) => return write_array(out, Some(item), items, options),
-        (Value::Map(entries), None) => return write_map(out, None, entries, options),
+        (Value::Array(items), None) => return write_array::<INSTANCE>(out, None, items, options),
+        (Value::Array(items), Some(Type::Array(item))) => {
+            return write_array::<INSTANCE>(out, Some(item), items, options);
+        }
+        (Value::Map(entries), None) => return write_map::<INSTANCE>(out, None, entries, options),
         (Value::Map(entries), Some(Type::Map(key, value))) => {
-            return write_map(out, Some((key, value)), entries, options);
+            return write_map::<INSTANCE>(out, Some((key, value)), entries, options);
         }
         (Value::Struct(row), None | Some(Type::Struct(_))) => {
-            return write_struct(out, schema.unwrap_or(&row.schema), row, options);
+            return write_struct::<INSTANCE>(out, schema.unwrap_or(&row.schema), row, options);
         }
         (_, Some(kind)) => {
             let (expected, found) = (kind.name(), value.type_name());
@@ -56,7 +73,17 @@ pub fn write_payload(out: &mut Vec<u8>, schema: Option<&Schema>, value: &Value, 
 
 /// Appends a JSON string. Like Jackson, it escapes characters above U+FFFF as surrogate pairs.
 pub fn write_string(out: &mut Vec<u8>, text: &str) {
-    let needs_escape = |byte: &u8| (*byte < 0x20) | (*byte == b'"') | (*byte == b'\\') | (*byte >= 0xF0);
+    write_escaped::<true>(out, text);
+}
+
+/// Appends a JSON string with only the escapes that JSON requires.
+#[inline]
+pub fn write_utf8_string(out: &mut Vec<u8>, text: &str) {
+    write_escaped::<false>(out, text);
+}
+
+fn write_escaped<const SURROGATES: bool>(out: &mut Vec<u8>, text: &str) {
+    let needs_escape = |byte: &u8| (*byte < 0x20) | (*byte == b'"') | (*byte == b'\\') | (SURROGATES & (*byte >= 0xF0));
     out.reserve(text.len() + 2);
     out.push(b'"');
     let mut rest = text;
@@ -92,13 +119,14 @@ fn write_escape(out: &mut Vec<u8>, letter: char) {
     out.extend_from_slice(&[b'\\', short]);
 }
 
-fn write_null(out: &mut Vec<u8>, schema: Option<&Schema>, options: Options) -> Result<()> {
+fn write_null<const INSTANCE: bool>(out: &mut Vec<u8>, schema: Option<&Schema>, options: Options) -> Result<()> {
     if let Some(schema) = schema {
         match &schema.default {
             Some(default) if options.replace_null_with_default && !default.is_null() => {
-                return write_payload(out, Some(schema), default, options);
+                return write::<INSTANCE>(out, Some(schema), default, options);
             }
             _ if schema.optional => {}
+            Some(default) if INSTANCE && !default.is_null() => return write_instance(out, schema, default, options),
             _ => return Err(Error::data("the value is null, but its schema is required and has no default")),
         }
     }
@@ -140,18 +168,23 @@ pub(super) fn separate(out: &mut Vec<u8>, index: usize) {
     }
 }
 
-fn write_array(out: &mut Vec<u8>, schema: Option<&Schema>, items: &[Value], options: Options) -> Result<()> {
+fn write_array<const INSTANCE: bool>(
+    out: &mut Vec<u8>,
+    schema: Option<&Schema>,
+    items: &[Value],
+    options: Options,
+) -> Result<()> {
     out.push(b'[');
     for (index, item) in items.iter().enumerate() {
         separate(out, index);
-        write_payload(out, schema, item, options)?;
+        write::<INSTANCE>(out, schema, item, options)?;
     }
     out.push(b']');
     Ok(())
 }
 
 /// Writes an object if the keys are strings, and otherwise an array of pairs.
-fn write_map(
+fn write_map<const INSTANCE: bool>(
     out: &mut Vec<u8>,
     schemas: Option<(&Schema, &Schema)>,
     entries: &[(Value, Value)],
@@ -159,41 +192,52 @@ fn write_map(
 ) -> Result<()> {
     let (key_schema, value_schema) = schemas.unzip();
     let is_object = match key_schema {
-        Some(schema) => matches!(schema.kind, Type::String),
+        Some(schema) => matches!(schema.kind, Type::String) && !(INSTANCE && schema.optional),
         None => entries.iter().all(|(key, _)| key.as_str().is_some()),
+    };
+    let [before, between, after] = match is_object {
+        true => ["", ":", ""],
+        false if INSTANCE => [r#"{"key":"#, r#","value":"#, "}"],
+        false => ["[", ",", "]"],
     };
     out.push(if is_object { b'{' } else { b'[' });
     for (index, (key, value)) in entries.iter().enumerate() {
         separate(out, index);
-        if !is_object {
-            out.push(b'[');
-        }
+        out.extend(before.bytes());
         match key {
             Value::Null if is_object => write_string(out, "null"),
-            _ => write_payload(out, key_schema, key, options)?,
+            _ => write::<INSTANCE>(out, key_schema, key, options)?,
         }
-        out.push(if is_object { b':' } else { b',' });
-        write_payload(out, value_schema, value, options)?;
-        if !is_object {
-            out.push(b']');
-        }
+        out.extend(between.bytes());
+        write::<INSTANCE>(out, value_schema, value, options)?;
+        out.extend(after.bytes());
     }
     out.push(if is_object { b'}' } else { b']' });
     Ok(())
 }
 
-fn write_struct(out: &mut Vec<u8>, schema: &Schema, row: &Struct, options: Options) -> Result<()> {
+fn write_struct<const INSTANCE: bool>(
+    out: &mut Vec<u8>,
+    schema: &Schema,
+    row: &Struct,
+    options: Options,
+) -> Result<()> {
     let fields = schema.fields();
     let has_same_names = || row.schema.fields().iter().map(|it| &it.name).eq(fields.iter().map(|it| &it.name));
     if row.values.len() != fields.len() || !(row.schema.is(schema) || has_same_names()) {
         return Err(Error::data("a struct has other fields than its schema"));
+    }
+    if INSTANCE && schema.name.as_deref() == Some(UNION) {
+        let member = fields.iter().map(|it| &it.schema).zip(&row.values).find(|(_, value)| !value.is_null());
+        let (schema, value) = member.unwrap_or((schema, &Value::Null));
+        return write_instance(out, schema, value, options);
     }
     out.push(b'{');
     for (index, (field, value)) in fields.iter().zip(&row.values).enumerate() {
         separate(out, index);
         write_string(out, &field.name);
         out.push(b':');
-        write_payload(out, Some(&field.schema), value, options)
+        write::<INSTANCE>(out, Some(&field.schema), value, options)
             .map_err(|error| error.context(format_args!("field `{}`", field.name)))?;
     }
     out.push(b'}');

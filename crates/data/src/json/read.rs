@@ -1,13 +1,14 @@
 //! Parses payloads, with or without a schema.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 
 use base64::Engine;
 use bytes::Bytes;
 
-use super::Options;
 use super::scan::{Scanner, utf8};
-use crate::{Decimal, Error, Logical, Result, Schema, Struct, Text, Type, Value};
+use super::{MAX_DEPTH, Options, Syntax, UNION};
+use crate::{Decimal, Error, Field, Logical, Result, Schema, Struct, Text, Type, Value};
 
 /// The most values of one payload that come from its schema: missing fields and the contents of defaults. Without a
 /// limit, a small array of empty objects could expand to gigabytes.
@@ -26,8 +27,18 @@ pub fn parse(input: &Bytes) -> Result<Value> {
 /// Parses JSON without an envelope as a value of `schema`. It fails if a value has another type or is out of range.
 /// Members that a struct's schema lacks are ignored.
 pub fn parse_payload(input: &Bytes, schema: Option<&Schema>, options: Options) -> Result<Value> {
+    read(input, schema, options, false)
+}
+
+/// Like [`parse_payload`], for the text of [`write_instance`](super::write_instance).
+pub fn parse_instance(input: &Bytes, schema: &Schema, options: Options) -> Result<Value> {
+    read(input, Some(schema), options, true)
+}
+
+fn read(input: &Bytes, schema: Option<&Schema>, options: Options, is_instance: bool) -> Result<Value> {
     let text = utf8(input)?;
-    let mut reader = Reader { scanner: Scanner::new(&text), options, implied_values: 0 };
+    let scanner = Scanner::new(&text, Syntax::Lenient, MAX_DEPTH);
+    let mut reader = Reader { input: &text, scanner, options, is_instance, implied_values: 0 };
     let value = reader.item(schema)?;
     reader.scanner.finish()?;
     Ok(value)
@@ -45,23 +56,33 @@ pub fn items(input: &Bytes) -> Result<Option<Vec<Bytes>>> {
 
 fn split(input: &Bytes, open: u8, close: u8) -> Result<Option<Vec<(Text, Bytes)>>> {
     let text = utf8(input)?;
-    let mut scanner = Scanner::new(&text);
+    let mut scanner = Scanner::new(&text, Syntax::Lenient, MAX_DEPTH);
     if scanner.peek() != Some(open) {
         scanner.skip()?;
         return scanner.finish().map(|()| None);
     }
     let (mut parts, mut more) = (Vec::new(), scanner.open(close)?);
     while more {
-        let name = if open == b'{' { scanner.name().map(|name| scanner.share(name))? } else { Text::new() };
+        let name = if open == b'{' { share(&text, scanner.name()?) } else { Text::new() };
         parts.push((name, input.slice_ref(scanner.skip()?.as_bytes())));
         more = scanner.more(close)?;
     }
     scanner.finish().map(|()| Some(parts))
 }
 
+/// A string of the input as shared text.
+fn share(input: &Text, string: Cow<'_, str>) -> Text {
+    match string {
+        Cow::Borrowed(part) => input.slice_ref(part),
+        Cow::Owned(string) => string.into(),
+    }
+}
+
 struct Reader<'a> {
+    input: &'a Text,
     scanner: Scanner<'a>,
     options: Options,
+    is_instance: bool,
     implied_values: usize,
 }
 
@@ -87,6 +108,8 @@ impl Reader<'_> {
             (_, Some(b'n')) => self.scanner.word("null").and_then(|()| self.null(schema)),
             (Type::String, Some(b'"')) => self.string(),
             (Type::Boolean, Some(b't' | b'f')) => self.untyped(),
+            (Type::Struct(_), _) if self.is_instance && schema.name.as_deref() == Some(UNION) => self.union(schema),
+            (Type::Map(key, value), Some(b'[')) if self.is_instance => self.entries(key, value),
             (Type::Struct(_), Some(b'{')) => self.structure(schema),
             (Type::Array(item), Some(b'[')) => self.array(Some(item)),
             (Type::Map(key, value), Some(b'{')) if key.kind == Type::String => self.object(Some(value)),
@@ -114,7 +137,7 @@ impl Reader<'_> {
 
     fn string(&mut self) -> Result<Value> {
         let string = self.scanner.string()?;
-        Ok(Value::String(self.scanner.share(string)))
+        Ok(Value::String(share(self.input, string)))
     }
 
     fn float<F: std::str::FromStr>(&self, text: &str) -> Result<F> {
@@ -185,7 +208,7 @@ impl Reader<'_> {
         let mut entries = Vec::with_capacity(if more { 8 } else { 0 });
         while more {
             let name = self.scanner.name()?;
-            entries.push((Value::String(self.scanner.share(name)), self.item(schema)?));
+            entries.push((Value::String(share(self.input, name)), self.item(schema)?));
             more = self.scanner.more(b'}')?;
         }
         let is_repeated = |index: usize| entries[..index].iter().any(|it| it.0.as_str() == entries[index].0.as_str());
@@ -206,6 +229,25 @@ impl Reader<'_> {
             more = self.scanner.more(b']')?;
         }
         Ok(Value::Map(entries))
+    }
+
+    fn entries(&mut self, key: &Schema, value: &Schema) -> Result<Value> {
+        let entry = Schema::structure([Field::new("key", key.clone()), Field::new("value", value.clone())]);
+        let Value::Array(rows) = self.array(Some(&entry))? else { return Err(mismatch(&entry, None)) };
+        Ok(Value::Map(rows.iter().filter_map(|row| row.get("key").cloned().zip(row.get("value").cloned())).collect()))
+    }
+
+    /// Takes the first branch that accepts the value.
+    fn union(&mut self, schema: &Schema) -> Result<Value> {
+        let (start, mut values) = (self.scanner.clone(), vec![Value::Null; schema.fields().len()]);
+        for (index, field) in schema.fields().iter().enumerate() {
+            if let Ok(value) = self.typed(&field.schema) {
+                values[index] = value;
+                return Ok(Struct::new(schema.clone(), values).into());
+            }
+            self.scanner = start.clone();
+        }
+        Err(Error::data("the value matches no branch of its union"))
     }
 
     fn structure(&mut self, schema: &Schema) -> Result<Value> {

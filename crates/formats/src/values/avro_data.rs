@@ -1,32 +1,35 @@
 //! Connect's values in Avro's binary encoding, without a tree in between. Strings and bytes share the record's buffer.
 
 use bytes::Bytes;
-use connect_api::{Decimal, Error, Logical, Result, Schema, Struct, Text, Type, Value};
-use formats::DataError;
-use formats::avro::binary::{Reader, write_bytes, write_long};
-use formats::avro::{self, AvroSchema, Kind, NodeId, Record};
+use data::time::{Temporal, TimeUnit};
+use data::{Decimal, Error, Logical, Result, Schema, Struct, Text, Type, Value};
 
 use super::avro_schema::UNION;
-use super::from_avro::{self, has_one_type, is_null};
+use super::from_avro::{has_one_type, is_null};
 use super::{Options, integer, mismatch, or_default, scrub};
+use crate::DataError;
+use crate::avro::binary::{Reader, write_bytes, write_long};
+use crate::avro::{self, AvroSchema, Kind, NodeId, Record};
 
-/// A registered schema may declare a fixed of any size.
-const MAX_DECIMAL_PADDING: usize = 1 << 16;
 /// The record `Anything` has the optional fields boolean, bytes, double, float, int, long, string, array and map.
 const ANYTHING_FIELDS: usize = 9;
 
 type Read<T> = std::result::Result<T, DataError>;
 
-/// Writes values with a registered schema.
-pub(super) struct Writer<'a> {
-    pub avro: &'a AvroSchema,
-    pub options: Options,
-    /// Whether the Avro schema was derived from Connect's. Otherwise fields are matched by name.
-    pub is_positional: bool,
+/// Writes values with an Avro schema.
+pub struct AvroWriter<'a> {
+    avro: &'a AvroSchema,
+    options: Options,
 }
 
-impl Writer<'_> {
-    pub fn write_payload(&self, schema: &Schema, value: &Value, out: &mut Vec<u8>) -> Result<()> {
+impl<'a> AvroWriter<'a> {
+    /// A writer for this schema.
+    pub fn new(avro: &'a AvroSchema, options: Options) -> Self {
+        Self { avro, options }
+    }
+
+    /// Appends a value. Without a `schema`, a record may be given as the array of its fields.
+    pub fn append(&self, schema: Option<&Schema>, value: &Value, out: &mut Vec<u8>) -> Result<()> {
         if !omits_length(self.avro, self.options) {
             return self.write(self.avro.root(), schema, value, out);
         }
@@ -36,39 +39,55 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn write(&self, id: NodeId, schema: &Schema, value: &Value, out: &mut Vec<u8>) -> Result<()> {
-        let (node, value) = (self.avro.node(id), or_default(schema, value, self.options));
-        match (&node.kind, value, &schema.kind) {
-            (Kind::Union(branches), ..) => return self.union(branches, schema, value, out),
-            (Kind::Null, Value::Null, _) => {}
-            (Kind::Boolean, Value::Boolean(flag), _) => out.push((*flag).into()),
-            (Kind::String | Kind::Bytes, Value::String(text), _) => write_bytes(out, text.as_bytes()),
-            (Kind::Float, Value::Float32(number), _) => out.extend(number.to_le_bytes()),
-            (Kind::Double, Value::Float32(number), _) => out.extend(f64::from(*number).to_le_bytes()),
-            (Kind::Double, Value::Float64(number), _) => out.extend(number.to_le_bytes()),
-            (Kind::Bytes, Value::Bytes(bytes), _) => write_bytes(out, bytes),
-            (Kind::Fixed(fixed), Value::Bytes(bytes), _) if bytes.len() == fixed.size => out.extend_from_slice(bytes),
-            (Kind::Bytes | Kind::Fixed(_), Value::Decimal(decimal), _) => write_decimal(node, schema, decimal, out)?,
-            (Kind::Enum(choice), Value::String(symbol), _) => {
+    fn write(&self, id: NodeId, schema: Option<&Schema>, value: &Value, out: &mut Vec<u8>) -> Result<()> {
+        let (node, value) = (self.avro.node(id), schema.map_or(value, |it| or_default(it, value, self.options)));
+        let (keys, values) = match schema.map(|schema| &schema.kind) {
+            Some(Type::Array(items)) => (None, Some(items)),
+            Some(Type::Map(keys, values)) => (Some(keys), Some(values)),
+            _ => (None, None),
+        };
+        match (&node.kind, value) {
+            (Kind::Union(branches), _) => return self.union(branches, schema, value, out),
+            (Kind::Null, Value::Null) => {}
+            (Kind::Boolean, Value::Boolean(flag)) => out.push((*flag).into()),
+            (Kind::String | Kind::Bytes, Value::String(text)) => write_bytes(out, text.as_bytes()),
+            (Kind::Float, Value::Float32(number)) => out.extend(number.to_le_bytes()),
+            (Kind::Double, Value::Float32(number)) => out.extend(f64::from(*number).to_le_bytes()),
+            (Kind::Double, Value::Float64(number)) => out.extend(number.to_le_bytes()),
+            (Kind::Bytes, Value::Bytes(bytes)) => write_bytes(out, bytes),
+            (Kind::Fixed(fixed), Value::Bytes(bytes)) if bytes.len() == fixed.size => out.extend_from_slice(bytes),
+            (Kind::Bytes | Kind::Fixed(_), Value::Decimal(decimal)) => match schema.and_then(Schema::logical) {
+                Some(Logical::Decimal(scale)) if node.logical.is_none() => {
+                    node.encode_decimal(&decimal.with_scale(scale)?, out)?
+                }
+                _ => node.encode_decimal(decimal, out)?,
+            },
+            (Kind::Enum(choice), Value::String(symbol)) => {
                 let index = choice.symbols.iter().position(|known| **known == **symbol);
                 write_long(out, index.ok_or_else(|| Error::data("the string is not a symbol of the enum"))? as i64);
             }
-            (Kind::Array(item), Value::Array(items), Type::Array(schema)) => {
-                write_block(items, out, |value, out| self.write(*item, schema, value, out))?;
+            (Kind::Array(item), Value::Array(items)) => {
+                write_block(items, out, |value, out| self.write(*item, values, value, out))?;
             }
-            (Kind::Map(item), Value::Map(entries), Type::Map(_, schema)) => write_block(entries, out, |entry, out| {
+            (Kind::Map(item), Value::Map(entries)) => write_block(entries, out, |entry, out| {
                 write_bytes(out, entry.0.as_str().ok_or_else(|| mismatch("string", &entry.0))?.as_bytes());
-                self.write(*item, schema, &entry.1, out)
+                self.write(*item, values, &entry.1, out)
             })?,
-            (Kind::Array(item), Value::Map(entries), Type::Map(keys, values)) => {
+            (Kind::Array(item), Value::Map(entries)) => {
                 let (key, item) = entry_types(self.avro, *item).ok_or_else(|| mismatch("array", value))?;
                 write_block(entries, out, |entry, out| {
                     self.write(key, keys, &entry.0, out)?;
                     self.write(item, values, &entry.1, out)
                 })?;
             }
-            (Kind::Record(record), Value::Struct(row), _) => self.record(record, schema, row, out)?,
-            (kind, ..) => match (kind, integer(value)) {
+            (Kind::Record(record), Value::Struct(row)) => self.record(record, schema, row, out)?,
+            (Kind::Record(record), Value::Array(items)) if schema.is_none() && items.len() == record.fields.len() => {
+                for (field, item) in record.fields.iter().zip(items) {
+                    self.write(field.node, None, item, out)
+                        .map_err(|it| it.context(format_args!("the field {}", field.name)))?;
+                }
+            }
+            (kind, _) => match (kind, integer(value)) {
                 (Kind::Int, Some(number)) if i32::try_from(number).is_ok() => write_long(out, number),
                 (Kind::Long, Some(number)) => write_long(out, self.in_unit(node, value, number)?),
                 (Kind::Float, Some(number)) => out.extend((number as f32).to_le_bytes()),
@@ -81,23 +100,15 @@ impl Writer<'_> {
 
     /// Connect's times are milliseconds, and a registered schema may have another unit.
     fn in_unit(&self, node: &avro::Node, value: &Value, number: i64) -> Result<i64> {
-        use avro::Logical::{LocalTimestamp, Time, Timestamp};
-        let factor = match (value, node.logical) {
-            (Value::Time(_) | Value::Timestamp(_), Some(Time(unit) | Timestamp(unit) | LocalTimestamp(unit))) => {
-                match unit {
-                    avro::TimeUnit::Millis => 1,
-                    avro::TimeUnit::Micros => 1000,
-                    avro::TimeUnit::Nanos => 1_000_000,
-                }
-            }
-            _ => 1,
-        };
-        number.checked_mul(factor).ok_or_else(|| Error::data("the time does not fit the schema's unit"))
+        let (Value::Time(_) | Value::Timestamp(_), Some(target)) = (value, node.temporal()) else { return Ok(number) };
+        let converted = Temporal::Timestamp(TimeUnit::Millis).convert(number, target);
+        converted.ok_or_else(|| Error::data("the time does not fit the schema's unit"))
     }
 
-    fn record(&self, record: &Record, schema: &Schema, row: &Struct, out: &mut Vec<u8>) -> Result<()> {
+    fn record(&self, record: &Record, schema: Option<&Schema>, row: &Struct, out: &mut Vec<u8>) -> Result<()> {
         let fields = row.schema.fields();
-        let is_positional = self.is_positional && (row.schema.is(schema) || row.schema.kind == schema.kind);
+        let is_positional =
+            self.options.is_derived && schema.is_some_and(|it| row.schema.is(it) || row.schema.kind == it.kind);
         for (position, target) in record.fields.iter().enumerate() {
             let is_named = |name: &str| target.name == name || target.aliases.iter().any(|alias| alias == name);
             let index = match fields.get(position) {
@@ -107,31 +118,24 @@ impl Writer<'_> {
                     .position(|it| is_named(&it.name) || (self.options.scrubs_names && is_named(&scrub(&it.name)))),
             };
             let written = match index.and_then(|index| fields.get(index).zip(row.values.get(index))) {
-                Some((field, value)) => self.write(target.node, &field.schema, value, out),
-                None => self.default(target, out),
+                Some((field, value)) => self.write(target.node, Some(&field.schema), value, out),
+                None => self.avro.encode_default(target, out).map_err(Error::data),
             };
             written.map_err(|error| error.context(format_args!("the field {}", target.name)))?;
         }
         Ok(())
     }
 
-    fn default(&self, field: &avro::Field, out: &mut Vec<u8>) -> Result<()> {
-        let schema = match field.default_json().as_deref() {
-            Some("null") => Some(Schema::of(Type::String).with_optional(true)),
-            _ => from_avro::of_node(self.avro, field.node, self.options),
-        };
-        let default = schema.as_ref().and_then(|schema| Some((schema, from_avro::default_of(field, schema)?)));
-        let (schema, value) = default.ok_or_else(|| Error::data("the record lacks it, and it has no default"))?;
-        self.write(field.node, schema, &value, out)
-    }
-
     /// Takes the first branch that accepts the value. The struct of a union selects the branch by its position.
-    fn union(&self, branches: &[NodeId], schema: &Schema, value: &Value, out: &mut Vec<u8>) -> Result<()> {
+    fn union(&self, branches: &[NodeId], schema: Option<&Schema>, value: &Value, out: &mut Vec<u8>) -> Result<()> {
         let (mut schema, mut value, mut skipped) = (schema, value, 0);
-        if let (Value::Struct(row), Some(UNION)) = (value, schema.name.as_deref()) {
+        if let (Value::Struct(row), Some(UNION)) = (value, schema.and_then(|it| it.name.as_deref()))
+            && !branches.iter().any(|id| self.avro.node(*id).label().starts_with(UNION))
+        {
             let index = row.values.iter().position(|value| !value.is_null()).unwrap_or(0);
             if let Some((field, member)) = row.schema.fields().get(index).zip(row.values.get(index)) {
-                (schema, value, skipped) = (&field.schema, member, if self.is_positional { index } else { 0 });
+                (schema, value, skipped) =
+                    (Some(&field.schema), member, if self.options.is_derived { index } else { 0 });
             }
         }
         let (start, mut failure) = (out.len(), None);
@@ -167,29 +171,10 @@ fn write_block<T>(items: &[T], out: &mut Vec<u8>, write: impl Fn(&T, &mut Vec<u8
     Ok(())
 }
 
-fn write_decimal(node: &avro::Node, schema: &Schema, decimal: &Decimal, out: &mut Vec<u8>) -> Result<()> {
-    let scale = match (node.logical, schema.logical()) {
-        (Some(avro::Logical::Decimal { scale, .. }), _) => scale.try_into().unwrap_or(i32::MAX),
-        (_, Some(Logical::Decimal(scale))) => scale,
-        _ => decimal.scale(),
-    };
-    let decimal = decimal.with_scale(scale)?;
-    let bytes = decimal.unscaled();
-    let Kind::Fixed(fixed) = &node.kind else {
-        write_bytes(out, bytes);
-        return Ok(());
-    };
-    let padding = fixed.size.checked_sub(bytes.len()).filter(|padding| *padding <= MAX_DECIMAL_PADDING);
-    let padding = padding.ok_or_else(|| Error::data("the decimal does not fit the size of its fixed"))?;
-    out.resize(out.len() + padding, if bytes.first().is_some_and(|first| *first >= 0x80) { 0xff } else { 0 });
-    out.extend_from_slice(bytes);
-    Ok(())
-}
-
-/// Reads a payload. `schema` must be the result of [`from_avro::schema`].
+/// Reads a payload. `schema` must be the result of [`super::from_avro::schema`].
 pub(super) fn read(avro: &AvroSchema, schema: &Schema, payload: &Bytes, options: Options) -> Result<Value> {
     if omits_length(avro, options) {
-        return binary(payload.clone(), schema).map_err(|error| Error::data(formats::Error::CorruptPayload(error)));
+        return binary(payload.clone(), schema).map_err(|error| Error::data(crate::Error::CorruptPayload(error)));
     }
     Input::new(payload).whole(|input| input.value(avro, avro.root(), schema))
 }
@@ -211,7 +196,7 @@ impl<'a> Input<'a> {
 
     fn whole(mut self, read: impl FnOnce(&mut Self) -> Read<Value>) -> Result<Value> {
         let value = read(&mut self).and_then(|value| self.reader.finish().map(|()| value));
-        value.map_err(|error| Error::data(formats::Error::CorruptPayload(error)))
+        value.map_err(|error| Error::data(crate::Error::CorruptPayload(error)))
     }
 
     fn value(&mut self, avro: &AvroSchema, id: NodeId, schema: &Schema) -> Read<Value> {
@@ -263,7 +248,7 @@ impl<'a> Input<'a> {
         }
         self.reader.enter(branches.len())?;
         let others = branches.iter().filter(|id| !is_null(avro, **id)).zip(schema.fields());
-        let member = |(id, field): (&NodeId, &connect_api::Field)| {
+        let member = |(id, field): (&NodeId, &data::Field)| {
             if *id == branch { self.value(avro, branch, &field.schema) } else { Ok(Value::Null) }
         };
         let values = others.map(member).collect::<Read<_>>()?;

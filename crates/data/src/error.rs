@@ -1,6 +1,4 @@
-//! Errors of connectors, converters and transforms.
-
-use crate::ConfigError;
+//! Errors of values, and of the connectors, converters and transforms that handle them.
 
 /// The result of a plug-in's method.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -53,11 +51,5 @@ impl Error {
     #[must_use]
     pub fn context(self, context: impl std::fmt::Display) -> Error {
         Error { kind: self.kind, message: format!("{context}: {}", self.message) }
-    }
-}
-
-impl From<ConfigError> for Error {
-    fn from(error: ConfigError) -> Error {
-        Error::fatal(error)
     }
 }

@@ -4,9 +4,8 @@ use std::fmt::{self, Display, Formatter};
 
 use bytes::Bytes;
 
+use crate::time::DAY_MS;
 use crate::{Decimal, Schema};
-
-const DAY_MS: i64 = 86_400_000;
 
 /// Immutable UTF-8 text. It can share the buffer that it was read from.
 pub type Text = bytestring::ByteString;

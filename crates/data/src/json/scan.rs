@@ -4,15 +4,28 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
-use super::MAX_DEPTH;
 use crate::{Error, Result, Text};
 
-/// A position in JSON text.
-pub(super) struct Scanner<'a> {
-    input: &'a Text,
+/// What a [`Scanner`] accepts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Syntax {
+    /// RFC 8259, without unpaired surrogates.
+    Strict,
+    /// Also `//` and `/* */` comments, as in Avro schemas.
+    Commented,
+    /// Also leading zeros and unpaired surrogates, as in Apache's `JsonConverter`.
+    Lenient,
+}
+
+/// A position in JSON text. Numbers are returned as text, so they keep all their digits.
+#[derive(Clone)]
+pub struct Scanner<'a> {
     text: &'a str,
+    syntax: Syntax,
     position: usize,
     depth: usize,
+    max_depth: usize,
 }
 
 /// The input as text, in the same buffer and without a byte order mark.
@@ -22,13 +35,19 @@ pub(super) fn utf8(input: &Bytes) -> Result<Text> {
 }
 
 impl<'a> Scanner<'a> {
-    pub(super) fn new(input: &'a Text) -> Scanner<'a> {
-        Scanner { input, text: input, position: 0, depth: 0 }
+    /// Starts at the first byte. `max_depth` limits the nesting of arrays and objects.
+    pub fn new(text: &'a str, syntax: Syntax, max_depth: usize) -> Scanner<'a> {
+        Scanner { text, syntax, position: 0, depth: 0, max_depth }
+    }
+
+    /// The offset of the next byte.
+    pub fn position(&self) -> usize {
+        self.position
     }
 
     /// A syntax error. It does not quote the input, which may be confidential.
     #[cold]
-    pub(super) fn expected(&self, what: &str) -> Error {
+    pub fn expected(&self, what: &str) -> Error {
         Error::data(format!("invalid JSON: expected {what} at byte {}", self.position))
     }
 
@@ -38,11 +57,18 @@ impl<'a> Scanner<'a> {
 
     /// Skips white space and returns the next byte.
     #[inline]
-    pub(super) fn peek(&mut self) -> Option<u8> {
-        while let Some(b' ' | b'\n' | b'\r' | b'\t') = self.byte() {
-            self.position += 1;
+    pub fn peek(&mut self) -> Option<u8> {
+        loop {
+            self.position += match self.byte() {
+                Some(b' ' | b'\n' | b'\r' | b'\t') => 1,
+                Some(b'/') if self.syntax == Syntax::Commented => match &self.text[self.position..] {
+                    rest if rest.starts_with("//") => rest.find('\n').unwrap_or(rest.len()),
+                    rest if rest.starts_with("/*") => rest[2..].find("*/").map_or(rest.len(), |end| end + 4),
+                    _ => return Some(b'/'),
+                },
+                next => return next,
+            };
         }
-        self.byte()
     }
 
     #[inline]
@@ -52,12 +78,13 @@ impl<'a> Scanner<'a> {
         found
     }
 
-    pub(super) fn finish(&mut self) -> Result<()> {
+    /// Fails unless only white space is left.
+    pub fn finish(&mut self) -> Result<()> {
         self.peek().map_or(Ok(()), |_| Err(self.expected("the end of the input")))
     }
 
     /// Consumes `true`, `false` or `null`.
-    pub(super) fn word(&mut self, word: &str) -> Result<()> {
+    pub fn word(&mut self, word: &str) -> Result<()> {
         if !self.text.as_bytes()[self.position..].starts_with(word.as_bytes()) {
             return Err(self.expected("a value"));
         }
@@ -66,9 +93,9 @@ impl<'a> Scanner<'a> {
     }
 
     /// Consumes the bracket that `peek` has returned, and returns whether an item follows before `close`.
-    pub(super) fn open(&mut self, close: u8) -> Result<bool> {
-        if self.depth == MAX_DEPTH {
-            return Err(Error::data(format!("the JSON is nested more than {MAX_DEPTH} levels deep")));
+    pub fn open(&mut self, close: u8) -> Result<bool> {
+        if self.depth == self.max_depth {
+            return Err(Error::data(format!("the JSON nests deeper than the limit of {}", self.max_depth)));
         }
         self.position += 1;
         let has_items = !self.take(close);
@@ -78,7 +105,7 @@ impl<'a> Scanner<'a> {
 
     /// Consumes a comma or `close`, and returns whether another item follows.
     #[inline]
-    pub(super) fn more(&mut self, close: u8) -> Result<bool> {
+    pub fn more(&mut self, close: u8) -> Result<bool> {
         if self.take(b',') {
             return Ok(true);
         }
@@ -90,20 +117,13 @@ impl<'a> Scanner<'a> {
     }
 
     /// Consumes the name of a member and its colon.
-    pub(super) fn name(&mut self) -> Result<Cow<'a, str>> {
+    pub fn name(&mut self) -> Result<Cow<'a, str>> {
         let name = self.string()?;
         if self.take(b':') { Ok(name) } else { Err(self.expected("a colon")) }
     }
 
-    /// A string of this scanner as shared text.
-    pub(super) fn share(&self, string: Cow<'a, str>) -> Text {
-        match string {
-            Cow::Borrowed(part) => self.input.slice_ref(part),
-            Cow::Owned(string) => string.into(),
-        }
-    }
-
-    pub(super) fn string(&mut self) -> Result<Cow<'a, str>> {
+    /// Consumes a string.
+    pub fn string(&mut self) -> Result<Cow<'a, str>> {
         if !self.take(b'"') {
             return Err(self.expected("a string"));
         }
@@ -150,7 +170,11 @@ impl<'a> Scanner<'a> {
     fn escape(&mut self) -> Result<char> {
         if let Some(first) = self.code_unit(self.position) {
             let units = std::iter::once(first).chain(self.code_unit(self.position + 6));
-            let letter = char::decode_utf16(units).next().and_then(Result::ok).unwrap_or(char::REPLACEMENT_CHARACTER);
+            let letter = match char::decode_utf16(units).next() {
+                Some(Ok(letter)) => letter,
+                _ if self.syntax == Syntax::Lenient => char::REPLACEMENT_CHARACTER,
+                _ => return Err(self.expected("a surrogate pair")),
+            };
             self.position += 6 * letter.len_utf16();
             return Ok(letter);
         }
@@ -173,12 +197,14 @@ impl<'a> Scanner<'a> {
         u16::from_str_radix(digits, 16).ok().filter(|_| !digits.starts_with('+'))
     }
 
-    /// Consumes a number, and returns its text and whether it is written as an integer. Like Apache's converter, it
-    /// accepts leading zeros.
-    pub(super) fn number(&mut self) -> Result<(&'a str, bool)> {
+    /// Consumes a number, and returns its text and whether it is written as an integer.
+    pub fn number(&mut self) -> Result<(&'a str, bool)> {
         let start = self.position;
         self.position += usize::from(self.byte() == Some(b'-'));
-        self.digits()?;
+        match self.byte() {
+            Some(b'0') if self.syntax != Syntax::Lenient => self.position += 1,
+            _ => self.digits()?,
+        }
         let integer_end = self.position;
         if self.byte() == Some(b'.') {
             self.position += 1;
@@ -199,7 +225,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Checks and consumes a value, and returns its text.
-    pub(super) fn skip(&mut self) -> Result<&'a str> {
+    pub fn skip(&mut self) -> Result<&'a str> {
         let first = self.peek();
         let start = self.position;
         match first {

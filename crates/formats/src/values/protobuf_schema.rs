@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use connect_api::{Error, Field, Logical, Result, Schema, Type};
+use data::{Error, Field, Logical, Result, Schema, Type};
 
 use super::{Options, PRECISION, scrub};
 

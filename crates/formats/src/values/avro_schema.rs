@@ -1,6 +1,6 @@
 //! Connect's schemas as Avro schemas. The attributes are in Confluent's order, so that both get the same id.
 
-use connect_api::{Error, Field, Logical, Result, Schema, Type, Value, json};
+use data::{Error, Field, Logical, Result, Schema, Type, Value, json};
 
 use super::{Options, PRECISION, scrub};
 

@@ -1,8 +1,7 @@
 //! Avro schemas as Connect's schemas.
 
 use bytes::Bytes;
-use connect_api::{Decimal, Field, Logical, Schema, Struct, Text, Type, Value, json};
-use formats::avro::{self, AvroSchema, Kind, Node, NodeId, TimeUnit};
+use data::{Decimal, Field, Logical, Schema, Struct, Text, Type, Value, json};
 use serde_json::Value as Json;
 
 use super::avro_schema::{
@@ -10,14 +9,11 @@ use super::avro_schema::{
     LOGICAL_TYPE, MAP_ENTRY, RECORD_DOC, UNION,
 };
 use super::{Budget, Options, PRECISION};
+use crate::avro::{self, AvroSchema, Kind, Node, NodeId, TimeUnit};
 
 /// `None` if the schema is recursive or too large.
 pub(super) fn schema(avro: &AvroSchema, options: Options) -> Option<Schema> {
-    of_node(avro, avro.root(), options)
-}
-
-pub(super) fn of_node(avro: &AvroSchema, id: NodeId, options: Options) -> Option<Schema> {
-    Mapper { avro, options, budget: Budget::default() }.of(id)
+    Mapper { avro, options, budget: Budget::default() }.of(avro.root())
 }
 
 struct Mapper<'a> {
@@ -199,7 +195,7 @@ fn with_metadata(schema: Schema, node: &Node, options: Options) -> Schema {
 }
 
 /// The default of an Avro field, as a value of the Connect schema of its type.
-pub(super) fn default_of(field: &avro::Field, schema: &Schema) -> Option<Value> {
+fn default_of(field: &avro::Field, schema: &Schema) -> Option<Value> {
     default(schema, &serde_json::from_str(&field.default_json()?).ok()?)
 }
 
