@@ -1,6 +1,7 @@
-//! Why the worker rejects a request.
+//! Why the worker rejects a request, or does not start.
 
 use axum::http::StatusCode;
+use connect_api::ConfigError;
 use vltava_http::HttpError;
 
 /// A rejected request, with the status code of Apache's worker.
@@ -59,5 +60,33 @@ impl From<connect_api::Error> for ApiError {
 impl From<HttpError> for ApiError {
     fn from(error: HttpError) -> ApiError {
         ApiError::new(error.status(), error.message)
+    }
+}
+
+/// Why a worker does not start or cannot go on, or why it rejects a connector.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum WorkerError {
+    /// The worker's configuration is invalid. The message names the key.
+    #[error("{0}")]
+    Config(String),
+    /// A listener cannot be opened.
+    #[error("{0}; set `listeners` to a free address")]
+    Listen(String),
+    /// A connector was not created.
+    #[error("{0}")]
+    Connector(String),
+    /// The worker has ended, for example because an internal topic is not compacted.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl WorkerError {
+    pub(crate) fn of_keys(errors: Vec<ConfigError>) -> WorkerError {
+        WorkerError::Config(errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))
+    }
+
+    pub(crate) fn config(error: impl ToString) -> WorkerError {
+        WorkerError::Config(error.to_string())
     }
 }

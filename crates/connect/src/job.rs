@@ -34,3 +34,14 @@ impl Display for Job {
         }
     }
 }
+
+/// The state of a task on this worker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum TaskState {
+    /// It has not started yet.
+    #[default]
+    Unassigned,
+    Running,
+    Paused,
+    Failed,
+}

@@ -2,17 +2,18 @@
 //!
 //! | Question | Module |
 //! |---|---|
-//! | How is a worker configured, started and stopped? | `worker_config`, `worker` |
+//! | How is a worker configured, started and stopped? | `worker_config`, `worker`, `lifecycle` |
 //! | Which routes are there, and who may call them? | `rest/routes.rs` |
 //! | How is a connector's configuration checked? | `validate` |
 //! | Which worker runs what? | `group` |
 //! | What happens between a request and a running task? | `herder` |
 //! | What do the config and status topics contain? | `stores` |
 //! | How do records move between a task and Kafka? | `tasks` |
-//! | Where are source offsets kept? | `offsets` |
-//! | Which plug-ins are there? | `plugins` |
+//! | Where are source offsets kept, and how does a user change offsets? | `offsets`, `offset_admin` |
+//! | Which plug-ins are there? | `builtin`, `plugins` |
 //! | How are secrets resolved and hidden? | `providers`, `secrets` |
 
+mod builtin;
 mod catalog;
 mod converters;
 mod error;
@@ -20,7 +21,9 @@ mod files;
 mod group;
 mod herder;
 mod job;
+mod lifecycle;
 mod metrics;
+mod offset_admin;
 mod offsets;
 mod plugins;
 mod providers;
@@ -37,7 +40,8 @@ mod validate;
 mod worker;
 mod worker_config;
 
+pub use error::WorkerError;
 pub use plugins::Plugins;
 pub use trial::{TrialStep, try_connector};
-pub use worker::{Worker, WorkerError};
+pub use worker::Worker;
 pub use worker_config::{Mode, WorkerConfig};

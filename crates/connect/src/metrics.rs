@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use observe::{Counter, Gauge, Page, Registry};
 use parking_lot::Mutex;
 
-use crate::tasks::TaskState;
+use crate::job::TaskState;
 
 /// The metrics of a worker.
 #[derive(Default)]

@@ -1,13 +1,11 @@
 //! The plug-ins of a worker: connectors, converters, transforms and predicates, and their lookup by name.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use connect_api::{
     Config, ConfigError, Connector, ConnectorType, Converter, Description, Predicate, Properties, Role, Transform,
 };
-
-use crate::{converters, subprocess, transforms};
 
 /// Ends the message about an unknown class.
 const JAVA_HINT: &str = "This worker cannot load Java plug-ins; Apache Kafka's own Connect worker can, and it runs \
@@ -94,13 +92,8 @@ pub struct Plugins {
 }
 
 impl Plugins {
-    /// These connectors, and all built-in converters, transforms and predicates.
-    pub fn new(connectors: Vec<Arc<dyn Connector>>) -> Plugins {
-        let mut plugins = Plugins { plugins: Vec::new(), left_out: Vec::new(), code_paths: Vec::new() };
-        connectors.into_iter().for_each(|connector| plugins.add_connector(connector));
-        converters::register(&mut plugins);
-        transforms::register(&mut plugins);
-        plugins
+    pub(crate) fn empty() -> Plugins {
+        Plugins { plugins: Vec::new(), left_out: Vec::new(), code_paths: Vec::new() }
     }
 
     /// Adds a connector.
@@ -148,17 +141,6 @@ impl Plugins {
         new: impl Fn(&Config) -> Result<Box<dyn Predicate>, ConfigError> + Send + Sync + 'static,
     ) {
         self.add(PluginType::Predicate, description, Factory::Predicate(Arc::new(new)));
-    }
-
-    /// Adds a subprocess connector for each `*.json` manifest in `directory`, which is the value of the worker's key
-    /// `vltava.connector.manifests`. The directory must never come from a request: manifests name commands.
-    pub async fn add_subprocess_connectors(&mut self, directory: &Path) -> Result<(), ConfigError> {
-        self.code_paths.push(directory.to_owned());
-        for connector in subprocess::load(directory).await? {
-            self.code_paths.extend(connector.code_paths().await);
-            self.add_connector(Arc::new(connector));
-        }
-        Ok(())
     }
 
     /// Records the class names and aliases of a connector that this build lacks, and the Cargo feature that adds it.

@@ -4,7 +4,6 @@ use connect_api::Properties;
 use serde_json::Value;
 
 use crate::error::{ApiError, ApiResult};
-use crate::herder::NewConnector;
 use crate::stores::config_state::TargetState;
 
 /// The limit on transforms, predicates and topic creation groups. Checking each one reads the whole configuration.
@@ -44,6 +43,13 @@ pub(crate) fn properties(value: &Value) -> ApiResult<Properties> {
     }
     check_aliases(&properties)?;
     Ok(properties)
+}
+
+/// A configuration that a user has sent.
+pub(crate) struct NewConnector {
+    pub(crate) name: String,
+    pub(crate) config: Properties,
+    pub(crate) initial_state: Option<TargetState>,
 }
 
 impl NewConnector {

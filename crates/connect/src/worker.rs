@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use connect_api::ConfigError;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -13,41 +12,14 @@ use tokio_util::task::AbortOnDropHandle;
 use vltava_http::{Listener, Server};
 
 use crate::catalog::Catalog;
-use crate::herder::{self, Existing, Health, Internal, NewConnector, Setup};
+use crate::herder::{Existing, Health, Internal, Setup};
+use crate::requests::NewConnector;
 use crate::rest::{self, Service};
-use crate::{Mode, Plugins, WorkerConfig};
+use crate::{Mode, Plugins, WorkerConfig, WorkerError, lifecycle};
 
 /// How often [`Worker::create_connector`] sends its request while the group has no reachable leader.
 const MAX_CREATE_ATTEMPTS: u32 = 60;
 const CREATE_RETRY_DELAY: Duration = Duration::from_millis(500);
-
-/// Why a worker does not start or cannot go on, or why it rejects a connector.
-#[derive(Clone, Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum WorkerError {
-    /// The worker's configuration is invalid. The message names the key.
-    #[error("{0}")]
-    Config(String),
-    /// A listener cannot be opened.
-    #[error("{0}; set `listeners` to a free address")]
-    Listen(String),
-    /// A connector was not created.
-    #[error("{0}")]
-    Connector(String),
-    /// The worker has ended, for example because an internal topic is not compacted.
-    #[error("{0}")]
-    Failed(String),
-}
-
-impl WorkerError {
-    pub(crate) fn of_keys(errors: Vec<ConfigError>) -> WorkerError {
-        WorkerError::Config(errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))
-    }
-
-    pub(crate) fn config(error: impl ToString) -> WorkerError {
-        WorkerError::Config(error.to_string())
-    }
-}
 
 /// A worker. Dropping it aborts its tasks without a commit, as a crash would.
 pub struct Worker {
@@ -79,7 +51,7 @@ impl Worker {
         let setup =
             Setup { config, catalog, url: url.clone(), health, opened, stop: stop.clone(), killed: killed.clone() };
         let (ended, outcome) = watch::channel(None);
-        let herder = tokio::spawn(async move { drop(ended.send_replace(Some(herder::run(setup).await))) });
+        let herder = tokio::spawn(async move { drop(ended.send_replace(Some(lifecycle::run(setup).await))) });
         Ok(Worker {
             server,
             url,

@@ -12,7 +12,8 @@ use vltava_client::{Admin, AdminConfig};
 use super::{Health, Herder, Leader};
 use crate::error::{ApiError, ApiResult};
 use crate::job::Job;
-use crate::offsets::{self, OffsetsError};
+use crate::offset_admin::{self, OffsetsError};
+use crate::requests::NewConnector;
 use crate::secrets::Secrets;
 use crate::stores::config_state::{ConfigRecord, Restart, SessionKey, StoredConnector, TargetState};
 use crate::tasks::Client;
@@ -21,13 +22,6 @@ use crate::tasks::Client;
 const REBALANCE_WAIT: Duration = Duration::from_secs(30);
 /// How often the leader looks whether the tasks of a stopped connector have ended.
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-/// A configuration that a user has sent.
-pub(crate) struct NewConnector {
-    pub(crate) name: String,
-    pub(crate) config: Properties,
-    pub(crate) initial_state: Option<TargetState>,
-}
 
 /// What a new configuration does to an existing connector of its name.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -252,7 +246,7 @@ impl Herder {
 
     pub(crate) async fn offsets(&self, name: &str) -> ApiResult<Value> {
         let (config, secrets) = self.resolved(name).await?;
-        offsets::list(&self.environment, name, &config).await.map_err(|error| offsets_error(error, &secrets))
+        offset_admin::list(&self.environment, name, &config).await.map_err(|error| offsets_error(error, &secrets))
     }
 
     /// Alters the offsets of a stopped connector, or resets them if there is no `request`.
@@ -272,8 +266,8 @@ impl Herder {
         let _lock = self.reserve(name).await?;
         self.check_is_stopped(name)?;
         let outcome = match request {
-            Some(request) => offsets::alter(&self.environment, name, &config, request).await,
-            None => offsets::reset(&self.environment, name, &config).await,
+            Some(request) => offset_admin::alter(&self.environment, name, &config, request).await,
+            None => offset_admin::reset(&self.environment, name, &config).await,
         };
         outcome.map_err(|error| offsets_error(error, &secrets))
     }

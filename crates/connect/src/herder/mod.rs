@@ -2,7 +2,7 @@
 //!
 //! | Question | File |
 //! |---|---|
-//! | How are the stores opened, and how does the herder stop? | `lifecycle.rs` |
+//! | How are the stores opened? | `open.rs` |
 //! | What does the leader write for each request? | `leader.rs` |
 //! | How are task configurations generated? | `connector.rs` |
 //! | When does a task start, pause and restart? | `task.rs` |
@@ -11,8 +11,8 @@
 mod connector;
 mod jobs;
 mod leader;
-mod lifecycle;
 mod locks;
+mod open;
 pub(crate) mod peers;
 mod task;
 
@@ -27,11 +27,12 @@ use tokio_util::sync::CancellationToken;
 use crate::WorkerConfig;
 use crate::catalog::Catalog;
 use crate::job::Job;
+pub(crate) use crate::requests::NewConnector;
 use crate::stores::config::ConfigStore;
 use crate::stores::status::{StatusStore, state};
 use crate::tasks::{TaskEnvironment, TaskStatus};
-pub(crate) use leader::{Existing, NewConnector};
-pub(crate) use lifecycle::{Setup, run};
+pub(crate) use leader::Existing;
+pub(crate) use open::{Setup, open_with_retries};
 pub(crate) use peers::Internal;
 
 /// The version that the REST API reports for the worker and its plug-ins.

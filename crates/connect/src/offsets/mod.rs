@@ -1,37 +1,21 @@
-//! The offsets of source connectors, and the REST operations on the offsets of sources and sinks.
+//! The offsets of source connectors.
 //!
 //! A store keeps all offsets in memory and persists them in a compacted topic or a file, in Apache Kafka's format.
 
 mod file;
 mod format;
 mod java;
-mod rest;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use connect_api::{Error, Properties, Result, SourceOffset, SourcePartition};
+use connect_api::{Result, SourceOffset, SourcePartition};
 use parking_lot::Mutex;
-use vltava_client::NewTopic;
 
 use crate::stores::log::{Entry, LogSettings, TopicLog};
-use crate::tasks::{Client, TaskEnvironment};
 use format::Table;
 pub(crate) use format::canonical;
-
-pub(crate) use rest::{alter, list, reset};
-
-/// Why offsets were not listed or changed.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum OffsetsError {
-    /// The request or the connector's configuration is invalid (400).
-    #[error("{0}")]
-    Invalid(String),
-    /// The cluster or the store has failed (500).
-    #[error(transparent)]
-    Failed(#[from] Error),
-}
 
 /// A source partition with its new offset. `None` removes the offset.
 pub(crate) type Change = (SourcePartition, Option<SourceOffset>);
@@ -66,7 +50,7 @@ impl OffsetStore {
         Ok(OffsetStore { table: Arc::new(Mutex::new(table)), backend: Arc::new(Backend::File(Arc::new(file))) })
     }
 
-    fn log(&self) -> Option<&TopicLog> {
+    pub fn log(&self) -> Option<&TopicLog> {
         match &*self.backend {
             Backend::Topic(log) => Some(log),
             Backend::File(_) => None,
@@ -98,28 +82,8 @@ pub(crate) struct ConnectorOffsets {
 }
 
 impl ConnectorOffsets {
-    /// Opens the connector's own topic, if it has one.
-    pub async fn open(environment: &TaskEnvironment, name: &str, properties: &Properties) -> Result<ConnectorOffsets> {
-        let (settings, shared) = (&environment.settings, environment.offsets.clone());
-        let client = |client| settings.client_properties(client, properties);
-        let shared_topic = shared.log().map(TopicLog::topic);
-        let is_other_cluster = client(Client::Producer).get("bootstrap.servers") != settings.bootstrap_servers();
-        let named = properties.get("offsets.storage.topic").map(|topic| topic.trim()).filter(|topic| !topic.is_empty());
-        // A transaction cannot span clusters, so an exactly-once source keeps its offsets where its records are.
-        let topic = named.or(shared_topic.filter(|_| settings.exactly_once));
-        let own = match topic.filter(|topic| is_other_cluster || Some(*topic) != shared_topic) {
-            Some(topic) => {
-                let topic = NewTopic { name: topic.to_owned(), ..settings.offset_topic.clone() };
-                let (producer, consumer) = (client(Client::Producer), client(Client::Consumer));
-                // The reader must see what the producer writes, also if only the producer has overrides.
-                let consumer = if is_other_cluster { producer.clone() } else { consumer };
-                let log =
-                    LogSettings { topic, key_prefix: "offset.storage", single_partition: false, producer, consumer };
-                Some(OffsetStore::in_topic(log).await?)
-            }
-            None => None,
-        };
-        Ok(ConnectorOffsets { connector: name.to_owned(), own, shared })
+    pub fn new(connector: &str, own: Option<OffsetStore>, shared: OffsetStore) -> ConnectorOffsets {
+        ConnectorOffsets { connector: connector.to_owned(), own, shared }
     }
 
     fn primary(&self) -> &OffsetStore {
@@ -141,7 +105,7 @@ impl ConnectorOffsets {
         self.own.as_ref().and_then(get).or_else(|| get(&self.shared)).transpose()
     }
 
-    fn all(&self) -> Vec<(SourcePartition, Result<SourceOffset>)> {
+    pub fn all(&self) -> Vec<(SourcePartition, Result<SourceOffset>)> {
         let stores = std::iter::once(&self.shared).chain(&self.own);
         let offsets = stores.flat_map(|store| store.table.lock().of_connector(&self.connector));
         offsets.map(|entry| (canonical(&entry.0), entry)).collect::<BTreeMap<_, _>>().into_values().collect()

@@ -16,6 +16,7 @@ mod errors;
 mod exactly_once;
 mod host;
 mod keys;
+mod offsets;
 pub(crate) mod pipeline;
 mod restart;
 mod sender;
@@ -37,6 +38,7 @@ pub(crate) use keys::{check_pipeline, common_keys, find_connector, joined};
 pub(crate) use restart::catch_panic;
 pub(crate) use settings::{Client, TaskSettings};
 
+pub(crate) use crate::job::TaskState;
 use crate::metrics::Metrics;
 use crate::offsets::OffsetStore;
 use crate::plugins::Plugins;
@@ -63,17 +65,6 @@ pub(crate) struct TaskSpec {
     pub task: u32,
     /// The connector's configuration with the task's keys added. It still has the placeholders of config providers.
     pub properties: Properties,
-}
-
-/// The state of a task on this worker.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum TaskState {
-    /// It has not started yet.
-    #[default]
-    Unassigned,
-    Running,
-    Paused,
-    Failed,
 }
 
 /// What a task reports about itself.

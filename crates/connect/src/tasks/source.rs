@@ -15,7 +15,7 @@ use super::exactly_once::{self, ExactlyOnce};
 use super::host::{Services, Start, StoredOffsets};
 use super::sender::{Sender, max_bytes_in_flight};
 use super::{Target, TaskState};
-use crate::offsets::{Change, ConnectorOffsets, canonical};
+use crate::offsets::{Change, canonical};
 
 /// How long a stopping task's `poll` may ignore the interruption before it is cancelled.
 const POLL_STOP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -98,7 +98,7 @@ impl Source {
             false => Producer::new(config).map_err(Error::fatal)?,
         };
         // The previous producer is fenced by now, so its transaction cannot keep the reader of the offsets waiting.
-        let offsets = ConnectorOffsets::open(environment, &spec.connector, &spec.properties).await?;
+        let offsets = environment.open_offsets(&spec.connector, &spec.properties).await?;
         let offsets = Arc::new(StoredOffsets::new(offsets));
         let errors = ErrorHandler::start(&start, Some(&producer)).await?;
         let sender = Sender::new(&start, producer.clone(), errors.clone())?;

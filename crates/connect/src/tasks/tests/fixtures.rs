@@ -21,7 +21,8 @@ use vltava_client::{
     ProducerConfig, ProducerRecord,
 };
 
-use crate::offsets::{self, OffsetStore};
+use crate::offset_admin;
+use crate::offsets::OffsetStore;
 use crate::plugins::Plugins;
 use crate::stores::log::LogSettings;
 use crate::tasks::{TaskEnvironment, TaskHandle, TaskOwner, TaskSettings, TaskSpec, TaskState, TaskStatus};
@@ -295,7 +296,7 @@ impl Rig {
 
     /// The `offset` of each entry that the REST API lists.
     pub async fn offsets(&self, config: &Properties) -> Value {
-        let listed = offsets::list(&self.environment, "c", config).await.unwrap();
+        let listed = offset_admin::list(&self.environment, "c", config).await.unwrap();
         listed["offsets"].as_array().unwrap().iter().map(|entry| entry["offset"].clone()).collect()
     }
 }

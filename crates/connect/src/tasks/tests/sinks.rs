@@ -7,7 +7,7 @@ use serde_json::json;
 use testkit::eventually;
 
 use super::fixtures::{Rig, context, properties, text};
-use crate::offsets;
+use crate::offset_admin;
 use crate::tasks::{TaskEnvironment, TaskState, check_pipeline, find_connector};
 
 const PLAIN_JSON: [(&str, &str); 2] =
@@ -43,9 +43,9 @@ async fn a_rebalance_waits_until_the_task_has_flushed_and_committed() {
     let entry =
         |number, offset| json!({ "partition": { "kafka_topic": "in", "kafka_partition": number }, "offset": offset });
     let body = json!({ "offsets": [entry(0, json!({ "kafka_offset": 0 })), entry(1, json!(null))] });
-    offsets::alter(&rig.environment, "c", &config, &body).await.unwrap();
+    offset_admin::alter(&rig.environment, "c", &config, &body).await.unwrap();
     assert_eq!(rig.offsets(&config).await, json!([{ "kafka_offset": 0 }]));
-    offsets::reset(&rig.environment, "c", &config).await.unwrap();
+    offset_admin::reset(&rig.environment, "c", &config).await.unwrap();
     assert_eq!(rig.offsets(&config).await, json!([]));
 }
 

@@ -8,7 +8,8 @@ use testkit::eventually;
 use vltava_client::{Execution, NewTopic};
 
 use super::fixtures::{Rig, context, properties, text};
-use crate::offsets::{self, ConnectorOffsets, OffsetStore};
+use crate::offset_admin;
+use crate::offsets::OffsetStore;
 use crate::tasks::{TaskState, TaskStatus};
 
 const EXACTLY_ONCE: (&str, &str) = ("exactly.once.source.support", "enabled");
@@ -48,9 +49,9 @@ async fn a_source_resumes_at_its_stored_offsets_and_rest_changes_them() {
     assert!(rig.world.topics.lock().contains("lines"));
 
     let body = json!({ "offsets": [{ "partition": {}, "offset": { "position": 1 } }] });
-    offsets::alter(&rig.environment, "c", &config, &body).await.unwrap();
+    offset_admin::alter(&rig.environment, "c", &config, &body).await.unwrap();
     assert_eq!(rig.offsets(&config).await, json!([{ "position": 1 }]));
-    offsets::reset(&rig.environment, "c", &config).await.unwrap();
+    offset_admin::reset(&rig.environment, "c", &config).await.unwrap();
     assert_eq!(rig.offsets(&config).await, json!([]));
 }
 
@@ -199,7 +200,7 @@ async fn the_offsets_file_keeps_offsets_across_a_restart() {
     for expected in [None, offset.clone()] {
         let store = OffsetStore::in_file(directory.path().join("new/offsets")).await.unwrap();
         std::sync::Arc::get_mut(&mut rig.environment).unwrap().offsets = store;
-        let offsets = ConnectorOffsets::open(&rig.environment, "c", &source(&[])).await.unwrap();
+        let offsets = rig.environment.open_offsets("c", &source(&[])).await.unwrap();
         assert_eq!(offsets.get(&partition).unwrap(), expected);
         offsets.write(&[(partition.clone(), offset.clone())]).await.unwrap();
     }

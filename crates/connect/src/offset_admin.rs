@@ -9,9 +9,20 @@ use connect_api::{CommittedOffset, Config, ConnectorType, Error, Properties, Sou
 use serde_json::{Value, json};
 use vltava_client::{Admin, AdminError, ErrorCode};
 
-use super::{Change, ConnectorOffsets, OffsetsError};
+use crate::offsets::{Change, ConnectorOffsets};
 use crate::stores::log::admin_error;
 use crate::tasks::{TaskEnvironment, catch_panic, find_connector};
+
+/// Why offsets were not listed or changed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum OffsetsError {
+    /// The request or the connector's configuration is invalid (400).
+    #[error("{0}")]
+    Invalid(String),
+    /// The cluster or the store has failed (500).
+    #[error(transparent)]
+    Failed(#[from] Error),
+}
 
 type Result<T> = std::result::Result<T, OffsetsError>;
 
@@ -85,7 +96,7 @@ async fn source_offsets(
     name: &str,
     properties: &Properties,
 ) -> Result<ConnectorOffsets> {
-    let offsets = ConnectorOffsets::open(environment, name, properties).await?;
+    let offsets = environment.open_offsets(name, properties).await?;
     offsets.refresh().await?;
     Ok(offsets)
 }

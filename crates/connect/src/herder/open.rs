@@ -1,34 +1,29 @@
-//! Opens the stores, runs the herder in its mode, and stops it.
+//! Opens the stores and makes the herder.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use connect_api::{Error, ErrorKind, Properties, Result};
 use runtime::Clock;
 use tokio::sync::{Notify, Semaphore, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use vltava_client::{Admin, AdminConfig};
 
 use super::peers::Peers;
 use super::{Health, Herder, Leader};
 use crate::catalog::Catalog;
-use crate::group::Member;
 use crate::metrics::Metrics;
 use crate::offsets::OffsetStore;
 use crate::stores::config::ConfigStore;
 use crate::stores::log::LogSettings;
 use crate::stores::status::StatusStore;
 use crate::tasks::TaskEnvironment;
-use crate::{Mode, WorkerConfig, WorkerError};
+use crate::{Mode, WorkerConfig};
 
 /// How long the first request to the cluster may take before `/health` reports it.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
-/// How long a stopping worker tries to write its last statuses.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
-const SESSION_KEY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What a herder starts from.
 pub(crate) struct Setup {
@@ -42,57 +37,8 @@ pub(crate) struct Setup {
     pub(crate) killed: CancellationToken,
 }
 
-/// Runs a herder until `setup.stop`. It fails only for what needs the operator.
-pub(crate) async fn run(setup: Setup) -> Result<(), WorkerError> {
-    let Some(herder) = setup.stop.run_until_cancelled(open_with_retries(&setup)).await else { return Ok(()) };
-    let herder = Arc::new(herder.map_err(|error| {
-        setup.health.send_replace(Health::Unhealthy(error.to_string()));
-        WorkerError::Failed(error.message)
-    })?);
-    setup.opened.send_replace(Some(herder.clone()));
-    if setup.config.mode == Mode::Standalone {
-        setup.stop.run_until_cancelled(run_alone(&herder)).await;
-        herder.jobs.stop(&herder.jobs.owned()).await;
-        return Ok(());
-    }
-    let member = Member::new(herder.clone()).map_err(WorkerError::config)?;
-    tokio::select! {
-        () = setup.stop.cancelled() => {}
-        () = herder.statuses.keep_writing() => {}
-        never = renew_session_keys(&herder) => match never {},
-        never = member.run() => match never {},
-    }
-    member.leave().await;
-    let _ = timeout(FLUSH_TIMEOUT, herder.statuses.flush()).await;
-    Ok(())
-}
-
-/// A standalone worker runs all jobs.
-async fn run_alone(herder: &Arc<Herder>) {
-    herder.health.send_replace(Health::Healthy);
-    herder.leader.send_replace(Leader::Here);
-    let mut configs = herder.configs.subscribe();
-    loop {
-        let jobs = configs.borrow_and_update().jobs();
-        herder.jobs.start(herder, &jobs);
-        herder.jobs.stop(&(&herder.jobs.owned() - &jobs)).await;
-        // The herder owns the sender, so this does not fail.
-        let _ = configs.changed().await;
-    }
-}
-
-async fn renew_session_keys(herder: &Herder) -> Infallible {
-    loop {
-        sleep(SESSION_KEY_CHECK_INTERVAL).await;
-        let is_leader = *herder.leader.borrow() == Leader::Here;
-        if is_leader && let Err(error) = herder.renew_session_key().await {
-            tracing::warn!(%error, "cannot renew the session key");
-            herder.rejoin.notify_one();
-        }
-    }
-}
-
-async fn open_with_retries(setup: &Setup) -> Result<Herder> {
+/// Waits for the cluster. It fails only for what needs the operator.
+pub(crate) async fn open_with_retries(setup: &Setup) -> Result<Herder> {
     let admin = Admin::new(AdminConfig::new(setup.config.client.clone())).map_err(Error::fatal)?.within(PROBE_TIMEOUT);
     loop {
         match open(setup, &admin).await {
