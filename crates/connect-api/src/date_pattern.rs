@@ -188,6 +188,12 @@ impl DatePattern {
     ///
     /// Like `SimpleDateFormat`, it ignores text after the pattern, and carries a field that is too large into the next.
     pub fn parse(&self, text: &str, zone: &TimeZone) -> Result<i64> {
+        self.parse_checked(text, zone).map(|(ms, _)| ms)
+    }
+
+    /// Like [`DatePattern::parse`]. The flag is false if text was ignored, a field was carried into the next, or a
+    /// fraction was misread as a number of milliseconds.
+    pub fn parse_checked(&self, text: &str, zone: &TimeZone) -> Result<(i64, bool)> {
         let parsed = self.read(text).and_then(|fields| fields.timestamp_ms(zone));
         parsed.ok_or_else(|| Error::data(format!("the text does not match the date pattern `{}`", self.text)))
     }
@@ -207,6 +213,7 @@ impl DatePattern {
                 Part::Unit(unit, _) => fields.set_text(unit, text.trim_start())?,
             };
         }
+        fields.is_inexact |= !text.trim().is_empty();
         Some(fields)
     }
 }
@@ -284,12 +291,23 @@ struct Fields {
     has_24_hours: bool,
     is_afternoon: bool,
     milliseconds: i64,
+    has_day_of_month: bool,
+    is_inexact: bool,
     zone: Option<TimeZone>,
 }
 
 impl Fields {
     fn set_number(&mut self, unit: Unit, count: usize, digits: &str) -> Option<()> {
         let number = i64::from(digits.parse::<u32>().ok()?);
+        self.has_day_of_month |= unit == Unit::Day;
+        self.is_inexact |= match unit {
+            Unit::Month => !(1..=12).contains(&number),
+            Unit::Hour { hours, first } => !(first..first + hours).contains(&number),
+            Unit::Minute | Unit::Second => number > 59,
+            Unit::Millisecond => number != 0 && digits.len() != 3,
+            Unit::Fraction => digits.trim_end_matches('0').len() > 3,
+            _ => false,
+        };
         match unit {
             Unit::Year | Unit::WeekYear | Unit::IsoWeekYear => {
                 let is_short = count <= 2 && digits.len() == 2;
@@ -352,7 +370,7 @@ impl Fields {
         Some(rest).filter(|rest| rest.len() < text.len())
     }
 
-    fn timestamp_ms(&self, zone: &TimeZone) -> Option<i64> {
+    fn timestamp_ms(&self, zone: &TimeZone) -> Option<(i64, bool)> {
         let year = self.year.map_or(1970, |year| if self.is_before_christ { 1 - year } else { year });
         let new_year = Date::new(year.try_into().ok()?, 1, 1).ok()?;
         let weekday = i64::from(new_year.weekday().to_monday_zero_offset());
@@ -364,7 +382,9 @@ impl Fields {
         let hours = days * 24 + self.hour + if self.is_afternoon && !self.has_24_hours { 12 } else { 0 };
         let month = new_year.checked_add(Span::new().try_months(months).ok()?).ok()?.at(0, 0, 0, 0);
         let time = month.checked_add(SignedDuration::from_millis(hours * 3_600_000 + self.milliseconds)).ok()?;
-        Some(self.zone.as_ref().unwrap_or(zone).to_timestamp(time).ok()?.as_millisecond())
+        let length = if self.has_day_of_month { month.days_in_month().into() } else { month.days_in_year().into() };
+        let is_exact = !self.is_inexact && self.day.is_none_or(|day| (0i64..length).contains(&day));
+        Some((self.zone.as_ref().unwrap_or(zone).to_timestamp(time).ok()?.as_millisecond(), is_exact))
     }
 }
 

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | How is a worker configured, started and stopped? | `worker_config`, `worker`, `lifecycle` |
 //! | Which routes are there, and who may call them? | `rest/routes.rs` |
-//! | How is a connector's configuration checked? | `validate` |
+//! | How is a connector's configuration checked? | `validate`, `key_warnings` |
 //! | Which worker runs what? | `group` |
 //! | What happens between a request and a running task? | `herder` |
 //! | What do the config and status topics contain? | `stores` |
@@ -21,6 +21,7 @@ mod files;
 mod group;
 mod herder;
 mod job;
+mod key_warnings;
 mod lifecycle;
 mod metrics;
 mod offset_admin;

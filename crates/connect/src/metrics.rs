@@ -40,6 +40,8 @@ pub(crate) struct TaskMetrics {
     pub failures: Counter,
     pub errors: Counter,
     pub skipped: Counter,
+    /// Records that a transform has dropped.
+    pub filtered: Counter,
     pub retries: Counter,
     pub logged: Counter,
     pub dead_letters: Counter,
@@ -104,6 +106,7 @@ impl TaskMetrics {
             ("vltava_connect_task_offset_commits_total", &self.commits),
             ("vltava_connect_task_offset_commit_failures_total", &self.commit_failures),
             ("vltava_connect_task_restarts_total", &self.restarts),
+            ("vltava_connect_task_records_filtered_total", &self.filtered),
             ("kafka_connect_task_error_total_record_failures", &self.failures),
             ("kafka_connect_task_error_total_record_errors", &self.errors),
             ("kafka_connect_task_error_total_records_skipped", &self.skipped),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use connect_api::{
     Config, ConfigError, Connector, ConnectorType, Converter, Description, Predicate, Properties, Role, Transform,
+    Warnings,
 };
 
 /// Ends the message about an unknown class.
@@ -89,11 +90,18 @@ pub struct Plugins {
     left_out: Vec<(String, String)>,
     /// The manifests, programs and scripts of subprocess connectors.
     pub(crate) code_paths: Vec<PathBuf>,
+    /// Gets the warnings of the converters, transforms and predicates that are made from this table.
+    warnings: Option<Warnings>,
 }
 
 impl Plugins {
     pub(crate) fn empty() -> Plugins {
-        Plugins { plugins: Vec::new(), left_out: Vec::new(), code_paths: Vec::new() }
+        Plugins { plugins: Vec::new(), left_out: Vec::new(), code_paths: Vec::new(), warnings: None }
+    }
+
+    /// A copy whose converters, transforms and predicates report to `warnings`, with their full keys.
+    pub(crate) fn reporting_to(&self, warnings: &Warnings) -> Plugins {
+        Plugins { warnings: Some(warnings.clone()), ..self.clone() }
     }
 
     /// Adds a connector.
@@ -237,7 +245,12 @@ impl Plugins {
             .iter()
             .filter_map(|(key, value)| Some((key.strip_prefix(prefix)?.strip_prefix('.')?.to_owned(), value.clone())));
         let config = Config::parse(&plugin.description.keys, &own.collect());
-        Ok((&plugin.factory, config.map_err(|errors| prefixed(prefix, errors))?))
+        let config = config.map_err(|errors| prefixed(prefix, errors))?;
+        if let Some(warnings) = self.warnings.clone() {
+            let prefix = prefix.to_owned();
+            config.warnings().forward(move |key, message| warnings.warn(&format!("{prefix}.{key}"), message));
+        }
+        Ok((&plugin.factory, config))
     }
 
     fn find(&self, kinds: &[PluginType], name: &str) -> Result<&Plugin, String> {

@@ -117,7 +117,7 @@ impl Catalog {
     /// The definitions of a plug-in's keys. A connector's own keys are followed by those that all connectors have.
     pub(crate) fn definitions(&self, name: &str) -> Option<Vec<Value>> {
         let own = &self.plugins.any_description(name)?.keys;
-        let mut keys: Vec<_> = own.iter().map(|key| (None, key.clone())).collect();
+        let mut keys: Vec<_> = own.iter().map(|key| (None, under_class(key, name))).collect();
         let common = self.plugins.connector(name).map(|it| common_keys(it.connector_type())).unwrap_or_default();
         let common = common.into_iter().filter(|key| own.iter().all(|it| it.name != key.name));
         keys.extend(common.map(|key| (Some(common_group(&key.name).to_owned()), key)));
@@ -140,10 +140,15 @@ impl Catalog {
         keys.extend(self.stage_keys(config).into_iter().map(|(group, key)| (Some(group), key)));
         for key in connector.description().keys {
             keys.retain(|(_, common)| common.name != key.name);
-            keys.push((None, key));
+            keys.push((None, under_class(&key, config.get(CLASS_KEY).map_or("", String::as_str))));
         }
         keys
     }
+}
+
+/// The key with the default that it has under this name of its connector.
+fn under_class(key: &Key, class: &str) -> Key {
+    key.default_for(class).map_or_else(|| key.clone(), |default| key.clone().default(default))
 }
 
 /// The group under which Apache's worker shows a common key.

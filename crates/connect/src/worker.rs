@@ -37,6 +37,9 @@ impl Worker {
     /// Opens the REST API and returns. The worker connects to the cluster in the background, for as long as it takes.
     pub async fn start(config: WorkerConfig, plugins: Plugins) -> Result<Worker, WorkerError> {
         let catalog = Arc::new(Catalog::new(&config, plugins).await?);
+        for (key, warning) in catalog.converter_warnings(config.values.properties()) {
+            tracing::warn!(key, warning, "check the worker's configuration");
+        }
         let access = config.http.access().map_err(WorkerError::config)?;
         let bound = Server::bind(config.http.server.clone()).await;
         let bound = bound.map_err(|error| WorkerError::Listen(error.to_string()))?;

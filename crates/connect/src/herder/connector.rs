@@ -66,6 +66,10 @@ async fn supervise(herder: &Arc<Herder>, job: &Job, config: &Properties, target:
         TargetState::Stopped => state::STOPPED,
     };
     let mut status = TaskStatus::default();
+    for (key, warning) in herder.catalog.key_warnings(config).await {
+        tracing::warn!(connector = job.connector, key, warning, "check the connector's configuration");
+        status.add_warning(&key, &warning);
+    }
     if target == TargetState::Stopped || (target == TargetState::Paused && !has_tasks) {
         herder.report(job, healthy, &status);
         return keep_stored(herder, &job.connector, &[]).await;

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use vltava_http::{Operation, json_response};
 
 use super::routes::Permission;
-use super::{Call, Reply, empty, ok, status};
+use super::{Call, Reply, empty, ok, plugins, status};
 use crate::error::ApiResult;
 use crate::herder::peers::connector_path;
 use crate::herder::{Existing, Herder, NewConnector};
@@ -49,11 +49,13 @@ pub(super) async fn list(call: &Call) -> Reply {
 
 async fn put(call: &Call, new: NewConnector, existing: Existing) -> Reply {
     let (herder, name) = (call.herder().await?, new.name.clone());
-    if !herder.put_connector(new, existing).await? {
-        return ok(&info(&herder, &name)?);
+    let is_new = herder.put_connector(new, existing).await?;
+    let info = plugins::with_warnings(call, info(&herder, &name)?, &herder.connector(&name)?.config).await;
+    if !is_new {
+        return ok(&info);
     }
     let location = [(header::LOCATION, format!("{}{}", herder.url, connector_path(&name)))];
-    Ok((location, json_response(StatusCode::CREATED, &info(&herder, &name)?)).into_response())
+    Ok((location, json_response(StatusCode::CREATED, &info)).into_response())
 }
 
 pub(super) async fn create(call: &Call) -> Reply {

@@ -47,7 +47,17 @@ pub(super) async fn validate(call: &Call, name: &str) -> Reply {
         )));
     }
     let stored = stored(call, &config);
-    ok(&catalog.validate(&mut config, &stored).await?.to_json())
+    let report = catalog.validate(&mut config, &stored).await?.to_json();
+    ok(&with_warnings(call, report, &config).await)
+}
+
+/// Adds the field `warnings` to a response, if the configuration has any.
+pub(super) async fn with_warnings(call: &Call, mut body: Value, config: &Properties) -> Value {
+    let warnings = call.service.catalog.key_warnings(config).await;
+    if !warnings.is_empty() {
+        body["warnings"] = json!(warnings);
+    }
+    body
 }
 
 pub(super) async fn try_connector(call: &Call) -> Reply {
@@ -69,5 +79,5 @@ pub(super) async fn try_connector(call: &Call) -> Reply {
         Err(error) => json!({"stage": step.stage, "error": secrets.scrub(&error.message)}),
     };
     let samples: Vec<Value> = samples.into_iter().map(|steps| steps.into_iter().map(step).collect()).collect();
-    ok(&json!({"records": samples}))
+    ok(&with_warnings(call, json!({"records": samples}), &config).await)
 }

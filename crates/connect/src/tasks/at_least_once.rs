@@ -13,7 +13,7 @@ use vltava_client::Producer;
 
 use super::control::until;
 use super::errors::BadRecord;
-use super::sender::{Sent, send_failure, without_restart};
+use super::sender::{Sent, located, send_failure, without_restart};
 use super::source::{Notice, PendingOffsets, Shared, delivered};
 
 /// What a record and a batch in flight cost besides their keys and values.
@@ -129,8 +129,8 @@ impl Acknowledger {
                     Err(_) if outcome.is_err() => {}
                     Err(error) => {
                         let record = sent.originals.get(index).map_or(BadRecord::Sent, BadRecord::Polled);
-                        outcome =
-                            self.shared.errors.tolerate(send_failure(&error), record).await.map_err(without_restart);
+                        let failure = located(send_failure(&error), &sent.offsets);
+                        outcome = self.shared.errors.tolerate(failure, record).await.map_err(without_restart);
                     }
                 }
             }

@@ -35,7 +35,7 @@ impl Control {
         }
     }
 
-    /// Records that a failing source has sent records whose offsets it cannot store. A restart writes them again.
+    /// Records that a failing task has written records whose offsets it cannot store. A restart writes them again.
     pub fn note_records_to_repeat(&self) {
         self.has_records_to_repeat.store(true, Ordering::SeqCst);
     }
@@ -99,6 +99,15 @@ impl Control {
                 serde_json::Value::Null => details.remove(name),
                 value => details.insert(name.to_owned(), value),
             };
+            self.details_changed.notify_one();
+        }
+    }
+
+    /// Writes a plug-in's warning to the status, and the first one for its key to the log.
+    pub fn warn(&self, connector: &str, task: u32, key: &str, message: &str) {
+        let warning = self.owner.scrub(message);
+        if self.status.lock().add_warning(key, &warning) {
+            tracing::warn!(connector, task, key, warning, "the task reports a warning");
             self.details_changed.notify_one();
         }
     }

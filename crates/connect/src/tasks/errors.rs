@@ -4,6 +4,7 @@
 //! it does not discard good records.
 
 use std::borrow::Cow;
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +25,8 @@ const FIRST_RETRY_DELAY: Duration = Duration::from_millis(300);
 const MAX_CALL_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// The bytes of a key or a value that `errors.log.include.messages` logs.
 const MAX_LOGGED_BYTES: usize = 1024;
+/// The log lines per minute about records that are dropped on purpose.
+const MAX_DROP_LINES: u32 = 10;
 const QUEUE_PREFIX: &str = "errors.deadletterqueue.topic";
 const HEADER_PREFIX: &str = "__connect.errors.";
 
@@ -78,6 +81,8 @@ pub(super) struct ErrorHandler {
     logs_all: bool,
     logs_records: bool,
     limited_log: Seldom,
+    skip_log: Seldom,
+    filter_log: Seldom,
     clock: Clock,
     queue: Option<DeadLetterQueue>,
 }
@@ -103,6 +108,8 @@ impl ErrorHandler {
             logs_all: config.flag("errors.log.enable"),
             logs_records: config.flag("errors.log.enable") && config.flag("errors.log.include.messages"),
             limited_log: Seldom::new(),
+            skip_log: Seldom::new(),
+            filter_log: Seldom::new(),
             clock: Clock::system(),
             queue,
         }))
@@ -179,6 +186,26 @@ impl ErrorHandler {
         metrics.skipped.add(1);
         self.control.set_detail("skipped_records", metrics.skipped.value().into());
         Ok(())
+    }
+
+    /// Counts and logs records that the task leaves out without an error.
+    pub fn skipped(&self, position: &dyn Display, count: u64, reason: &str) {
+        self.control.metrics.skipped.add(count);
+        self.control.set_detail("skipped_records", self.control.metrics.skipped.value().into());
+        self.skip_log.say_up_to(MAX_DROP_LINES, self.clock.monotonic(), |left_out| {
+            let reason = self.control.owner.scrub(&format!("{position}: {reason}"));
+            tracing::warn!(connector = self.connector, task = self.task, count, reason, left_out, "skipping records");
+        });
+    }
+
+    /// Counts and logs the records of one batch that transforms have dropped. `first` describes the first of them.
+    pub fn filtered(&self, count: u64, first: impl FnOnce() -> String) {
+        self.control.metrics.filtered.add(count);
+        self.control.set_detail("filtered_records", self.control.metrics.filtered.value().into());
+        self.filter_log.say_up_to(MAX_DROP_LINES, self.clock.monotonic(), |left_out| {
+            let (connector, first) = (&self.connector, self.control.owner.scrub(&first()));
+            tracing::info!(connector, task = self.task, count, first, left_out, "transforms have dropped records");
+        });
     }
 
     /// Reports a retriable error of the task's own method, and returns the wait before the next call.

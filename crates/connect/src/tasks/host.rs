@@ -1,5 +1,6 @@
 //! What a task is started with, and the worker's services for the plug-in.
 
+use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -30,14 +31,14 @@ pub(super) struct Start {
 
 impl Start {
     pub fn pipeline(&self) -> Result<Pipeline> {
-        Pipeline::new(&self.environment.settings, &self.environment.plugins, &self.spec.properties)
-            .map_err(super::keys::joined)
+        let plugins = self.environment.plugins.reporting_to(self.context.config.warnings());
+        Pipeline::new(&self.environment.settings, &plugins, &self.spec.properties).map_err(super::keys::joined)
     }
 
     /// Starts the plug-in's task.
-    pub async fn task(&self, services: Services) -> Result<Task> {
+    pub async fn task(&self, errors: Arc<ErrorHandler>, services: Services) -> Result<Task> {
         let is_source = matches!(services, Services::Source { .. });
-        let host = Arc::new(Host { control: self.control.clone(), services });
+        let host = Arc::new(Host { control: self.control.clone(), errors, services });
         let mut context = TaskContext::new(self.context.clone(), self.spec.task, host);
         context.is_transactional = is_source && self.environment.settings.exactly_once;
         self.connector.start(context).await
@@ -76,11 +77,12 @@ pub(super) type CommitRequest = (SinkOffsets, oneshot::Sender<Result<()>>);
 /// The services that depend on the task's direction.
 pub(super) enum Services {
     Source { offsets: Arc<StoredOffsets>, interrupt: watch::Receiver<bool> },
-    Sink { errors: Arc<ErrorHandler>, commits: mpsc::Sender<CommitRequest> },
+    Sink { commits: mpsc::Sender<CommitRequest> },
 }
 
 struct Host {
     control: Arc<Control>,
+    errors: Arc<ErrorHandler>,
     services: Services,
 }
 
@@ -102,16 +104,24 @@ impl TaskHost for Host {
     }
 
     async fn reject(&self, record: &SinkRecord, error: Error) -> Result<()> {
-        let Services::Sink { errors, .. } = &self.services else { return Err(error) };
-        let failure = Failure { stage: Stage::Put, class: errors.connector_class(), error };
-        errors.tolerate(failure, BadRecord::Consumed(&record.origin)).await
+        let Services::Sink { .. } = &self.services else { return Err(error) };
+        let failure = Failure { stage: Stage::Put, class: self.errors.connector_class(), error };
+        self.errors.tolerate(failure, BadRecord::Consumed(&record.origin)).await
+    }
+
+    fn skip(&self, SinkRecord { origin, .. }: &SinkRecord, reason: &str) {
+        self.skip_at(&format_args!("{} at offset {}", origin.partition, origin.offset), 1, reason);
+    }
+
+    fn skip_at(&self, position: &dyn Display, count: u64, reason: &str) {
+        self.errors.skipped(position, count, reason);
     }
 
     async fn commit(&self, offsets: SinkOffsets) -> Result<()> {
-        let Services::Sink { errors, commits } = &self.services else {
+        let Services::Sink { commits } = &self.services else {
             return Err(Error::fatal("a source has no consumer group"));
         };
-        errors.flush().await?;
+        self.errors.flush().await?;
         let (done, outcome) = oneshot::channel();
         let stopped = || Error::failed("the task has stopped");
         commits.send((offsets, done)).await.map_err(|_| stopped())?;

@@ -43,6 +43,9 @@ use crate::metrics::Metrics;
 use crate::offsets::OffsetStore;
 use crate::plugins::Plugins;
 
+/// A longer key or message of a warning is truncated, so that the status fits into a record.
+pub(crate) const MAX_WARNING_BYTES: usize = 768;
+
 /// What all tasks of a worker share.
 pub(crate) struct TaskEnvironment {
     /// From [`TaskSettings::parse`], which takes the worker's properties.
@@ -81,6 +84,15 @@ pub(crate) struct TaskStatus {
     pub details: serde_json::Map<String, serde_json::Value>,
 }
 
+impl TaskStatus {
+    /// Adds to the detail `warnings`. Returns false if the key has a warning already.
+    pub fn add_warning(&mut self, key: &str, message: &str) -> bool {
+        let [key, message] = [key, message].map(|text| &text[..text.floor_char_boundary(MAX_WARNING_BYTES)]);
+        let warnings = self.details.entry("warnings").or_insert_with(|| serde_json::Map::new().into());
+        warnings.as_object_mut().is_some_and(|warnings| warnings.insert(key.to_owned(), message.into()).is_none())
+    }
+}
+
 /// The control plane, as one task sees it.
 #[async_trait]
 pub(crate) trait TaskOwner: Send + Sync {
@@ -88,7 +100,7 @@ pub(crate) trait TaskOwner: Send + Sync {
     /// once the task is told to stop: the owner publishes UNASSIGNED after [`TaskHandle::stop`].
     fn status_changed(&self, status: TaskStatus);
 
-    /// The task has read or written this topic. An active topic is reported again about once per commit interval.
+    /// The task has read or written this topic. An active topic is reported again with each batch.
     fn topic_used(&self, topic: &str);
 
     /// Replaces the placeholders of config providers. It is called before each start.

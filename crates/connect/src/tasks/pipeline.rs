@@ -104,10 +104,6 @@ impl Codec {
     ) -> Result<Codec, Vec<ConfigError>> {
         let key = converter_key(role);
         let is_own = connector.get(key).is_some_and(|class| !class.trim().is_empty());
-        if !is_own && let Some(ignored) = connector.keys().find(|it| it.starts_with(&format!("{key}."))) {
-            let connector = connector.get("name");
-            tracing::warn!(connector, "`{ignored}` has no effect unless the connector also sets `{key}`");
-        }
         let mut properties = if is_own { connector } else { &settings.worker }.clone();
         let class =
             properties.entry(key.to_owned()).or_insert_with(|| settings.converter(key).to_owned()).trim().into();

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::control::Control;
 use super::host::Start;
 use super::keys::{check_overrides, common_keys, find_connector, joined};
+use super::sink::Caution;
 use super::{Target, TaskEnvironment, TaskOwner, TaskSpec, TaskState, sink, source};
 
 /// A task that has run for this long is healthy again: its next failure starts with the shortest back-off.
@@ -58,8 +59,9 @@ pub(super) async fn supervise(
 }
 
 async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, control: &Arc<Control>) {
-    let (mut attempts, mut is_restart, mut has_repeated) = (0, false, false);
+    let (mut attempts, mut caution, mut has_repeated) = (0, Caution::None, false);
     loop {
+        let is_restart = caution != Caution::None;
         match control.target() {
             Target::Stop => return,
             Target::Pause => {
@@ -77,7 +79,7 @@ async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, 
             control.update(|status| status.restarts += 1);
         }
         let started = Instant::now();
-        let Err(mut error) = catch_panic(Box::pin(run_once(environment, spec, control, is_restart))).await else {
+        let Err(mut error) = catch_panic(Box::pin(run_once(environment, spec, control, caution))).await else {
             return;
         };
         if started.elapsed() >= HEALTHY_AFTER {
@@ -94,7 +96,9 @@ async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, 
             Some(delay) => control.sleep(delay).await,
             None => return control.stopped().await,
         };
-        (attempts, is_restart) = (attempts.saturating_add(1), true);
+        let may_last = error.kind == ErrorKind::Data || is_restart;
+        caution = if may_last { Caution::SingleRecords } else { Caution::Batches };
+        attempts = attempts.saturating_add(1);
     }
 }
 
@@ -111,7 +115,7 @@ fn report_failure(spec: &TaskSpec, control: &Control, error: &Error, delay: Opti
     control.update(|status| {
         (status.state, status.trace) = (TaskState::Failed, Some(error.clone()));
         status.next_restart_ms = delay.map(|delay| Clock::system().now_ms() + delay.as_millis() as i64);
-        status.details.clear();
+        status.details.retain(|name, _| matches!(&**name, "warnings" | "skipped_records" | "filtered_records"));
         // This remains when the task runs again.
         status.details.extend(delay.map(|_| ("last_failure".to_owned(), error.clone().into())));
     });
@@ -122,11 +126,11 @@ async fn run_once(
     environment: &Arc<TaskEnvironment>,
     spec: &TaskSpec,
     control: &Arc<Control>,
-    is_restart: bool,
+    caution: Caution,
 ) -> Result<()> {
     environment.metrics.task_startup_attempts.add(1);
     let started = tokio::select! {
-        started = start(environment, spec, control, is_restart) => started,
+        started = start(environment, spec, control, caution) => started,
         () = control.stopped() => return Ok(()),
     };
     let running = started.inspect_err(|_| environment.metrics.task_startup_failures.add(1))?;
@@ -147,7 +151,7 @@ async fn start(
     environment: &Arc<TaskEnvironment>,
     spec: &TaskSpec,
     control: &Arc<Control>,
-    is_restart: bool,
+    caution: Caution,
 ) -> Result<Running> {
     let spec = TaskSpec { properties: control.owner.resolve(&spec.properties).await?, ..spec.clone() };
     let connector = find_connector(&environment.plugins, &spec.properties)?;
@@ -161,11 +165,13 @@ async fn start(
     if !errors.is_empty() {
         return Err(joined(errors));
     }
+    let (reporter, name, task) = (control.clone(), spec.connector.clone(), spec.task);
+    config.warnings().forward(move |key, message| reporter.warn(&name, task, key, message));
     let context = ConnectorContext::new(&spec.connector, config, environment.files.clone());
     let start = Start { environment: environment.clone(), spec, common, connector, context, control: control.clone() };
     Ok(match direction {
         ConnectorType::Source => Running::Source(Box::new(source::Source::start(start).await?)),
-        ConnectorType::Sink => Running::Sink(Box::new(sink::Sink::start(start, is_restart).await?)),
+        ConnectorType::Sink => Running::Sink(Box::new(sink::Sink::start(start, caution).await?)),
     })
 }
 

@@ -15,6 +15,9 @@ use super::topics::{ActiveTopics, TopicCreator};
 use crate::offsets::Change;
 use crate::stores::log::send_error;
 
+/// The source partitions that a message about a batch names.
+const MAX_LOGGED_OFFSETS: usize = 4;
+
 /// The bytes that a source may have in flight. `buffer.memory` itself cannot be that small, because the producer reserves
 /// `batch.size` of it for each partition that has a record waiting.
 pub(super) fn max_bytes_in_flight(config: &ProducerConfig) -> usize {
@@ -76,10 +79,18 @@ impl Sender {
         let now_ms = self.clock.now_ms();
         let mut originals = if self.errors.needs_originals() { records.clone() } else { Vec::new() };
         let mut deliveries = Vec::with_capacity(records.len());
+        let mut filtered = None;
         for (index, mut record) in records.into_iter().enumerate() {
             let outcome = match self.send_record(&mut record, now_ms).await {
+                Ok(None) => {
+                    filtered.get_or_insert((0, record.topic)).0 += 1;
+                    Ok(None)
+                }
                 Ok(delivery) => Ok(delivery),
-                Err(failure) => Box::pin(self.recover(failure, originals.get(index).unwrap_or(&record), now_ms)).await,
+                Err(failure) => {
+                    Box::pin(self.recover(located(failure, &offsets), originals.get(index).unwrap_or(&record), now_ms))
+                        .await
+                }
             };
             match outcome {
                 Ok(delivery) => deliveries.push(delivery),
@@ -89,6 +100,9 @@ impl Sender {
                 }
                 Err(error) => return Err(error),
             }
+        }
+        if let Some((count, topic)) = filtered {
+            self.errors.filtered(count, || format!("a record for the topic {topic}{}", position(&offsets)));
         }
         if !self.errors.reports_records() {
             originals = Vec::new();
@@ -146,6 +160,20 @@ impl Sender {
             }
         }
     }
+}
+
+/// Describes where a batch is in its source. Single records have no source offsets.
+fn position(offsets: &[Change]) -> String {
+    match &offsets[..offsets.len().min(MAX_LOGGED_OFFSETS)] {
+        [] => String::new(),
+        offsets => format!(" (its batch ends at the source offsets {})", serde_json::json!(offsets)),
+    }
+}
+
+/// Adds the position of a record's batch to its failure.
+pub(super) fn located(mut failure: Failure, offsets: &[Change]) -> Failure {
+    failure.error.message.push_str(&position(offsets));
+    failure
 }
 
 fn produce_failure(error: Error) -> Failure {

@@ -32,12 +32,32 @@ impl Client {
     pub(super) const ALL: [Client; 3] = [Client::Producer, Client::Consumer, Client::Admin];
 
     /// The prefix of its keys in a worker's properties.
-    pub(super) fn prefix(self) -> &'static str {
+    pub fn prefix(self) -> &'static str {
         match self {
             Client::Producer => "producer.",
             Client::Consumer => "consumer.",
             Client::Admin => "admin.",
         }
+    }
+
+    /// The client whose prefix `key` has, and the rest of the key.
+    pub fn of_key(key: &str) -> Option<(Client, &str)> {
+        Client::ALL.into_iter().find_map(|client| Some((client, key.strip_prefix(client.prefix())?)))
+    }
+
+    /// Why a connector's override of this key has no effect.
+    pub fn override_warning(self, key: &str, value: &str) -> Option<String> {
+        if key == "transactional.id" || (key == "enable.auto.commit" && !value.eq_ignore_ascii_case("false")) {
+            return Some("this key has no effect, because the worker sets it".to_owned());
+        }
+        // The value is left out, because it may name a file that a connector must not read.
+        let pairs = [("bootstrap.servers", "localhost:9092"), (key, "")];
+        let warnings = match self {
+            Client::Producer => ProducerConfig::from_properties(pairs).ok()?.1,
+            Client::Consumer => ConsumerConfig::from_properties(pairs).ok()?.1,
+            Client::Admin => AdminConfig::from_properties(pairs).ok()?.1,
+        };
+        warnings.first().map(ToString::to_string)
     }
 }
 
@@ -47,7 +67,7 @@ pub(crate) struct TaskSettings {
     pub(super) worker: Properties,
     pub(super) commit_interval: Duration,
     pub(super) shutdown_timeout: Duration,
-    pub(super) topic_creation: bool,
+    pub topic_creation: bool,
     pub(super) restart: RestartPolicy,
     /// The client keys that connectors may override. `None` allows all.
     overridable: Option<Vec<String>>,

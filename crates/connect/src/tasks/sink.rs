@@ -13,7 +13,9 @@ use connect_api::{
 };
 use tokio::sync::mpsc;
 use tokio::time::Instant;
-use vltava_client::{CommitError, Consumer, ConsumerError, ConsumerRecords, RebalanceListener};
+use vltava_client::{
+    CommitError, Consumer, ConsumerError, ConsumerRecords, IsolationLevel, OffsetSpec, RebalanceListener,
+};
 
 use super::control::{Control, until};
 use super::errors::{Attempts, BadRecord, ErrorHandler, Remedy};
@@ -27,11 +29,26 @@ use super::{Target, TaskState};
 const POLL_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long an ending task may take to stop, and again to leave its group.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long new partitions wait for the check that their committed offsets still exist.
+const LOG_START_TIMEOUT: Duration = Duration::from_secs(5);
 /// The shortest wait before offsets that the task has held back are requested again.
 const MIN_RECOMMIT_DELAY: Duration = Duration::from_millis(100);
 /// A restarted task commits after each of its first batches. If it fails at the same record again, the next restart
 /// then repeats one batch instead of a whole commit interval.
 const CAUTIOUS_BATCHES: u32 = 1000;
+/// The number of records for [`Caution::SingleRecords`].
+const SINGLE_RECORDS: usize = 1000;
+
+/// How a task begins after a failure.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Caution {
+    None,
+    /// See [`CAUTIOUS_BATCHES`].
+    Batches,
+    /// The first records are passed and committed one at a time. A failed `put` may have written a part of its batch,
+    /// which every restart would otherwise write again.
+    SingleRecords,
+}
 
 /// A change of the assignment. The consumer reports a few of them per poll at most.
 enum Event {
@@ -123,18 +140,19 @@ pub(super) struct Sink {
     commit_at: Option<Instant>,
     commit_interval: Duration,
     cautious_batches: u32,
+    single_records: usize,
     /// The consumer's partitions are paused.
     is_held: bool,
 }
 
 impl Sink {
-    pub async fn start(start: Start, is_restart: bool) -> Result<Sink> {
+    pub async fn start(start: Start, caution: Caution) -> Result<Sink> {
         let (settings, control) = (&start.environment.settings, start.control.clone());
         let pipeline = start.pipeline()?;
         let mut consumer = Consumer::new(settings.consumer_config(&start.spec)?).map_err(Error::fatal)?;
         let errors = ErrorHandler::start(&start, None).await?;
         let (commits, requests) = mpsc::channel(1);
-        let Task::Sink(task) = start.task(Services::Sink { errors: errors.clone(), commits }).await? else {
+        let Task::Sink(task) = start.task(errors.clone(), Services::Sink { commits }).await? else {
             return Err(Error::fatal("the sink connector started a source task"));
         };
         let (listener, events) = mpsc::unbounded_channel();
@@ -158,7 +176,8 @@ impl Sink {
             wake_at: None,
             commit_at: None,
             commit_interval: settings.commit_interval,
-            cautious_batches: if is_restart { CAUTIOUS_BATCHES } else { 0 },
+            cautious_batches: if caution == Caution::None { 0 } else { CAUTIOUS_BATCHES },
+            single_records: if caution == Caution::SingleRecords { SINGLE_RECORDS } else { 0 },
             is_held: false,
         })
     }
@@ -274,6 +293,19 @@ impl Sink {
             let offset = committed.remove(&partition).transpose().map_err(failed)?.flatten();
             opened.push((partition, offset));
         }
+        let resumed: BTreeMap<_, _> =
+            opened.iter().filter_map(|(name, it)| Some((name.clone(), it.as_ref()?.offset))).collect();
+        let starts: Vec<_> = resumed.keys().map(|partition| (partition.clone(), OffsetSpec::Earliest)).collect();
+        for (partition, start) in
+            admin.within(LOG_START_TIMEOUT).list_offsets(starts, IsolationLevel::ReadUncommitted).await
+        {
+            if let Some((start, &offset)) = start.ok().and_then(|it| it.offset).zip(resumed.get(&partition))
+                && start > offset
+            {
+                let reason = "the records were deleted before the sink read them; raise the topic's retention";
+                self.errors.skipped(&format_args!("{partition} at offset {offset}"), start.abs_diff(offset), reason);
+            }
+        }
         self.member.open.extend(opened.clone());
         self.member.serve(self.task.open(&opened)).await?;
         self.schedule_wake();
@@ -321,30 +353,43 @@ impl Sink {
         if delay.is_zero() { self.commit().await } else { Ok(()) }
     }
 
-    /// Adds the records to the batch. After an error, the consumer is positioned at the records that were not added.
+    /// Adds the records to the batch. The consumer is then positioned at the records that were not added.
     async fn convert_all(&mut self, records: ConsumerRecords) -> Result<()> {
         self.active.begin_batch();
         self.batch.reserve(records.len());
-        let mut records = records.into_iter();
-        while let Some(origin) = records.next() {
+        let (mut records, mut filtered) = (records.into_iter(), None);
+        let outcome = loop {
+            let Some(origin) = records.next() else { break Ok(()) };
             self.active.note(&origin.partition.topic);
             let outcome = match convert(&mut self.pipeline, &origin).await {
-                Ok(record) => Ok(record),
-                Err(failure) => Box::pin(self.recover(failure, &origin)).await,
-            };
-            match outcome {
-                Ok(Some(record)) => self.batch.push(SinkRecord { record, origin }),
-                Ok(None) => {}
-                Err(error) => {
-                    for unread in records.rev().chain([origin]) {
-                        // This fails only for a partition that is gone, and whose position is not committed.
-                        let _ = self.member.consumer.seek(&unread.partition, unread.offset);
-                    }
-                    return Err(error);
+                Ok(Some(record)) => {
+                    self.batch.push(SinkRecord { record, origin });
+                    continue;
                 }
+                Ok(None) => {
+                    filtered.get_or_insert((0, origin)).0 += 1;
+                    continue;
+                }
+                // If the task failed at an earlier record, each restart would write this dead letter again.
+                Err(_) if self.single_records > 0 && !self.batch.is_empty() => Ok(()),
+                Err(failure) => match Box::pin(self.recover(failure, &origin)).await {
+                    Ok(record) => {
+                        self.batch.extend(record.map(|record| SinkRecord { record, origin }));
+                        continue;
+                    }
+                    Err(error) => Err(error),
+                },
+            };
+            for unread in records.rev().chain([origin]) {
+                // This fails only for a partition that is gone, and whose position is not committed.
+                let _ = self.member.consumer.seek(&unread.partition, unread.offset);
             }
+            break outcome;
+        };
+        if let Some((count, first)) = filtered {
+            self.errors.filtered(count, || format!("{} at offset {}", first.partition, first.offset));
         }
-        Ok(())
+        outcome
     }
 
     #[cold]
@@ -359,20 +404,32 @@ impl Sink {
         Ok(None)
     }
 
+    /// Passes the batch to the task, or no records if it is empty.
     async fn put(&mut self) -> Result<()> {
-        match self.member.serve(self.task.put(&self.batch)).await {
-            Err(error) if error.kind == ErrorKind::Retriable => {
-                self.retry_at = Some(Instant::now() + self.errors.call_failed(&error, &mut self.attempts));
-                return Ok(());
+        loop {
+            let mut count = self.batch.len();
+            if self.single_records > 0 && count > 0 {
+                self.commit().await?;
+                count = 1;
             }
-            outcome => outcome?,
+            match self.member.serve(self.task.put(&self.batch[..count])).await {
+                Err(error) if error.kind == ErrorKind::Retriable => {
+                    self.retry_at = Some(Instant::now() + self.errors.call_failed(&error, &mut self.attempts));
+                    return Ok(());
+                }
+                outcome => outcome?,
+            }
+            self.errors.call_succeeded(&mut self.attempts);
+            self.control.metrics.written.add(count as u64);
+            self.single_records = self.single_records.saturating_sub(count);
+            self.batch.drain(..count);
+            if self.batch.is_empty() || self.control.target() == Target::Stop {
+                break;
+            }
         }
-        self.errors.call_succeeded(&mut self.attempts);
-        self.control.metrics.written.add(self.batch.len() as u64);
         if self.retry_at.take().is_some() {
             self.commit_at.get_or_insert_with(|| Instant::now() + self.commit_interval);
         }
-        self.batch.clear();
         self.schedule_wake();
         self.errors.flush().await
     }
@@ -428,7 +485,10 @@ impl Sink {
             return Ok(());
         }
         member.commit(safe).await.map_err(|error| match error {
-            CommitError::Refused(code) if !code.is_retriable() => Error::failed(error),
+            CommitError::Refused(code) if !code.is_retriable() => {
+                self.control.note_records_to_repeat();
+                Error::failed(error)
+            }
             _ => Error::retriable(error),
         })?;
         self.control.metrics.commits.add(1);

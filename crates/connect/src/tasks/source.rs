@@ -116,7 +116,9 @@ impl Source {
             false => Guarantee::AtLeastOnce(AtLeastOnce::new(environment.settings.commit_interval, shared)),
         };
         let (interrupt, interrupted) = watch::channel(false);
-        let Task::Source(task) = start.task(Services::Source { offsets, interrupt: interrupted }).await? else {
+        let Task::Source(task) =
+            start.task(errors.clone(), Services::Source { offsets, interrupt: interrupted }).await?
+        else {
             return Err(Error::fatal("the source connector started a sink task"));
         };
         Ok(Source { task: Some(task), sender, guarantee, notices, first_notice: None, interrupt, errors, control })

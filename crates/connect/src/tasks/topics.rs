@@ -2,10 +2,8 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use connect_api::{Config, ConfigError, Key, KeyType, Pattern, Properties, Result};
-use tokio::time::Instant;
 use vltava_client::{Admin, NewTopic};
 
 use super::TaskOwner;
@@ -13,8 +11,6 @@ use super::host::Start;
 use super::settings::with_prefix;
 use crate::stores::log::{create_topic, partition_count};
 
-/// How often an active topic is reported again, so that it reappears after a user has reset the list.
-const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// The topics that a task remembers as existing.
 const MAX_KNOWN_TOPICS: usize = 10_000;
 const DEFAULT_GROUP: &str = "default";
@@ -24,19 +20,17 @@ pub(super) struct ActiveTopics {
     owner: Arc<dyn TaskOwner>,
     reported: HashSet<String>,
     last: Option<String>,
-    since: Instant,
 }
 
 impl ActiveTopics {
     pub fn new(owner: Arc<dyn TaskOwner>) -> ActiveTopics {
-        ActiveTopics { owner, reported: HashSet::new(), last: None, since: Instant::now() }
+        ActiveTopics { owner, reported: HashSet::new(), last: None }
     }
 
+    /// Each batch reports its topics again, because a user may have reset the list.
     pub fn begin_batch(&mut self) {
-        if self.since.elapsed() >= REPORT_INTERVAL {
-            self.reported.clear();
-            (self.last, self.since) = (None, Instant::now());
-        }
+        self.reported.clear();
+        self.last = None;
     }
 
     /// Notes a record's topic.

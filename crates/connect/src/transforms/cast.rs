@@ -1,12 +1,13 @@
 //! `Cast`: converts fields or a whole value to other primitive types, by Java's rules.
 
-use std::mem::take;
+use std::fmt::Display;
 
 use connect_api::{
     Config, ConfigError, Error, Field, Key, KeyType, Record, Result, Schema, Text, Transform, Type, Value, Verdict,
+    Warnings,
 };
 
-use super::fields::{self, Fields, REPLACE_NULL, Side};
+use super::fields::{self, Fields, ReplaceNull, Side};
 use crate::converters::header::AsText;
 use crate::plugins::Built;
 use crate::schema_cache::SchemaCache;
@@ -27,16 +28,28 @@ pub(super) fn new(config: &Config, side: Side) -> Built<dyn Transform> {
     if let [item] = &items[..]
         && let Some(target) = target(item)
     {
-        return Ok(Box::new(CastWhole { side, target, schemas: SchemaCache::default() }));
+        return Ok(Box::new(CastWhole {
+            side,
+            target,
+            warnings: config.warnings().clone(),
+            schemas: SchemaCache::default(),
+        }));
     }
     let parse = |item: &str| item.split_once(':').and_then(|(name, kind)| Some((name.trim().into(), target(kind)?)));
     let casts = items.iter().map(|item| parse(item).ok_or_else(|| invalid(item))).collect::<Result<_, _>>()?;
-    Ok(Box::new(CastFields { side, casts, replace_null: config.flag(REPLACE_NULL), plans: SchemaCache::default() }))
+    Ok(Box::new(CastFields {
+        side,
+        casts,
+        replace_null: ReplaceNull::new(config),
+        warnings: config.warnings().clone(),
+        plans: SchemaCache::default(),
+    }))
 }
 
 struct CastWhole {
     side: Side,
     target: Type,
+    warnings: Warnings,
     schemas: SchemaCache<Schema>,
 }
 
@@ -46,7 +59,7 @@ impl Transform for CastWhole {
         if data.value.is_null() {
             return Ok(Verdict::Keep);
         }
-        data.value = cast(take(&mut data.value), &self.target)?;
+        cast_in_place(&mut data.value, &self.target, "a value", &self.warnings)?;
         if let Some(schema) = &mut data.schema {
             let derive = |old: &Schema| {
                 let new = cast_schema(old, &self.target)?;
@@ -67,7 +80,8 @@ impl Transform for CastWhole {
 struct CastFields {
     side: Side,
     casts: Vec<(Text, Type)>,
-    replace_null: bool,
+    replace_null: ReplaceNull,
+    warnings: Warnings,
     /// The new schema, and the positions of the fields to cast.
     plans: SchemaCache<(Schema, Vec<usize>)>,
 }
@@ -75,16 +89,16 @@ struct CastFields {
 impl Transform for CastFields {
     fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
         fields::edit(self.side.of(record), |fields| match fields {
-            Fields::Map(entries) => {
-                self.casts.iter().try_for_each(|(name, kind)| cast_field(fields::entry(entries, name), name, kind))
-            }
+            Fields::Map(entries) => self.casts.iter().try_for_each(|(name, kind)| {
+                cast_field(fields::expected(entries, name, &self.warnings, "spec"), name, kind, &self.warnings)
+            }),
             Fields::Struct(row) => {
-                fields::fill_defaults(row, self.replace_null);
+                self.replace_null.fill(row);
                 let (schema, positions) = self.plans.get(&row.schema, |schema| plan(schema, &self.casts))?;
                 row.schema = schema.clone();
                 positions.iter().try_for_each(|&index| {
                     let Field { name, schema } = &schema.fields()[index];
-                    cast_field(&mut row.values[index], name, &schema.kind)
+                    cast_field(&mut row.values[index], name, &schema.kind, &self.warnings)
                 })
             }
         })?;
@@ -104,20 +118,73 @@ fn plan(schema: &Schema, casts: &[(Text, Type)]) -> Result<(Schema, Vec<usize>)>
 }
 
 fn cast_schema(schema: &Schema, target: &Type) -> Result<Schema> {
-    let default = schema.default.clone().map(|default| cast(default, target)).transpose()?;
+    let default = schema.default.as_ref().map(|default| cast(default, target)).transpose()?;
     Ok(Schema::of(target.clone()).with(|parts| (parts.optional, parts.default) = (schema.optional, default)))
 }
 
-fn cast_field(value: &mut Value, name: &str, target: &Type) -> Result<()> {
-    *value = cast(take(value), target).map_err(|error| error.context(format_args!("field `{name}`")))?;
+fn cast_field(value: &mut Value, name: &str, target: &Type, warnings: &Warnings) -> Result<()> {
+    cast_in_place(value, target, format_args!("the field `{name}`"), warnings)
+        .map_err(|error| error.context(format_args!("field `{name}`")))
+}
+
+fn cast_in_place(value: &mut Value, target: &Type, what: impl Display, warnings: &Warnings) -> Result<()> {
+    let new = cast(value, target)?;
+    if !is_exact(value, &new) {
+        let target = target.name();
+        warnings.warn("spec", format_args!("{what} did not fit {target} and was changed; choose a wider type"));
+    }
+    *value = new;
     Ok(())
 }
 
-pub(super) fn cast(value: Value, target: &Type) -> Result<Value> {
-    let result = match (&value, target) {
-        (Value::Null, _) | (Value::String(_), Type::String) => return Ok(value),
+/// Whether the result of a cast stands for the same value.
+fn is_exact(old: &Value, new: &Value) -> bool {
+    match (old, new) {
+        (_, Value::Null | Value::String(_))
+        | (Value::Float32(_), Value::Float32(_))
+        | (Value::Float32(_) | Value::Float64(_), Value::Float64(_)) => true,
+        (Value::String(text), Value::Boolean(flag)) => *flag || text.eq_ignore_ascii_case("false"),
+        (Value::String(text), _) => has_digits(new, text),
+        (Value::Float64(old), Value::Float32(narrow)) => {
+            *old == f64::from(*narrow) || has_digits(new, &format!("{old:e}"))
+        }
+        (Value::Decimal(old), Value::Float32(_) | Value::Float64(_)) => has_digits(new, &old.to_string()),
+        _ => whole(old) == whole(new),
+    }
+}
+
+/// The value as an integer, if it is one.
+fn whole(value: &Value) -> Option<i128> {
+    match value {
+        Value::Boolean(flag) => Some((*flag).into()),
+        Value::Date(number) | Value::Time(number) => Some((*number).into()),
+        Value::Timestamp(number) => Some((*number).into()),
+        Value::Float32(number) => (number.fract() == 0.0).then_some(*number as i128),
+        Value::Float64(number) => (number.fract() == 0.0).then_some(*number as i128),
+        Value::Decimal(decimal) => decimal.with_scale(0).ok()?.to_string().parse().ok(),
+        _ => value.as_i64().map(i128::from),
+    }
+}
+
+/// Whether a number prints with the significant digits of the text that it was made from.
+fn has_digits(number: &Value, text: &str) -> bool {
+    let digits = |text: &str| {
+        let mantissa = text.chars().take_while(|letter| !matches!(letter, 'e' | 'E'));
+        mantissa.filter(char::is_ascii_digit).collect::<String>().trim_matches('0').to_owned()
+    };
+    let printed = match number {
+        Value::Float32(it) if !it.is_normal() || text.len() > f32::DIGITS as usize => format!("{it:e}"),
+        Value::Float64(it) if !it.is_normal() || text.len() > f64::DIGITS as usize => format!("{it:e}"),
+        _ => return true,
+    };
+    digits(&printed) == digits(text)
+}
+
+pub(super) fn cast(value: &Value, target: &Type) -> Result<Value> {
+    let result = match (value, target) {
+        (Value::Null, _) | (Value::String(_), Type::String) => return Ok(value.clone()),
         (Value::Array(_) | Value::Map(_) | Value::Struct(_), _) => None,
-        (_, Type::String) => Some(AsText(&value).to_string().into()),
+        (_, Type::String) => Some(AsText(value).to_string().into()),
         (Value::String(text), _) => from_text(text, target),
         (Value::Boolean(flag), _) => from_integer((*flag).into(), target),
         (Value::Date(number) | Value::Time(number), _) => from_integer((*number).into(), target),

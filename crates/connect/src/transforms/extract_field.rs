@@ -2,9 +2,9 @@
 
 use std::mem::take;
 
-use connect_api::{Config, ConfigError, Key, KeyType, Record, Result, Transform, Value, Verdict};
+use connect_api::{Config, ConfigError, Key, KeyType, Record, Result, Transform, Value, Verdict, Warnings};
 
-use super::fields::{self, REPLACE_NULL, Side};
+use super::fields::{self, ReplaceNull, Side};
 use crate::plugins::Built;
 
 const SYNTAX: &str = "field.syntax.version";
@@ -22,7 +22,12 @@ pub(super) fn new(config: &Config, side: Side) -> Built<dyn Transform> {
     let field = config.text("field");
     let path = if config.text(SYNTAX) == "V2" { parse_path(field) } else { Some(vec![field.to_owned()]) };
     let path = path.ok_or_else(|| ConfigError::new("field", "a name that begins with a backtick must end with one"))?;
-    Ok(Box::new(ExtractField { side, path, replace_null: config.flag(REPLACE_NULL) }))
+    Ok(Box::new(ExtractField {
+        side,
+        path,
+        replace_null: ReplaceNull::new(config),
+        warnings: config.warnings().clone(),
+    }))
 }
 
 /// Splits at dots outside backticks. A backtick closes a name before a dot or at the end, unless a backslash precedes it.
@@ -49,7 +54,8 @@ fn parse_path(text: &str) -> Option<Vec<String>> {
 struct ExtractField {
     side: Side,
     path: Vec<String>,
-    replace_null: bool,
+    replace_null: ReplaceNull,
+    warnings: Warnings,
 }
 
 impl Transform for ExtractField {
@@ -65,12 +71,16 @@ impl Transform for ExtractField {
                 }
                 Value::Struct(mut row) => {
                     let index = fields::index_of(&row.schema, name)?;
-                    let schema = data.schema.insert(row.schema.fields()[index].schema.clone());
+                    data.schema = Some(row.schema.fields()[index].schema.clone());
                     let value = row.values.get_mut(index).map(take).unwrap_or_default();
-                    fields::or_default(value, schema, self.replace_null)
+                    self.replace_null.value(value, &row.schema.fields()[index])
                 }
                 Value::Map(mut entries) if data.schema.is_none() => {
-                    fields::position(&entries, name).map(|index| entries.swap_remove(index).1).unwrap_or_default()
+                    let index = fields::position(&entries, name);
+                    if index.is_none() {
+                        fields::warn_missing(&self.warnings, "field", name);
+                    }
+                    index.map(|index| entries.swap_remove(index).1).unwrap_or_default()
                 }
                 value => return Err(fields::no_fields(&value)),
             };

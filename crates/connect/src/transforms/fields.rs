@@ -3,10 +3,10 @@
 use std::collections::HashSet;
 
 use connect_api::{
-    Config, ConfigError, Data, Error, Field, Key, KeyType, Record, Result, Schema, Struct, Text, Type, Value,
+    Config, ConfigError, Data, Error, Field, Key, KeyType, Record, Result, Schema, Struct, Text, Type, Value, Warnings,
 };
 
-pub(super) const REPLACE_NULL: &str = "replace.null.with.default";
+const REPLACE_NULL: &str = "replace.null.with.default";
 
 pub(super) fn replace_null_key() -> Key {
     Key::new(REPLACE_NULL, KeyType::Boolean, "Whether a null field gets the default of its schema.").default("true")
@@ -87,21 +87,59 @@ pub(super) fn entry<'a>(entries: &'a mut Entries, name: &Text) -> &'a mut Value 
     &mut entries[index].1
 }
 
-/// The value, or its schema's default if it is null and `replace_null` is set.
-pub(super) fn or_default(value: Value, schema: &Schema, replace_null: bool) -> Value {
-    match &schema.default {
-        Some(default) if replace_null && value.is_null() => default.clone(),
-        _ => value,
+/// Applies `replace.null.with.default`, and reports the first null that it replaces.
+pub(super) struct ReplaceNull(Option<Warnings>);
+
+impl ReplaceNull {
+    pub(super) fn new(config: &Config) -> ReplaceNull {
+        ReplaceNull(config.flag(REPLACE_NULL).then(|| config.warnings().clone()))
+    }
+
+    /// The value, or the field's default if it replaces a null.
+    pub(super) fn value(&self, value: Value, Field { name, schema }: &Field) -> Value {
+        match (&self.0, &schema.default) {
+            (Some(warnings), Some(default)) if value.is_null() && !default.is_null() => {
+                let remedy = "set this key to false to keep nulls";
+                warnings.warn(REPLACE_NULL, format_args!("a null in the field `{name}` became its default; {remedy}"));
+                default.clone()
+            }
+            _ => value,
+        }
+    }
+
+    pub(super) fn fill(&self, row: &mut Struct) {
+        for (value, field) in row.values.iter_mut().zip(row.schema.fields()).filter(|(value, _)| value.is_null()) {
+            *value = self.value(Value::Null, field);
+        }
     }
 }
 
-/// Gives null fields their defaults if `replace_null` is set.
-pub(super) fn fill_defaults(row: &mut Struct, replace_null: bool) {
-    for (value, field) in row.values.iter_mut().zip(row.schema.fields()) {
-        if replace_null && value.is_null() {
-            *value = field.schema.default.clone().unwrap_or_default();
-        }
+/// Reports that a record lacks a field that the configuration names in `key`.
+pub(super) fn warn_missing(warnings: &Warnings, key: &str, name: &str) {
+    warnings.warn(key, format_args!("a record has no field `{name}`; check the name"));
+}
+
+/// Like [`entry`], for a field that the configuration's `key` expects.
+pub(super) fn expected<'a>(entries: &'a mut Entries, name: &Text, warnings: &Warnings, key: &str) -> &'a mut Value {
+    if let Some(index) = position(entries, name) {
+        return &mut entries[index].1;
     }
+    warn_missing(warnings, key, name);
+    entry(entries, name)
+}
+
+/// Reports that a field of a map has replaced another, which Apache's transforms allow.
+pub(super) fn warn_overwritten(warnings: &Warnings, key: &str, name: &str) {
+    warnings.warn(key, format_args!("two fields got the name `{name}`, and the earlier one was lost; change this key"));
+}
+
+/// Sets a field that the configuration's `key` adds to a map.
+pub(super) fn insert(entries: &mut Entries, name: &Text, value: Value, warnings: &Warnings, key: &str) {
+    let old = entry(entries, name);
+    if !old.is_null() && *old != value {
+        warn_overwritten(warnings, key, name);
+    }
+    *old = value;
 }
 
 /// A required schema without a default that has the type, name, version, doc and parameters of `schema`.

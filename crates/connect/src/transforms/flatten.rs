@@ -1,12 +1,13 @@
 //! `Flatten`: replaces nested structs and maps by fields with joined names.
 
+use std::collections::HashSet;
 use std::mem::take;
 
 use connect_api::{
-    Config, Error, Field, Key, KeyType, Record, Result, Schema, Struct, Text, Transform, Type, Value, Verdict,
+    Config, Error, Field, Key, KeyType, Record, Result, Schema, Struct, Text, Transform, Type, Value, Verdict, Warnings,
 };
 
-use super::fields::{self, Entries, Fields, Side};
+use super::fields::{self, Entries, Fields, ReplaceNull, Side};
 use crate::plugins::Built;
 use crate::schema_cache::SchemaCache;
 
@@ -14,25 +15,45 @@ use crate::schema_cache::SchemaCache;
 const MAX_NAME_BYTES: usize = 16 << 20;
 
 pub(super) fn keys() -> Vec<Key> {
-    vec![Key::new("delimiter", KeyType::String, "The text between the names of nested fields.").default(".")]
+    vec![
+        Key::new("delimiter", KeyType::String, "The text between the names of nested fields.").default("."),
+        fields::replace_null_key(),
+    ]
 }
 
 pub(super) fn new(config: &Config, side: Side) -> Built<dyn Transform> {
-    Ok(Box::new(Flatten { side, delimiter: config.text("delimiter").to_owned(), schemas: SchemaCache::default() }))
+    Ok(Box::new(Flatten {
+        side,
+        delimiter: config.text("delimiter").to_owned(),
+        replace_null: ReplaceNull::new(config),
+        warnings: config.warnings().clone(),
+        schemas: SchemaCache::default(),
+    }))
 }
 
 struct Flatten {
     side: Side,
     delimiter: String,
+    replace_null: ReplaceNull,
+    warnings: Warnings,
     schemas: SchemaCache<Schema>,
 }
 
 impl Transform for Flatten {
     fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
-        let mut joiner = Joiner { delimiter: &self.delimiter, name_bytes: 0 };
+        let mut joiner = Joiner {
+            delimiter: &self.delimiter,
+            name_bytes: 0,
+            may_collide: self.delimiter.is_empty(),
+            warnings: &self.warnings,
+        };
         fields::edit(self.side.of(record), |fields| match fields {
             Fields::Map(entries) if entries.iter().any(|(_, value)| matches!(value, Value::Map(_))) => {
-                joiner.flatten_map("", take(entries), entries)
+                joiner.flatten_map("", take(entries), entries)?;
+                if joiner.may_collide {
+                    remove_duplicates(entries, &self.warnings);
+                }
+                Ok(())
             }
             Fields::Map(_) => Ok(()),
             Fields::Struct(row) => {
@@ -42,7 +63,7 @@ impl Transform for Flatten {
                     fields::with_fields(schema, flat)
                 })?;
                 let mut values = Vec::with_capacity(flat.fields().len());
-                flatten_values(&row.schema, Some(take(&mut row.values)), &mut values);
+                flatten_values(&row.schema, Some(take(&mut row.values)), &self.replace_null, &mut values);
                 *row = Struct::new(flat.clone(), values);
                 Ok(())
             }
@@ -54,6 +75,9 @@ impl Transform for Flatten {
 struct Joiner<'a> {
     delimiter: &'a str,
     name_bytes: usize,
+    /// Two paths of a map may have the same joined name.
+    may_collide: bool,
+    warnings: &'a Warnings,
 }
 
 impl Joiner<'_> {
@@ -70,8 +94,13 @@ impl Joiner<'_> {
 
     fn flatten_map(&mut self, prefix: &str, entries: Entries, flat: &mut Entries) -> Result<()> {
         for (key, value) in entries {
+            let is_ambiguous = |name: &str| name.is_empty() || self.delimiter.chars().any(|it| name.contains(it));
+            self.may_collide |= key.as_str().is_none_or(is_ambiguous);
             let name = self.join(prefix, if let Value::String(name) = key { name } else { key.to_string().into() })?;
             match value {
+                Value::Map(nested) if nested.is_empty() => {
+                    self.warnings.warn("type", format_args!("the field `{name}` was an empty map and was left out"));
+                }
                 Value::Map(nested) => self.flatten_map(&name, nested, flat)?,
                 value => flat.push((name.into(), value)),
             }
@@ -103,13 +132,27 @@ impl Joiner<'_> {
     }
 }
 
+/// Keeps the last field of each name, as Apache's transform does.
+fn remove_duplicates(entries: &mut Entries, warnings: &Warnings) {
+    let mut names = HashSet::with_capacity(entries.len());
+    entries.reverse();
+    entries.retain(|(key, _)| match key {
+        Value::String(name) if !names.insert(name.clone()) => {
+            fields::warn_overwritten(warnings, "delimiter", name);
+            false
+        }
+        _ => true,
+    });
+    entries.reverse();
+}
+
 /// Without `values`, the struct is null, and so are all its fields.
-fn flatten_values(schema: &Schema, values: Option<Vec<Value>>, flat: &mut Vec<Value>) {
+fn flatten_values(schema: &Schema, values: Option<Vec<Value>>, nulls: &ReplaceNull, flat: &mut Vec<Value>) {
     let mut values = values.into_iter().flatten();
-    for Field { schema, .. } in schema.fields() {
-        match (values.next().map(|value| fields::or_default(value, schema, true)), &schema.kind) {
-            (Some(Value::Struct(row)), Type::Struct(_)) => flatten_values(schema, Some(row.values), flat),
-            (_, Type::Struct(_)) => flatten_values(schema, None, flat),
+    for field @ Field { schema, .. } in schema.fields() {
+        match (values.next().map(|value| nulls.value(value, field)), &schema.kind) {
+            (Some(Value::Struct(row)), Type::Struct(_)) => flatten_values(schema, Some(row.values), nulls, flat),
+            (_, Type::Struct(_)) => flatten_values(schema, None, nulls, flat),
             (value, _) => flat.push(value.unwrap_or_default()),
         }
     }

@@ -1,8 +1,10 @@
 //! `InsertHeader`, `DropHeaders` and `HeaderFrom`.
 
-use connect_api::{Config, ConfigError, Data, Header, Key, KeyType, Record, Result, Text, Transform, Verdict};
+use connect_api::{
+    Config, ConfigError, Data, Header, Key, KeyType, Record, Result, Text, Transform, Verdict, Warnings,
+};
 
-use super::fields::{self, Fields, Projection, REPLACE_NULL, Side};
+use super::fields::{self, Fields, Projection, ReplaceNull, Side};
 use crate::converters::header::guess;
 use crate::plugins::Built;
 use crate::schema_cache::SchemaCache;
@@ -61,8 +63,16 @@ pub(super) fn new_from(config: &Config, side: Side) -> Built<dyn Transform> {
     if fields.len() != headers.len() {
         return Err(ConfigError::new("headers", "the list must have as many names as `fields`"));
     }
-    let (moves, replace_null) = (config.text("operation") == "move", config.flag(REPLACE_NULL));
-    Ok(Box::new(HeaderFrom { side, fields, headers, moves, replace_null, remainders: SchemaCache::default() }))
+    let (moves, replace_null) = (config.text("operation") == "move", ReplaceNull::new(config));
+    Ok(Box::new(HeaderFrom {
+        side,
+        fields,
+        headers,
+        moves,
+        replace_null,
+        warnings: config.warnings().clone(),
+        remainders: SchemaCache::default(),
+    }))
 }
 
 struct HeaderFrom {
@@ -70,18 +80,25 @@ struct HeaderFrom {
     fields: Vec<Text>,
     headers: Vec<Text>,
     moves: bool,
-    replace_null: bool,
+    replace_null: ReplaceNull,
+    warnings: Warnings,
     remainders: SchemaCache<Projection>,
 }
 
 impl HeaderFrom {
     fn read(&self, fields: &Fields<'_>, name: &str) -> Result<Data> {
         Ok(match fields {
-            Fields::Map(entries) => Data::schemaless(fields::position(entries, name).map(|at| entries[at].1.clone())),
+            Fields::Map(entries) => {
+                let value = fields::position(entries, name).map(|at| entries[at].1.clone());
+                if value.is_none() {
+                    fields::warn_missing(&self.warnings, "fields", name);
+                }
+                Data::schemaless(value)
+            }
             Fields::Struct(row) => {
                 let index = fields::index_of(&row.schema, name)?;
-                let schema = &row.schema.fields()[index].schema;
-                Data::new(schema.clone(), fields::or_default(row.values[index].clone(), schema, self.replace_null))
+                let field = &row.schema.fields()[index];
+                Data::new(field.schema.clone(), self.replace_null.value(row.values[index].clone(), field))
             }
         })
     }
@@ -91,7 +108,7 @@ impl HeaderFrom {
         match fields {
             Fields::Map(entries) => entries.retain(|(key, _)| !key.as_str().is_some_and(is_moved)),
             Fields::Struct(row) => {
-                fields::fill_defaults(row, self.replace_null);
+                self.replace_null.fill(row);
                 let derive = |schema: &_| Projection::new(schema, |it| (!is_moved(&it.name)).then(|| it.name.clone()));
                 self.remainders.get(&row.schema, derive)?.apply(row);
             }

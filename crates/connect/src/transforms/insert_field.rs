@@ -2,10 +2,10 @@
 
 use connect_api::{
     Config, ConfigError, Error, Field, Key, KeyType, Logical, Record, Result, Schema, Text, Transform, Type, Value,
-    Verdict,
+    Verdict, Warnings,
 };
 
-use super::fields::{self, Fields, REPLACE_NULL, Side};
+use super::fields::{self, Fields, ReplaceNull, Side};
 use crate::plugins::Built;
 use crate::schema_cache::SchemaCache;
 
@@ -19,7 +19,7 @@ enum Source {
     Static,
 }
 
-/// In the order of the new fields.
+/// In the order of the new fields, and of [`Source`].
 const SOURCES: [(&str, Source, &str); 5] = [
     ("topic.field", Source::Topic, "the topic"),
     ("partition.field", Source::Partition, "the partition"),
@@ -54,15 +54,23 @@ pub(super) fn new(config: &Config, side: Side) -> Built<dyn Transform> {
     if config.get("static.field").is_some() && !config.properties().contains_key("static.value") {
         return Err(ConfigError::new("static.value", "`static.field` requires this key"));
     }
-    let (static_value, replace_null) = (config.text("static.value").into(), config.flag(REPLACE_NULL));
-    Ok(Box::new(InsertField { side, additions, static_value, replace_null, schemas: SchemaCache::default() }))
+    let (static_value, replace_null) = (config.text("static.value").into(), ReplaceNull::new(config));
+    Ok(Box::new(InsertField {
+        side,
+        additions,
+        static_value,
+        replace_null,
+        warnings: config.warnings().clone(),
+        schemas: SchemaCache::default(),
+    }))
 }
 
 struct InsertField {
     side: Side,
     additions: Vec<(Source, Field)>,
     static_value: Text,
-    replace_null: bool,
+    replace_null: ReplaceNull,
+    warnings: Warnings,
     schemas: SchemaCache<Schema>,
 }
 
@@ -81,12 +89,12 @@ impl Transform for InsertField {
             Fields::Map(entries) => self.additions.iter().try_for_each(|(source, field)| {
                 match content(*source, false)? {
                     Value::Null => {}
-                    value => *fields::entry(entries, &field.name) = value,
+                    value => fields::insert(entries, &field.name, value, &self.warnings, SOURCES[*source as usize].0),
                 }
                 Ok(())
             }),
             Fields::Struct(row) => {
-                fields::fill_defaults(row, self.replace_null);
+                self.replace_null.fill(row);
                 let derive = |schema: &Schema| {
                     let added = self.additions.iter().map(|(_, field)| field);
                     fields::with_fields(schema, schema.fields().iter().chain(added).cloned().collect())

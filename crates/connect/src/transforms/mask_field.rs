@@ -1,10 +1,12 @@
 //! `MaskField`: replaces fields by the empty value of their type, or by a fixed value.
 
 use bytes::Bytes;
-use connect_api::{Config, Decimal, Error, Key, KeyType, Record, Result, Text, Transform, Type, Value, Verdict};
+use connect_api::{
+    Config, Decimal, Error, Key, KeyType, Record, Result, Text, Transform, Type, Value, Verdict, Warnings,
+};
 
 use super::cast::cast;
-use super::fields::{self, Fields, REPLACE_NULL, Side};
+use super::fields::{self, Fields, ReplaceNull, Side};
 use crate::plugins::Built;
 
 pub(super) fn keys() -> Vec<Key> {
@@ -17,14 +19,21 @@ pub(super) fn keys() -> Vec<Key> {
 
 pub(super) fn new(config: &Config, side: Side) -> Built<dyn Transform> {
     let (names, replacement) = (fields::some_names(config, "fields")?, config.get("replacement").map(Text::from));
-    Ok(Box::new(MaskField { side, names, replacement, replace_null: config.flag(REPLACE_NULL) }))
+    Ok(Box::new(MaskField {
+        side,
+        names,
+        replacement,
+        replace_null: ReplaceNull::new(config),
+        warnings: config.warnings().clone(),
+    }))
 }
 
 struct MaskField {
     side: Side,
     names: Vec<Text>,
     replacement: Option<Text>,
-    replace_null: bool,
+    replace_null: ReplaceNull,
+    warnings: Warnings,
 }
 
 impl MaskField {
@@ -45,14 +54,18 @@ impl MaskField {
 impl Transform for MaskField {
     fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
         fields::edit(self.side.of(record), |fields| match fields {
-            Fields::Map(entries) => {
-                self.names.iter().try_for_each(|name| self.mask(name, fields::entry(entries, name)))
-            }
+            Fields::Map(entries) => self
+                .names
+                .iter()
+                .try_for_each(|name| self.mask(name, fields::expected(entries, name, &self.warnings, "fields"))),
             Fields::Struct(row) => {
-                fields::fill_defaults(row, self.replace_null);
+                self.replace_null.fill(row);
                 self.names.iter().try_for_each(|name| match row.schema.field_index(name) {
                     Some(index) => self.mask(name, &mut row.values[index]),
-                    None => Ok(()),
+                    None => {
+                        fields::warn_missing(&self.warnings, "fields", name);
+                        Ok(())
+                    }
                 })
             }
         })?;
@@ -95,5 +108,5 @@ fn replaced(value: &Value, replacement: &Text) -> Option<Value> {
     };
     // As in Apache, an integer field takes the whole part of a replacement such as 1.5.
     let number = replacement.parse().map(Value::Int64).or_else(|_| replacement.parse().map(Value::Float64));
-    cast(number.ok()?, &kind).ok()
+    cast(&number.ok()?, &kind).ok()
 }

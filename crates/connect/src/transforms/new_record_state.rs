@@ -4,10 +4,10 @@ use std::mem::take;
 
 use connect_api::{
     Config, ConfigError, Data, Error, Field, Header, Key, KeyType, Record, Result, Schema, Text, Transform, Type,
-    Value, Verdict,
+    Value, Verdict, Warnings,
 };
 
-use super::fields::{self, Fields, Projection, REPLACE_NULL};
+use super::fields::{self, Fields, Projection, ReplaceNull};
 use crate::plugins::Built;
 use crate::schema_cache::SchemaCache;
 
@@ -64,6 +64,9 @@ pub(super) fn new(config: &Config) -> Built<dyn Transform> {
         (_, "none", _) => (OnDelete::Null, keeps_old),
         _ => (OnDelete::Drop, keeps_old),
     };
+    for old in [OLD_MODE, OLD_DROP].into_iter().filter(|old| config.get(old).and(config.get(MODE)).is_some()) {
+        config.warnings().warn(old, format_args!("this key has no effect, because `{MODE}` is set too"));
+    }
     Ok(Box::new(NewRecordState {
         on_delete,
         keeps_tombstones,
@@ -73,7 +76,8 @@ pub(super) fn new(config: &Config) -> Built<dyn Transform> {
         drop_header: config.get("drop.fields.header.name").map(Text::from),
         drops_from_key: config.flag("drop.fields.from.key"),
         keeps_required: config.flag("drop.fields.keep.schema.compatible"),
-        replace_null: config.flag(REPLACE_NULL),
+        replace_null: ReplaceNull::new(config),
+        warnings: config.warnings().clone(),
         plans: SchemaCache::default(),
     }))
 }
@@ -155,7 +159,8 @@ struct NewRecordState {
     drop_header: Option<Text>,
     drops_from_key: bool,
     keeps_required: bool,
-    replace_null: bool,
+    replace_null: ReplaceNull,
+    warnings: Warnings,
     plans: SchemaCache<Plan>,
 }
 
@@ -195,6 +200,9 @@ impl NewRecordState {
         let is_null = |name| event.get(name).is_none_or(Value::is_null);
         let is_delete = is_null("after");
         let is_truncate = is_delete && is_null("before") && event.get("op").and_then(Value::as_str) != Some("d");
+        if is_truncate {
+            self.warnings.warn("type", "a truncate event was dropped, so a copy of the table keeps its rows");
+        }
         if is_truncate || (is_delete && self.on_delete == OnDelete::Drop) {
             return Ok(Verdict::Drop);
         }
@@ -224,11 +232,15 @@ impl NewRecordState {
         fields::edit(&mut record.value, |fields| {
             match (fields, plan) {
                 (Fields::Struct(row), Some(plan)) if row.values.len() == plan.row.fields().len() => {
-                    fields::fill_defaults(row, rewrites && self.replace_null);
+                    if rewrites {
+                        self.replace_null.fill(row);
+                    }
                     row.values.extend(added.into_iter().map(|(_, value)| value));
                     row.schema = plan.result.clone();
                 }
-                (Fields::Map(row), None) => added.into_iter().for_each(|(name, it)| *fields::entry(row, &name) = it),
+                (Fields::Map(row), None) => added
+                    .into_iter()
+                    .for_each(|(name, it)| fields::insert(row, &name, it, &self.warnings, "add.fields.prefix")),
                 _ => return Err(Error::data("the row of the change event does not match the schema of `after`")),
             }
             Ok(())

@@ -1,8 +1,10 @@
 //! `ReplaceField`: removes and renames fields.
 
-use connect_api::{Config, ConfigError, Key, KeyType, Record, Result, Schema, Text, Transform, Value, Verdict};
+use connect_api::{
+    Config, ConfigError, Key, KeyType, Record, Result, Schema, Text, Transform, Value, Verdict, Warnings,
+};
 
-use super::fields::{self, Entries, Fields, Projection, REPLACE_NULL, Side};
+use super::fields::{self, Entries, Fields, Projection, ReplaceNull, Side};
 use crate::plugins::Built;
 use crate::schema_cache::SchemaCache;
 
@@ -24,7 +26,13 @@ pub(super) fn new(config: &Config, side: Side) -> Built<dyn Transform> {
     };
     let renames = config.list("renames").into_iter().map(rename).collect::<Result<_, _>>()?;
     let rules = Rules { exclude: fields::names(config, "exclude"), include: fields::names(config, "include"), renames };
-    Ok(Box::new(ReplaceField { side, rules, replace_null: config.flag(REPLACE_NULL), plans: SchemaCache::default() }))
+    Ok(Box::new(ReplaceField {
+        side,
+        rules,
+        replace_null: ReplaceNull::new(config),
+        warnings: config.warnings().clone(),
+        plans: SchemaCache::default(),
+    }))
 }
 
 struct Rules {
@@ -48,7 +56,7 @@ impl Rules {
         })
     }
 
-    fn apply(&self, entries: &mut Entries) {
+    fn apply(&self, entries: &mut Entries, warnings: &Warnings) {
         entries.retain_mut(|(key, _)| {
             let Value::String(name) = key else { return self.include.is_empty() };
             let stays = self.keeps(name);
@@ -62,6 +70,7 @@ impl Rules {
             while let Some(first) = fields::position(entries, new)
                 && fields::position(&entries[first + 1..], new).is_some()
             {
+                fields::warn_overwritten(warnings, "renames", new);
                 entries.remove(first);
             }
         }
@@ -71,7 +80,8 @@ impl Rules {
 struct ReplaceField {
     side: Side,
     rules: Rules,
-    replace_null: bool,
+    replace_null: ReplaceNull,
+    warnings: Warnings,
     plans: SchemaCache<Projection>,
 }
 
@@ -79,9 +89,9 @@ impl Transform for ReplaceField {
     fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
         fields::edit(self.side.of(record), |fields| {
             match fields {
-                Fields::Map(entries) => self.rules.apply(entries),
+                Fields::Map(entries) => self.rules.apply(entries, &self.warnings),
                 Fields::Struct(row) => {
-                    fields::fill_defaults(row, self.replace_null);
+                    self.replace_null.fill(row);
                     self.plans.get(&row.schema, |schema| self.rules.project(schema))?.apply(row);
                 }
             }

@@ -4,7 +4,7 @@ use connect_api::{
     Config, ConfigError, Error, Key, KeyType, Logical, Record, Result, Schema, Text, Transform, Value, Verdict,
 };
 
-use super::fields::{self, REPLACE_NULL, Side};
+use super::fields::{self, ReplaceNull, Side};
 use crate::plugins::Built;
 use crate::schema_cache::SchemaCache;
 
@@ -22,7 +22,7 @@ pub(super) fn new(config: &Config, side: Side) -> Built<dyn Transform> {
     if name.is_none() && version.is_none() {
         return Err(ConfigError::new("schema.name", "set this key, `schema.version` or both"));
     }
-    let (replace_null, schemas) = (config.flag(REPLACE_NULL), SchemaCache::default());
+    let (replace_null, schemas) = (ReplaceNull::new(config), SchemaCache::default());
     Ok(Box::new(SetSchemaMetadata { side, name, version, replace_null, schemas }))
 }
 
@@ -30,7 +30,7 @@ struct SetSchemaMetadata {
     side: Side,
     name: Option<Text>,
     version: Option<i32>,
-    replace_null: bool,
+    replace_null: ReplaceNull,
     schemas: SchemaCache<Schema>,
 }
 
@@ -49,7 +49,7 @@ impl Transform for SetSchemaMetadata {
         // The name decides whether a number is a date or a time.
         match (&mut data.value, schema.logical()) {
             (Value::Struct(row), _) => {
-                fields::fill_defaults(row, self.replace_null);
+                self.replace_null.fill(row);
                 row.schema = schema.clone();
             }
             (Value::Int32(it) | Value::Date(it) | Value::Time(it), logical) => {

@@ -237,3 +237,50 @@ fn new_record_state_adds_routes_and_drops_fields() {
         assert_eq!(text(&apply("ExtractNewRecordState drop.fields.header.name=h", listed).value), r#"{"id":1}"#);
     }
 }
+
+#[test]
+fn changed_values_are_reported_under_their_key() {
+    let mut wrong = Vec::new();
+    let mut check = |spec: &str, schema: Option<Schema>, json: &str, key: Option<&str>| {
+        let warnings = connect_api::Warnings::default();
+        let mut transform = Plugins::new(Vec::new()).reporting_to(&warnings).transform("t", &config(spec)).unwrap();
+        transform.apply(&mut record(schema, json)).unwrap();
+        if !warnings.messages().into_keys().eq(key.map(|key| format!("t.{key}"))) {
+            wrong.push(format!("{spec} with {json}: {warnings:?}"));
+        }
+    };
+    let time = |keys: &str| format!("TimestampConverter$Value target.type=Timestamp {keys}");
+    for (spec, key, kept, changed) in [
+        ("Cast$Value spec=int8", "spec", "-128", "128"),
+        ("Cast$Value spec=int32", "spec", "2.0", "2.5"),
+        ("Cast$Value spec=int64", "spec", "1e18", "1e19"),
+        ("Cast$Value spec=float32", "spec", "0.1", "0.123456789"),
+        ("Cast$Value spec=float64", "spec", "9007199254740992", "9007199254740993"),
+        ("Cast$Value spec=float64", "spec", r#""0.10000000000000000""#, r#""1e999""#),
+        ("Cast$Value spec=boolean", "spec", r#""False""#, r#""1""#),
+        (&time("unix.precision=microseconds"), "unix.precision", "5000", "5001"),
+        (&time("format=yyyy-MM-dd"), "format", r#""2024-02-29""#, r#""2023-02-29""#),
+        (&time("format=HH:mm"), "format", r#""23:59""#, r#""23:59+02:00""#),
+        (&time("format=ss.SSSSSS"), "format", r#""01.000000""#, r#""01.123456""#),
+        ("Flatten$Value", "delimiter", r#"{"a":{"b":1},"a.c":2}"#, r#"{"a":{"b":1},"a.b":2}"#),
+        ("Flatten$Value", "type", r#"{"a":{"b":null}}"#, r#"{"a":{}}"#),
+        ("ReplaceField$Value renames=a:b", "renames", r#"{"a":1}"#, r#"{"a":1,"b":2}"#),
+        ("InsertField$Value offset.field=a", "offset.field", "{}", r#"{"a":1}"#),
+        ("MaskField$Value fields=a", "fields", r#"{"a":1}"#, r#"{"A":1}"#),
+        ("ValueToKey fields=a", "fields", r#"{"a":null}"#, "{}"),
+        ("ExtractField$Value field=a", "field", r#"{"a":null}"#, "{}"),
+    ] {
+        check(spec, None, kept, None);
+        check(spec, None, changed, Some(key));
+    }
+    for (json, key) in [("12.00", None), ("12.75", Some("spec"))] {
+        check("Cast$Value spec=int64", Some(Schema::of_logical(Logical::Decimal(2))), json, key);
+    }
+    for spec in ["Flatten$Value", "ReplaceField$Value", "ExtractField$Value field=name", "ValueToKey fields=name"] {
+        let json = r#"{"id":1,"name":null}"#;
+        check(spec, Some(user()), json, Some("replace.null.with.default"));
+        check(&format!("{spec} replace.null.with.default=false"), Some(user()), json, None);
+    }
+    assert_eq!(wrong, [""; 0]);
+    assert_eq!(text(&apply("Flatten$Value", record(None, r#"{"a":{"b":1},"a.b":2}"#)).value), r#"{"a.b":2}"#);
+}

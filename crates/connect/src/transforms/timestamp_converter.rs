@@ -2,16 +2,18 @@
 
 use connect_api::{
     Config, ConfigError, DatePattern, Error, Key, KeyType, Logical, Record, Result, Schema, Text, Transform, Type,
-    Value, Verdict,
+    Value, Verdict, Warnings,
 };
 use jiff::tz::TimeZone;
 
-use super::fields::{self, Fields, REPLACE_NULL, Side};
+use super::fields::{self, Fields, ReplaceNull, Side};
 use crate::converters::header::DAY_MS;
 use crate::plugins::Built;
 use crate::schema_cache::SchemaCache;
 
 const NANOS_PER_MS: i128 = 1_000_000;
+const INEXACT_TEXT: &str = "a time was misread: it has text after the pattern, a field that is out of range, or a \
+                            fraction without exactly three digits (`S` counts milliseconds)";
 
 pub(super) fn keys() -> Vec<Key> {
     vec![
@@ -50,8 +52,14 @@ pub(super) fn new(config: &Config, side: Side) -> Built<dyn Transform> {
     Ok(Box::new(TimestampConverter {
         side,
         field: config.get("field").map(Text::from),
-        conversion: Conversion { logical: target.logical(), target, format, unit_nanos },
-        replace_null: config.flag(REPLACE_NULL),
+        conversion: Conversion {
+            logical: target.logical(),
+            target,
+            format,
+            unit_nanos,
+            warnings: config.warnings().clone(),
+        },
+        replace_null: ReplaceNull::new(config),
         schemas: SchemaCache::default(),
     }))
 }
@@ -62,16 +70,34 @@ struct Conversion {
     format: Option<DatePattern>,
     /// The length of the unit of Unix times.
     unit_nanos: i128,
+    warnings: Warnings,
 }
 
 impl Conversion {
+    fn divide(&self, nanos: i128, unit: i128) -> i128 {
+        let count = nanos / unit;
+        if count * unit != nanos {
+            let unit = if unit == NANOS_PER_MS { "milliseconds" } else { "seconds" };
+            self.warnings.warn("unix.precision", format_args!("a time was truncated to whole {unit}"));
+        }
+        count
+    }
+
     fn apply(&self, value: &mut Value) -> Result<()> {
         let out_of_range = |_| Error::data("the time is out of range; check `unix.precision`");
         let format = || self.format.as_ref().ok_or_else(|| Error::data("the time is a string, so set `format`"));
         let ms = match &*value {
             Value::Null => return Ok(()),
-            Value::String(text) => format()?.parse(text, &TimeZone::UTC)?,
-            Value::Int64(it) => (i128::from(*it) * self.unit_nanos / NANOS_PER_MS).try_into().map_err(out_of_range)?,
+            Value::String(text) => {
+                let (ms, is_exact) = format()?.parse_checked(text, &TimeZone::UTC)?;
+                if !is_exact {
+                    self.warnings.warn("format", INEXACT_TEXT);
+                }
+                ms
+            }
+            Value::Int64(it) => {
+                self.divide(i128::from(*it) * self.unit_nanos, NANOS_PER_MS).try_into().map_err(out_of_range)?
+            }
             Value::Date(days) => i64::from(*days) * DAY_MS,
             Value::Time(ms) => (*ms).into(),
             Value::Timestamp(ms) => *ms,
@@ -85,7 +111,9 @@ impl Conversion {
             (Some(Logical::Time), _) => Value::Time(ms.rem_euclid(DAY_MS) as i32),
             (Some(_), _) => Value::Timestamp(ms),
             (None, Type::String) => format()?.format(ms, &TimeZone::UTC)?.into(),
-            _ => Value::Int64((i128::from(ms) * NANOS_PER_MS / self.unit_nanos).try_into().map_err(out_of_range)?),
+            _ => Value::Int64(
+                self.divide(i128::from(ms) * NANOS_PER_MS, self.unit_nanos).try_into().map_err(out_of_range)?,
+            ),
         };
         Ok(())
     }
@@ -105,7 +133,7 @@ struct TimestampConverter {
     side: Side,
     field: Option<Text>,
     conversion: Conversion,
-    replace_null: bool,
+    replace_null: ReplaceNull,
     schemas: SchemaCache<Schema>,
 }
 
@@ -122,11 +150,15 @@ impl Transform for TimestampConverter {
         };
         let convert = |value: &mut _| self.conversion.apply(value).map_err(|it| it.context(format!("field `{name}`")));
         fields::edit(data, |fields| match fields {
-            Fields::Map(entries) => convert(fields::entry(entries, name)),
+            Fields::Map(entries) => convert(fields::expected(entries, name, &self.conversion.warnings, "field")),
             Fields::Struct(row) => {
-                fields::fill_defaults(row, self.replace_null);
+                self.replace_null.fill(row);
                 row.schema = self.schemas.get(&row.schema, derive)?.clone();
-                row.schema.field_index(name).map_or(Ok(()), |index| convert(&mut row.values[index]))
+                let index = row.schema.field_index(name);
+                if index.is_none() {
+                    fields::warn_missing(&self.conversion.warnings, "field", name);
+                }
+                index.map_or(Ok(()), |index| convert(&mut row.values[index]))
             }
         })?;
         Ok(Verdict::Keep)

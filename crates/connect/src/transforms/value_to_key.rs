@@ -1,8 +1,10 @@
 //! `ValueToKey`: makes a new key from fields of the value.
 
-use connect_api::{Config, Data, Key, KeyType, Record, Result, Schema, Struct, Text, Transform, Value, Verdict};
+use connect_api::{
+    Config, Data, Key, KeyType, Record, Result, Schema, Struct, Text, Transform, Value, Verdict, Warnings,
+};
 
-use super::fields::{self, REPLACE_NULL};
+use super::fields::{self, ReplaceNull};
 use crate::plugins::Built;
 use crate::schema_cache::SchemaCache;
 
@@ -12,8 +14,14 @@ pub(super) fn keys() -> Vec<Key> {
 
 pub(super) fn new(config: &Config) -> Built<dyn Transform> {
     let names = fields::some_names(config, "fields")?;
-    let (map_order, replace_null) = (hash_map_order(&names), config.flag(REPLACE_NULL));
-    Ok(Box::new(ValueToKey { names, map_order, replace_null, plans: SchemaCache::default() }))
+    let (map_order, replace_null) = (hash_map_order(&names), ReplaceNull::new(config));
+    Ok(Box::new(ValueToKey {
+        names,
+        map_order,
+        replace_null,
+        warnings: config.warnings().clone(),
+        plans: SchemaCache::default(),
+    }))
 }
 
 /// The order of these keys in Java's `new HashMap<>(names.len())`. Apache writes a key without a schema in that order,
@@ -33,7 +41,8 @@ fn hash_map_order(names: &[Text]) -> Vec<Text> {
 struct ValueToKey {
     names: Vec<Text>,
     map_order: Vec<Text>,
-    replace_null: bool,
+    replace_null: ReplaceNull,
+    warnings: Warnings,
     /// The key's schema, and the positions of its fields in the value.
     plans: SchemaCache<(Schema, Vec<usize>)>,
 }
@@ -51,11 +60,17 @@ impl Transform for ValueToKey {
                 let (schema, positions) = self.plans.get(&row.schema, |schema| plan(schema, &self.names))?;
                 let values = positions.iter().map(|&index| row.values.get(index).cloned().unwrap_or_default());
                 let mut key = Struct::new(schema.clone(), values.collect());
-                fields::fill_defaults(&mut key, self.replace_null);
+                self.replace_null.fill(&mut key);
                 Data::new(schema.clone(), key)
             }
             (map @ Value::Map(_), None) => {
-                let entries = self.map_order.iter().map(|name| (name.clone().into(), map.get(name).cloned().into()));
+                let entries = self.map_order.iter().map(|name| {
+                    let value = map.get(name).cloned();
+                    if value.is_none() {
+                        fields::warn_missing(&self.warnings, "fields", name);
+                    }
+                    (name.clone().into(), value.into())
+                });
                 Data::schemaless(Value::Map(entries.collect()))
             }
             (value, _) => return Err(fields::no_fields(value)),

@@ -5,6 +5,7 @@
 mod counter;
 mod group;
 mod harness;
+mod keys;
 mod rest;
 mod security;
 mod takeover;

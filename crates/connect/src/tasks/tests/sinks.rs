@@ -131,3 +131,50 @@ async fn each_mistake_in_the_pipeline_names_its_key() {
         assert_eq!(errors.iter().map(|error| &error.key).collect::<Vec<_>>(), expected, "{more:?}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restarts_stop_repeating_what_a_failed_put_has_written() {
+    for (bad, tolerance) in [(r#""reject""#, "none"), (r#""fail""#, "all")] {
+        let rig = Rig::new(&[]).await;
+        let errors = [("errors.tolerance", tolerance), ("errors.deadletterqueue.topic.name", "dead")];
+        let config = sink(&[&PLAIN_JSON[..], &errors].concat());
+        rig.produce(1, &[r#""direct""#, bad, "{"]).await;
+        let task = rig.spawn(0, &config);
+        eventually("it restarts", async || rig.world.status(TaskState::Failed).await.restarts >= 4).await;
+        task.stop().await;
+        assert!(rig.world.output.lock().len() <= 3, "{bad}");
+        assert!(rig.records("dead").await.len() <= 2, "{bad}");
+        assert_eq!(rig.offsets(&config).await, json!([{ "kafka_offset": 1 }]));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn status_accounts_for_skipped_filtered_deleted_and_changed_records() {
+    let rig = Rig::new(&[]).await;
+    let detail = |name: &str| rig.world.statuses.lock().last().and_then(|it| it.details.get(name).cloned());
+    rig.produce(1, &["a", "b", "c", "skip"]).await;
+    let (admin, partition) = (rig.admin(), connect_api::TopicPartition::new("in", 0));
+    admin.alter_group_offsets("connect-c", [(partition.clone(), connect_api::CommittedOffset::new(1))]).await.unwrap();
+    admin.delete_records([(partition, 3)]).await;
+    let task = rig.spawn(0, &sink(&[]));
+    eventually("three are skipped", async || detail("skipped_records") == Some(json!(3))).await;
+    task.stop().await;
+
+    rig.produce(1, &["yes", "no"]).await;
+    let cast = [("transforms.c.type", "Cast$Value"), ("transforms.c.spec", "boolean")];
+    let _task = rig.spawn(0, &sink(&[cast, [("transforms", "c,f"), ("transforms.f.type", "Filter")]].concat()));
+    eventually("two are filtered", async || detail("filtered_records") == Some(json!(2))).await;
+    assert!(detail("warnings").unwrap()["transforms.c.spec"].is_string());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn topic_is_reported_again_by_the_first_record_after_a_reset() {
+    let rig = Rig::new(&[]).await;
+    rig.produce(1, &[]).await;
+    let _task = rig.spawn(0, &sink(&[]));
+    for count in 1..=3 {
+        rig.produce(1, &["a"]).await;
+        rig.world.has_output(count).await;
+        assert!(rig.world.topics.lock().remove("in"));
+    }
+}

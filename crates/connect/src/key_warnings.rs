@@ -1,0 +1,168 @@
+//! Finds the keys of a connector's configuration that are unknown or have no effect.
+
+use connect_api::{Config, Connector, ConnectorType, Key, Properties};
+
+use crate::catalog::{Catalog, stages};
+use crate::plugins::PluginType;
+use crate::tasks::{Client, MAX_WARNING_BYTES, common_keys};
+
+/// The limit on the warnings of a configuration. They must fit into a record of the status topic.
+const MAX_WARNINGS: usize = 100;
+const QUEUE_KEY: &str = "errors.deadletterqueue.topic.name";
+const CONVERTERS: [(&str, PluginType); 3] = [
+    ("key.converter", PluginType::Converter),
+    ("value.converter", PluginType::Converter),
+    ("header.converter", PluginType::HeaderConverter),
+];
+
+/// What is known about the keys of one configuration. In a pattern, `*` stands for any text.
+#[derive(Default)]
+struct Rules {
+    defined: Vec<Key>,
+    /// Patterns of keys that are read without a definition.
+    read: Vec<String>,
+    /// Patterns of keys that have no effect in this configuration, each with the message.
+    ineffective: Vec<(String, String)>,
+}
+
+impl Catalog {
+    /// A message for each key of a connector that is unknown or has no effect.
+    pub(crate) async fn key_warnings(&self, given: &Properties) -> Properties {
+        let mut secrets = self.masker(given).secrets(given);
+        let given = &self.resolve(given, &mut secrets).await.unwrap_or_else(|_| given.clone());
+        let Ok(connector) = self.connector(given) else { return Properties::new() };
+        let (mut rules, description) = (self.stage_rules(given), connector.description());
+        self.add_common_rules(&mut rules, &*connector, &Config::parse(&[], given).unwrap_or_default());
+        let keys = [description.keys, common_keys(connector.connector_type())].concat();
+        let own = Config::parse(&keys, given).map(|config| connector.ineffective_keys(&config)).unwrap_or_default();
+        rules.ineffective.extend(own.into_iter().map(|it| (it.key, secrets.scrub(&it.message))));
+        rules.defined.extend(keys);
+        rules.read.extend(description.other_keys);
+        rules.check(given)
+    }
+
+    /// The same for the keys of the worker's own converters.
+    pub(crate) fn converter_warnings(&self, worker: &Properties) -> Properties {
+        let mut given = worker.clone();
+        given.retain(|key, _| CONVERTERS.iter().any(|(prefix, _)| key.starts_with(&format!("{prefix}."))));
+        let classes = CONVERTERS.map(|(key, _)| (key.to_owned(), self.settings.converter(key).to_owned()));
+        self.stage_rules(&classes.into()).check(&given)
+    }
+
+    /// The rules for the converters, transforms and predicates that `given` names.
+    fn stage_rules(&self, given: &Properties) -> Rules {
+        let defined = self.stage_keys(given).into_iter().map(|(_, key)| key).collect();
+        let mut rules = Rules { defined, ..Rules::default() };
+        let mut plugins = Vec::from(CONVERTERS.map(|(key, kind)| (kind, key.to_owned(), key.to_owned())));
+        for (_, kind, prefix) in stages(given) {
+            rules.read.push(format!("{prefix}.type"));
+            if let Some(alias) = prefix.strip_prefix("predicates.") {
+                let is_used = given.iter().any(|(key, value)| key.ends_with(".predicate") && value.trim() == alias);
+                rules.needs(&format!("{prefix}.type"), is_used, "a transform names this predicate");
+            } else {
+                rules.read.extend(["predicate", "negate"].map(|name| format!("{prefix}.{name}")));
+            }
+            plugins.push((kind, format!("{prefix}.type"), prefix));
+        }
+        for (kind, class_key, prefix) in plugins {
+            let class = given.get(&class_key).map_or("", |class| class.trim());
+            match self.plugins.description(kind, class) {
+                Ok(plugin) => rules.read.extend(plugin.other_keys.iter().map(|key| format!("{prefix}.{key}"))),
+                Err(_) if class.is_empty() => {
+                    rules.needs(&format!("{prefix}.*"), false, &format!("the connector also sets `{class_key}`"));
+                }
+                // An unknown class is an error already.
+                Err(_) => rules.read.push(format!("{prefix}.*")),
+            }
+        }
+        rules
+    }
+
+    fn add_common_rules(&self, rules: &mut Rules, connector: &dyn Connector, given: &Config) {
+        let is = |key, value| given.text(key).trim().eq_ignore_ascii_case(value);
+        let (has_queue, exactly_once) = (given.get(QUEUE_KEY).is_some(), self.settings.exactly_once);
+        rules.needs(QUEUE_KEY, is("errors.tolerance", "all"), "`errors.tolerance` is `all`");
+        for name in ["topic.replication.factor", "context.headers.enable"] {
+            rules.needs(&format!("errors.deadletterqueue.{name}"), has_queue, &format!("`{QUEUE_KEY}` is set"));
+        }
+        rules.needs("errors.log.include.messages", is("errors.log.enable", "true"), "`errors.log.enable` is true");
+        if connector.connector_type() == ConnectorType::Sink {
+            return rules.needs("producer.override.*", has_queue, "the sink has a dead letter queue");
+        }
+        let reads_offsets = exactly_once || given.get("offsets.storage.topic").is_some();
+        rules.needs("consumer.override.*", reads_offsets, "the source has an offsets topic of its own");
+        rules.needs("transaction.boundary*", exactly_once, "the worker has `exactly.once.source.support=enabled`");
+        let has_interval = is("transaction.boundary", "interval");
+        rules.needs("transaction.boundary.interval.ms", has_interval, "`transaction.boundary` is `interval`");
+        rules.needs("topic.creation.*", self.settings.topic_creation, "the worker has `topic.creation.enable=true`");
+        let groups = given.list("topic.creation.groups").into_iter().chain(["default"]);
+        rules.read.extend(groups.map(|group| format!("topic.creation.{group}.*")));
+    }
+}
+
+impl Rules {
+    /// The keys of `pattern` have an effect only if the `condition` holds.
+    fn needs(&mut self, pattern: &str, holds: bool, condition: &str) {
+        if !holds {
+            self.ineffective.push((pattern.to_owned(), format!("this key has no effect unless {condition}")));
+        }
+    }
+
+    fn check(&self, given: &Properties) -> Properties {
+        let short = |text: &str| text[..text.floor_char_boundary(MAX_WARNING_BYTES)].to_owned();
+        let warning = |key: &String| Some((short(key), short(&self.warning(key, given)?)));
+        given.keys().filter_map(warning).take(MAX_WARNINGS).collect()
+    }
+
+    fn warning(&self, name: &str, given: &Properties) -> Option<String> {
+        let (key, value) = (self.defined.iter().find(|key| names(key).any(|it| it == name)), given[name].trim());
+        let winner = key.and_then(|key| names(key).find(|it| given.contains_key(*it)));
+        if let Some(winner) = winner.filter(|winner| given[*winner].trim() != value) {
+            return Some(format!("this key has no effect, because `{winner}` is set too"));
+        }
+        // Forms and generated files spell out defaults.
+        if key.is_some_and(|key| key.default.as_deref().unwrap_or_default().eq_ignore_ascii_case(value)) {
+            return None;
+        }
+        let own_name = key.map_or(name, |key| &key.name);
+        if let Some((_, message)) = self.ineffective.iter().find(|(pattern, _)| matches(pattern, own_name)) {
+            return Some(message.clone());
+        }
+        if let Some(key) = key {
+            return key.ignored.as_ref().map(|reason| format!("this key has no effect: {reason}"));
+        }
+        if let Some((client, rest)) = Client::of_key(name)
+            && let Some(key) = rest.strip_prefix("override.")
+        {
+            return client.override_warning(key, value);
+        }
+        (!self.read.iter().any(|pattern| matches(pattern, name))).then(|| self.unknown(name))
+    }
+
+    fn unknown(&self, name: &str) -> String {
+        let parts = name.split_once('.').and_then(|(list, rest)| Some((list, rest.split_once('.')?.0)));
+        if let Some((list @ ("transforms" | "predicates"), alias)) = parts
+            && !self.read.iter().any(|known| known.starts_with(&format!("{list}.{alias}.")))
+        {
+            return format!("this key has no effect unless `{list}` lists `{alias}`");
+        }
+        let known = self.defined.iter().flat_map(names).chain(self.read.iter().map(String::as_str));
+        let as_override = || Client::of_key(name).map(|(client, key)| format!("{}override.{key}", client.prefix()));
+        match config::nearest_of(known, name).map(str::to_owned).or_else(as_override) {
+            Some(nearest) => format!("this key is unknown and has no effect; did you mean `{nearest}`?"),
+            None => "this key is unknown and has no effect".to_owned(),
+        }
+    }
+}
+
+/// A key's names, in the order in which they are read.
+fn names(key: &Key) -> impl Iterator<Item = &str> {
+    std::iter::once(&key.name).chain(&key.aliases).map(String::as_str)
+}
+
+fn matches(pattern: &str, name: &str) -> bool {
+    let mut parts = pattern.split('*');
+    let Some((first, last)) = parts.next().zip(parts.next_back()) else { return pattern == name };
+    let middle = name.strip_prefix(first).and_then(|rest| rest.strip_suffix(last));
+    middle.and_then(|middle| parts.try_fold(middle, |rest, part| Some(rest.split_once(part)?.1))).is_some()
+}

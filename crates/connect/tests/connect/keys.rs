@@ -1,0 +1,47 @@
+//! Warnings about keys that are unknown or have no effect.
+
+use serde_json::json;
+
+use crate::harness::{Api, broker, counter};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn validation_creation_and_status_report_each_key_without_effect() {
+    let broker = broker().await;
+    let api = Api::joined(broker.address(), &[]).await;
+    let mut config = counter(json!({
+        "name": "c", "value.converter": "json", "value.converter.schemas.enable": false,
+        "transforms": "a", "transforms.a.type": "ReplaceField$Key", "transforms.a.exclude": "x",
+        "transforms.a.predicate": "p", "predicates": "p", "predicates.p.type": "HasHeaderKey", "predicates.p.name": "h",
+        "producer.override.linger.ms": 1, "errors.log.include.messages": false,
+        "topic.creation.default.partitions": 1, "topic.creation.default.replication.factor": 1,
+    }));
+    let validate = "PUT /connector-plugins/Counter/config/validate";
+    assert_eq!(api.expect(200, validate, config.clone()).await.get("warnings"), None);
+    let expected = [
+        ("cuont", "`count`"),
+        ("task.max", "`tasks.max`"),
+        ("value.converter.schema.enable", "`value.converter.schemas.enable`"),
+        ("key.converter.schemas.enable", "sets `key.converter`"),
+        ("transforms.a.rename", "`transforms.a.renames`"),
+        ("transforms.a.negated", "`transforms.a.negate`"),
+        ("transforms.a.blacklist", "`transforms.a.exclude` is set"),
+        ("transforms.b.type", "lists `b`"),
+        ("predicates.p.nme", "`predicates.p.name`"),
+        ("producer.override.lingr.ms", "`linger.ms`"),
+        ("producer.override.interceptor.classes", "no effect"),
+        ("producer.acks", "`producer.override.acks`"),
+        ("consumer.override.client.id", "offsets topic"),
+        ("topic.creation.other.partitions", "unknown"),
+        ("errors.deadletterqueue.topic.name", "`errors.tolerance`"),
+    ];
+    expected.iter().for_each(|(key, _)| config[key] = "v".into());
+    let warnings = api.expect(200, validate, config.clone()).await["warnings"].take();
+    assert_eq!(warnings.as_object().unwrap().len(), expected.len(), "{warnings:#}");
+    for (key, hint) in expected {
+        assert!(warnings[key].as_str().is_some_and(|it| it.contains(hint)), "{key}: {warnings:#}");
+    }
+    assert_eq!(api.expect(201, "PUT /connectors/c/config", config).await["warnings"], warnings);
+    api.until("/connectors/c/status", |status| status["connector"]["details"]["warnings"] == warnings).await;
+    api.expect(200, "PUT /connectors/c/config", counter(json!({}))).await;
+    api.until("/connectors/c/status", |status| status["connector"]["details"].is_null()).await;
+}
