@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use connect_api::{FileAccess, Result};
+use connect_api::{FileAccess, Result, Warnings};
 use tokio::fs::File;
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 use tokio::sync::mpsc;
@@ -42,11 +42,12 @@ pub(super) struct Follower {
     file: Option<File>,
     /// The position of the next read.
     position: u64,
+    warnings: Warnings,
 }
 
 impl Follower {
-    pub(super) fn new(name: &str, files: Arc<dyn FileAccess>, position: u64) -> Follower {
-        Follower { name: name.to_owned(), files, file: None, position }
+    pub(super) fn new(name: &str, files: Arc<dyn FileAccess>, position: u64, warnings: Warnings) -> Follower {
+        Follower { name: name.to_owned(), files, file: None, position, warnings }
     }
 
     pub(super) async fn read(&mut self, buffer: &mut BytesMut) -> Result<Progress> {
@@ -78,6 +79,13 @@ impl Follower {
             _ => {}
         }
         let mut file = File::open(&path).await.map_err(|error| failed("open", &path, error))?;
+        if let Some(before) = self.position.checked_sub(1)
+            && file.seek(SeekFrom::Start(before)).await.is_ok()
+            && file.read_u8().await.is_ok_and(|byte| !matches!(byte, b'\n' | b'\r'))
+        {
+            let (position, remedy) = (self.position, "if the file was replaced, reset the offsets to read all of it");
+            self.warnings.warn(FILE, format_args!("the stored position {position} is inside a line; {remedy}"));
+        }
         file.seek(SeekFrom::Start(self.position)).await.map_err(|error| failed("seek in", &path, error))?;
         Ok(Some(file))
     }

@@ -5,6 +5,7 @@ mod sink;
 mod source;
 #[cfg(test)]
 mod tests;
+pub(crate) mod text;
 
 use std::path::Path;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use connect_api::{
     ConfigError, Connector, ConnectorContext, ConnectorType, Description, Error, Importance, Key, KeyType, Result,
-    SinkOffsets, SinkRecord, SinkTask, Task, TaskContext, Value, async_trait,
+    SinkOffsets, SinkRecord, SinkTask, Task, TaskContext, Value, Warnings, async_trait,
 };
 
 use super::{FILE, failed};
@@ -32,7 +32,13 @@ impl Connector for FileSink {
     }
 
     async fn start(&self, context: TaskContext) -> Result<Task> {
-        let mut sink = Appender { path: "standard output".into(), file: None, lines: Vec::new(), is_dirty: false };
+        let mut sink = Appender {
+            path: "standard output".into(),
+            file: None,
+            lines: Vec::new(),
+            is_dirty: false,
+            warnings: context.connector.config.warnings().clone(),
+        };
         if let Some(error) = super::validate(&context.connector).await.pop() {
             return Err(error.into());
         }
@@ -71,6 +77,7 @@ struct Appender {
     lines: Vec<u8>,
     /// Whether lines were written since the last fsync.
     is_dirty: bool,
+    warnings: Warnings,
 }
 
 impl Appender {
@@ -95,9 +102,15 @@ impl SinkTask for Appender {
         for record in records {
             match &record.record.value.value {
                 Value::String(text) => lines.extend_from_slice(text.as_bytes()),
-                value => write!(lines, "{value}").map_err(Error::failed)?,
+                value => {
+                    crate::file::text::check_times(value, &self.warnings, FILE);
+                    write!(lines, "{value}").map_err(Error::failed)?;
+                }
             }
             lines.push(b'\n');
+        }
+        if memchr::memchr_iter(b'\n', &lines).count() > records.len() {
+            self.warnings.warn(FILE, "a value contains a line break, so it takes several lines");
         }
         self.is_dirty = true;
         let write = move || {

@@ -64,7 +64,7 @@ impl Connector for FileSource {
         if let Some(name) = config.get(FILE) {
             let partition = SourcePartition::from_iter([("filename".to_owned(), name.into())]);
             position = context.host.offset(&partition).await?.as_ref().map_or(Ok(0), position_of)?;
-            file = Some((Follower::new(name, files.clone(), position), partition));
+            file = Some((Follower::new(name, files.clone(), position, config.warnings().clone()), partition));
         }
         Ok(Task::Source(Box::new(Lines {
             name: config.get(FILE).unwrap_or("standard input").to_owned(),

@@ -1,7 +1,8 @@
 //! The keys of the HTTP sink: Aiven's names, with Confluent's as aliases.
 
-use connect_api::{Key, KeyType};
+use connect_api::{Config, ConfigError, Key, KeyType};
 
+pub(super) const CONFLUENT: &str = "io.confluent.connect.http.HttpSinkConnector";
 /// The records in a request if batching is on and no size is set.
 pub(super) const BATCH_SIZE: i64 = 500;
 
@@ -51,16 +52,72 @@ pub(super) fn keys() -> Vec<Key> {
         Key::new("batching.enabled", KeyType::Boolean, "Whether a request has several records."),
         number("batch.max.size", "The most records in a request. With batching, the default is 500.", 1..=1_000_000),
         text("batch.prefix", "The text before the first record of a batch.").untrimmed(),
-        text("batch.separator", "The text between the records of a batch.").default("\\n").untrimmed(),
-        text("batch.suffix", "The text after the last record of a batch.").default("\\n").untrimmed(),
-        Key::new("batch.json.as.array", KeyType::Boolean, "Whether a batch is a JSON array.").default("false"),
+        text("batch.separator", "The text between the records of a batch.")
+            .default("\\n")
+            .default_under(CONFLUENT, ",")
+            .untrimmed(),
+        text("batch.suffix", "The text after the last record of a batch.")
+            .default("\\n")
+            .default_under(CONFLUENT, "")
+            .untrimmed(),
+        Key::new(
+            "batch.json.as.array",
+            KeyType::Boolean,
+            "Whether a batch is a JSON array. True for the format `json`.",
+        ),
+        text("request.body.format", "With `json`, strings and bytes become JSON strings.")
+            .one_of(&["string", "json"])
+            .default("string"),
+        text("behavior.on.error", "Whether a record that the server rejects is an error, or is skipped and logged.")
+            .one_of(&["fail", "log", "ignore"])
+            .default("fail"),
+        text("reporter.error.topic.name", "Not supported.")
+            .ignored("set `errors.tolerance=all` and `errors.deadletterqueue.topic.name` instead"),
         number("http.max.in.flight.requests", "Concurrent requests of a task. Each key keeps its order.", 1..=256)
             .default("1"),
-        number("max.retries", "Retries after a server error, before the task fails.", 0..=i32::MAX.into()).default("1"),
+        number("max.retries", "Retries after a server error, before the task fails.", 0..=i32::MAX.into())
+            .default("1")
+            .default_under(CONFLUENT, "10"),
         number("retry.backoff.ms", "The time before a retry, unless Retry-After sets it.", 0..=86_400_000)
             .default("3000"),
         number("http.timeout", "The time for one request, in seconds.", 1..=86_400).default("30"),
-        text("behavior.on.null.values", "Whether a tombstone is an error.").one_of(&["fail", "ignore"]).default("fail"),
+        text("behavior.on.null.values", "Whether a tombstone is an error.")
+            .one_of(&["fail", "ignore", "log"])
+            .default("fail")
+            .default_under(CONFLUENT, "ignore"),
         text("decimal.format", "How decimals are written in JSON.").one_of(&["BASE64", "NUMERIC"]).default("BASE64"),
     ]
+}
+
+/// Whether a body has a prefix, separators and a suffix. Confluent's connector has no switch, and frames single records.
+pub(super) fn is_batched(config: &Config) -> bool {
+    let is_confluent = config.text("connector.class").trim() == CONFLUENT;
+    config.get("batching.enabled").map_or(is_confluent || config.count("batch.max.size") > 1, |it| it == "true")
+}
+
+pub(super) fn is_array(config: &Config) -> bool {
+    let is_json = config.text("request.body.format") == "json";
+    let is_wanted = config.get("batch.json.as.array").map_or(is_json, |it| it == "true");
+    is_wanted
+        && is_batched(config)
+        && (is_json || config.flag("batching.enabled") || config.count("batch.max.size") > 1)
+}
+
+pub(super) fn ineffective(config: &Config) -> Vec<ConfigError> {
+    let login = config.text("http.authorization.type");
+    let check = |key: Key| {
+        let condition = match key.name.as_str() {
+            "http.headers.authorization" if login != "static" => "`http.authorization.type` is `static`",
+            "connection.user" | "connection.password" if login != "basic" => "`http.authorization.type` is `basic`",
+            name if name.starts_with("oauth2.") && login != "oauth2" => "`http.authorization.type` is `oauth2`",
+            name @ ("batch.max.size" | "batch.json.as.array") if matches!(config.text(name), "1" | "false") => {
+                return None;
+            }
+            name if name.starts_with("batch.") && !is_batched(config) => "`batching.enabled` is true",
+            "batch.prefix" | "batch.separator" | "batch.suffix" if is_array(config) => "`batch.json.as.array` is false",
+            _ => return None,
+        };
+        Some(ConfigError::new(key.name, format!("this key has no effect unless {condition}")))
+    };
+    keys().into_iter().filter_map(check).collect()
 }

@@ -8,10 +8,11 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use connect_api::{
-    ConfigError, Connector, ConnectorContext, ConnectorType, Data, Description, Error, ErrorKind, Result, SinkRecord,
-    SinkTask, Task, TaskContext, TaskHost, Value, async_trait, json,
+    CommittedOffset, Config, ConfigError, Connector, ConnectorContext, ConnectorType, Data, Description, Error,
+    ErrorKind, Result, SinkOffsets, SinkRecord, SinkTask, Task, TaskContext, TaskHost, TopicPartition, Value, Warnings,
+    async_trait, json,
 };
-use futures_util::future::try_join_all;
+use futures_util::future::join_all;
 use reqwest::Url;
 
 use endpoint::Endpoint;
@@ -21,8 +22,9 @@ pub(crate) struct HttpSink;
 #[async_trait]
 impl Connector for HttpSink {
     fn description(&self) -> Description {
-        let aliases = ["http-sink", "io.confluent.connect.http.HttpSinkConnector"];
+        let aliases = ["http-sink", keys::CONFLUENT];
         Description::new("io.aiven.kafka.connect.http.HttpSinkConnector", &aliases, keys::keys())
+            .also_reads(&["oauth2.grant.type"])
     }
 
     fn connector_type(&self) -> ConnectorType {
@@ -35,29 +37,39 @@ impl Connector for HttpSink {
         errors
     }
 
+    fn ineffective_keys(&self, config: &Config) -> Vec<ConfigError> {
+        keys::ineffective(config)
+    }
+
     async fn start(&self, context: TaskContext) -> Result<Task> {
         let config = &context.connector.config;
         let text = |key| config.text(key).replace("\\n", "\n");
-        // Confluent's connector has no switch: a size above 1 turns batching on.
-        let is_batched = config.get("batching.enabled").map_or(config.count("batch.max.size") > 1, |it| it == "true");
-        let framing = match (is_batched, config.flag("batch.json.as.array")) {
+        let (is_batched, is_array) = (keys::is_batched(config), keys::is_array(config));
+        let default_size = if config.flag("batching.enabled") { keys::BATCH_SIZE } else { 1 };
+        if config.text("http.url").replace("${key}", "").replace("${topic}", "").contains("${") {
+            config
+                .warnings()
+                .warn("http.url", "only `${topic}` and `${key}` are replaced; other text is sent as it is");
+        }
+        let framing = match (is_batched, is_array) {
             (false, _) => Default::default(),
             (true, true) => ["[", ",", "]"].map(str::to_owned),
             (true, false) => ["batch.prefix", "batch.separator", "batch.suffix"].map(text),
         };
         Ok(Task::Sink(Box::new(Sender {
             endpoint: Endpoint::new(&context.connector).await?,
-            batch_size: if is_batched {
-                config.integer("batch.max.size").unwrap_or(keys::BATCH_SIZE) as usize
-            } else {
-                1
-            },
+            batch_size: if is_batched { config.integer("batch.max.size").unwrap_or(default_size) as usize } else { 1 },
             framing,
             lanes: config.count("http.max.in.flight.requests"),
-            ignores_null: config.text("behavior.on.null.values") == "ignore",
+            ignores_null: config.text("behavior.on.null.values") != "fail",
+            skips_rejected: config.text("behavior.on.error") != "fail",
+            is_json: config.text("request.body.format") == "json",
+            is_array,
+            done: SinkOffsets::new(),
+            key_warnings: config.text("http.url").contains("${key}").then(|| config.warnings().clone()),
             json: json::Options {
                 numeric_decimals: config.text("decimal.format") == "NUMERIC",
-                replace_null_with_default: true,
+                replace_null_with_default: false,
             },
             host: context.host,
         })))
@@ -72,6 +84,13 @@ struct Sender {
     framing: [String; 3],
     lanes: usize,
     ignores_null: bool,
+    skips_rejected: bool,
+    is_json: bool,
+    is_array: bool,
+    /// How far the records since the last flush are sent.
+    done: SinkOffsets,
+    /// Present if the URL contains the key.
+    key_warnings: Option<Warnings>,
     json: json::Options,
 }
 
@@ -85,13 +104,17 @@ struct Prepared<'a> {
 impl Sender {
     fn prepare<'a>(&'a self, record: &'a SinkRecord) -> Result<Prepared<'a>> {
         let Data { schema, value } = &record.record.value;
+        if let Some(warnings) = &self.key_warnings {
+            crate::file::text::check_times(&record.record.key.value, warnings, "http.url");
+        }
+        let is_raw = |text: &connect_api::Bytes| !self.is_json && (!self.is_array || json::parse(text).is_ok());
         let mut body = Vec::new();
         match value {
             Value::Null => {
                 return Err(Error::data("the value is null; set `behavior.on.null.values=ignore` to skip it"));
             }
-            Value::String(text) => body.extend_from_slice(text.as_bytes()),
-            Value::Bytes(bytes) => body.extend_from_slice(bytes),
+            Value::String(text) if is_raw(text.as_bytes()) => body.extend_from_slice(text.as_bytes()),
+            Value::Bytes(bytes) if is_raw(bytes) => body.extend_from_slice(bytes),
             _ => json::write_payload(&mut body, schema.as_ref(), value, self.json)?,
         }
         Ok(Prepared { record, url: self.endpoint.url(&record.record)?, body })
@@ -104,26 +127,57 @@ impl Sender {
         hasher.finish() as usize % self.lanes
     }
 
-    async fn send_lane(&self, lane: &[Prepared<'_>]) -> Result<()> {
-        for batch in lane.chunk_by(|one, next| one.url == next.url).flat_map(|same| same.chunks(self.batch_size)) {
-            match self.send(batch).await {
+    /// Sends the records in order, and leaves those in `lane` that are not done.
+    async fn send_lane(&self, lane: &mut &[Prepared<'_>]) -> Result<()> {
+        let mut singles: usize = 0;
+        while let Some(first) = lane.first() {
+            let limit = if singles > 0 { 1 } else { self.batch_size };
+            let count = lane.iter().take(limit).take_while(|next| next.url == first.url).count();
+            match self.send(&lane[..count]).await {
+                Ok(()) => {}
+                Err(error) if error.kind != ErrorKind::Data => return Err(error),
                 // The server does not say which record of a batch it rejects.
-                Err(error) if error.kind == ErrorKind::Data && batch.len() > 1 => {
-                    for single in batch.chunks(1) {
-                        self.settle(&single[0], self.send(single).await).await?;
-                    }
+                Err(_) if count > 1 => {
+                    singles = count;
+                    continue;
                 }
-                outcome => self.settle(&batch[0], outcome).await?,
+                Err(error) => self.reject(first.record, error).await?,
             }
+            (*lane, singles) = (&lane[count..], singles.saturating_sub(1));
         }
         Ok(())
     }
 
-    async fn settle(&self, prepared: &Prepared<'_>, outcome: Result<()>) -> Result<()> {
-        match outcome {
-            Err(error) if error.kind == ErrorKind::Data => self.host.reject(prepared.record, error).await,
-            outcome => outcome,
+    async fn reject(&self, record: &SinkRecord, error: Error) -> Result<()> {
+        if !self.skips_rejected {
+            return self.host.reject(record, error).await;
         }
+        self.host.skip(record, &error.message);
+        Ok(())
+    }
+
+    /// Returns the outcome, and the records that are not done.
+    async fn send_all<'a>(&'a self, records: &'a [SinkRecord]) -> (Result<()>, Vec<&'a SinkRecord>) {
+        let mut lanes: Vec<Vec<Prepared<'a>>> = std::iter::repeat_with(Vec::new).take(self.lanes).collect();
+        let (mut outcome, mut left) = (Ok(()), Vec::new());
+        for (index, record) in records.iter().enumerate() {
+            if self.ignores_null && record.record.value.value.is_null() {
+                self.host.skip(record, "the value is null, and `behavior.on.null.values` skips it");
+                continue;
+            }
+            match self.prepare(record) {
+                Ok(prepared) => lanes[self.lane(record)].push(prepared),
+                Err(error) => outcome = self.reject(record, error).await,
+            }
+            if outcome.is_err() {
+                left.extend(&records[index..]);
+                break;
+            }
+        }
+        let mut lanes: Vec<&[Prepared<'_>]> = lanes.iter().map(Vec::as_slice).collect();
+        let sent = join_all(lanes.iter_mut().map(|lane| self.send_lane(lane))).await;
+        left.extend(lanes.into_iter().flatten().map(|prepared| prepared.record));
+        (sent.into_iter().chain([outcome]).collect(), left)
     }
 
     async fn send(&self, batch: &[Prepared<'_>]) -> Result<()> {
@@ -137,13 +191,32 @@ impl Sender {
 #[async_trait]
 impl SinkTask for Sender {
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
-        let mut lanes: Vec<Vec<Prepared<'_>>> = std::iter::repeat_with(Vec::new).take(self.lanes).collect();
-        for record in records.iter().filter(|it| !(self.ignores_null && it.record.value.value.is_null())) {
-            match self.prepare(record) {
-                Ok(prepared) => lanes[self.lane(record)].push(prepared),
-                Err(error) => self.host.reject(record, error).await?,
-            }
+        let mut done = std::mem::take(&mut self.done);
+        for same in records.chunk_by(|one, next| one.origin.partition == next.origin.partition) {
+            done.extend(
+                same.last().map(|it| (it.origin.partition.clone(), CommittedOffset::new(it.origin.offset + 1))),
+            );
         }
-        try_join_all(lanes.iter().map(|lane| self.send_lane(lane))).await.map(drop)
+        let (outcome, left) = self.send_all(records).await;
+        if outcome.is_ok() {
+            self.done = done;
+            return outcome;
+        }
+        for SinkRecord { origin, .. } in left {
+            done.entry(origin.partition.clone()).and_modify(|it| it.offset = it.offset.min(origin.offset));
+        }
+        // The restart then sends no accepted record again. The first error is the one to report.
+        let _ = self.host.commit(done).await;
+        outcome
+    }
+
+    async fn flush(&mut self, consumed: SinkOffsets) -> Result<SinkOffsets> {
+        self.done.clear();
+        Ok(consumed)
+    }
+
+    async fn close(&mut self, partitions: &[TopicPartition]) -> Result<()> {
+        self.done.retain(|partition, _| !partitions.contains(partition));
+        Ok(())
     }
 }

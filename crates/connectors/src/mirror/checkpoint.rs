@@ -5,20 +5,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use connect_api::{
-    CommittedOffset, Config, ConfigError, Connector, ConnectorContext, ConnectorType, Description, Error, Key, KeyType,
-    Properties, Record, Result, SourceBatch, SourceTask, Task, TaskContext, TaskHost, TopicPartition, async_trait,
+    CommittedOffset, Config, ConfigError, Connector, ConnectorContext, ConnectorType, Description, Error, Properties,
+    Record, Result, SourceBatch, SourceTask, Task, TaskContext, TaskHost, TopicPartition, async_trait,
 };
 use tokio::time::Instant;
 use vltava_client::{Admin, Consumer, ConsumerError, ErrorCode, GroupFilter, IsolationLevel, OffsetSpec};
 
 use super::flow::{self, Filter, Flow};
 use super::runs::Runs;
-use super::{target, wire};
+use super::{keys, target, wire};
 
 const GROUPS: &str = "task.assigned.groups";
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the task reads the offset-syncs topic without a record before it gives up.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
+/// The most offsets without a translation that the status lists.
+const MAX_UNTRANSLATED: usize = 10;
 
 type Offsets = BTreeMap<TopicPartition, CommittedOffset>;
 
@@ -27,20 +29,11 @@ pub(crate) struct MirrorCheckpoint;
 #[async_trait]
 impl Connector for MirrorCheckpoint {
     fn description(&self) -> Description {
-        let own = [
-            Key::new("groups", KeyType::List, "Patterns of the groups whose offsets are translated.").default(".*"),
-            Key::new("groups.exclude", KeyType::List, "Patterns of the groups to leave out.")
-                .alias("groups.blacklist")
-                .default("console-consumer-.*,connect-.*,__.*"),
-            flow::factor_key("checkpoints.topic.replication.factor", "3"),
-        ];
-        let jobs = [
-            flow::job_keys("refresh.groups", "look for new groups", true, 30),
-            flow::job_keys("emit.checkpoints", "write translated offsets to the checkpoints topic", true, 10),
-            flow::job_keys("sync.group.offsets", "commit translated offsets for idle groups on the target", false, 10),
-        ];
-        let keys = flow::keys(own.into_iter().chain(jobs.into_iter().flatten()));
-        Description::new("org.apache.kafka.connect.mirror.MirrorCheckpointConnector", &["mirror-checkpoint"], keys)
+        keys::describe("MirrorCheckpointConnector", "mirror-checkpoint", keys::checkpoint())
+    }
+
+    fn ineffective_keys(&self, config: &Config) -> Vec<ConfigError> {
+        keys::of_no_client(config)
     }
 
     fn connector_type(&self) -> ConnectorType {
@@ -76,7 +69,7 @@ impl Connector for MirrorCheckpoint {
         let (source, target) = (flow.admin("source")?, flow.admin("target")?);
         if !context.is_trial {
             let factor = flow.config().integer("checkpoints.topic.replication.factor");
-            target::create_internal(&target, &flow.checkpoints_topic(), factor, "compact").await?;
+            target::create_internal(&target, &flow.checkpoints_topic(), factor).await?;
         }
         let commits = !context.is_trial && flow::interval(flow.config(), "sync.group.offsets").is_some();
         let (side, topic) = flow.syncs_topic();
@@ -90,6 +83,7 @@ impl Connector for MirrorCheckpoint {
             target,
             syncs,
             emitted,
+            untranslated: Vec::new(),
             due: Instant::now(),
         })))
     }
@@ -151,6 +145,8 @@ struct CheckpointTask {
     syncs: Syncs,
     /// The upstream and downstream offsets of the last checkpoint of each group and partition.
     emitted: BTreeMap<(String, TopicPartition), (i64, i64)>,
+    /// The first offsets of the last round that no run covers.
+    untranslated: Vec<String>,
     due: Instant,
 }
 
@@ -163,6 +159,9 @@ impl CheckpointTask {
                 continue;
             };
             let Some(offset) = self.syncs.runs.get(&partition).and_then(|runs| runs.translate(upstream.offset)) else {
+                if upstream.offset > 0 && self.untranslated.len() < MAX_UNTRANSLATED {
+                    self.untranslated.push(format!("{group}: {partition} at offset {}", upstream.offset));
+                }
                 continue;
             };
             let copy = TopicPartition::new(self.flow.copy_name(&partition.topic), partition.partition);
@@ -200,6 +199,7 @@ impl SourceTask for CheckpointTask {
             () = self.host.interrupted() => return Ok(batch),
         }
         self.syncs.read_to_end().await.map_err(Error::failed)?;
+        let reported = std::mem::take(&mut self.untranslated);
         let mut failures = serde_json::Map::new();
         for group in flow::dealt(self.flow.config(), GROUPS) {
             let outcome = match (self.translate(&group, &mut batch.records).await, &self.target) {
@@ -211,6 +211,11 @@ impl SourceTask for CheckpointTask {
                 failures.insert(group, error.message.into());
             }
         }
+        let untranslated = Some(self.untranslated.clone()).filter(|it| !it.is_empty());
+        if let Some(offsets) = untranslated.as_ref().filter(|it| it.len() != reported.len()) {
+            tracing::warn!(?offsets, "no offset sync covers these offsets of groups, so they are not translated");
+        }
+        self.host.set_detail("untranslated_offsets", untranslated.into());
         self.host.set_detail("failed_groups", Some(failures).filter(|it| !it.is_empty()).into());
         self.due = Instant::now() + interval(self.flow.config()).unwrap_or(READ_TIMEOUT);
         Ok(batch)

@@ -12,7 +12,7 @@ const IDENTITY_POLICY: &str = "org.apache.kafka.connect.mirror.IdentityReplicati
 const EXCLUDED_TOPICS: &str = r"mm2.*\.internal,.*\.replica,__.*";
 
 /// Filters that are Java classes. Ignoring one would copy what it leaves out.
-const UNSUPPORTED: &[(&str, &[&str])] = &[
+pub(super) const UNSUPPORTED: &[(&str, &[&str])] = &[
     ("topic.filter.class", &["org.apache.kafka.connect.mirror.DefaultTopicFilter"]),
     ("group.filter.class", &["org.apache.kafka.connect.mirror.DefaultGroupFilter"]),
     ("config.property.filter.class", &["org.apache.kafka.connect.mirror.DefaultConfigPropertyFilter"]),
@@ -48,26 +48,10 @@ pub(super) fn keys(own: impl IntoIterator<Item = Key>) -> Vec<Key> {
     common.into_iter().chain(own).collect()
 }
 
-/// The keys `NAME.enabled` and `NAME.interval.seconds` of a periodic job.
-pub(super) fn job_keys(name: &str, what: &str, enabled: bool, seconds: u32) -> [Key; 2] {
-    let interval = Key::new(&format!("{name}.interval.seconds"), KeyType::Long, &format!("How often to {what}."));
-    [
-        Key::new(&format!("{name}.enabled"), KeyType::Boolean, &format!("Whether to {what}."))
-            .default(&enabled.to_string()),
-        interval.default(&seconds.to_string()),
-    ]
-}
-
 /// The interval of a periodic job, unless it is turned off.
 pub(super) fn interval(config: &Config, name: &str) -> Option<Duration> {
     let seconds = u32::try_from(config.integer(&format!("{name}.interval.seconds"))?).ok()?;
     config.flag(&format!("{name}.enabled")).then(|| Duration::from_secs(seconds.max(1).into()))
-}
-
-/// The key of a replication factor.
-pub(super) fn factor_key(name: &str, default: &str) -> Key {
-    let doc = "The replication factor of new topics, up to the number of brokers. -1 means the cluster's default.";
-    Key::new(name, KeyType::Short, doc).within(-1..=i16::MAX.into()).default(default)
 }
 
 /// Deals `items` out to at most `max_tasks` tasks, as a JSON list under `key`.

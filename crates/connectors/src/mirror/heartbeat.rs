@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use connect_api::{
-    ConfigError, Connector, ConnectorContext, ConnectorType, Description, Properties, Result, SourceBatch, SourceTask,
-    Task, TaskContext, TaskHost, async_trait,
+    Config, ConfigError, Connector, ConnectorContext, ConnectorType, Description, Properties, Result, SourceBatch,
+    SourceTask, Task, TaskContext, TaskHost, async_trait,
 };
 use tokio::time::Instant;
 
 use super::flow::{self, Flow, HEARTBEATS};
-use super::{target, wire};
+use super::{keys, target, wire};
 
 const JOB: &str = "emit.heartbeats";
 
@@ -19,9 +19,11 @@ pub(crate) struct MirrorHeartbeat;
 #[async_trait]
 impl Connector for MirrorHeartbeat {
     fn description(&self) -> Description {
-        let own = flow::job_keys(JOB, "write heartbeats", true, 1);
-        let keys = flow::keys(own.into_iter().chain([flow::factor_key("heartbeats.topic.replication.factor", "3")]));
-        Description::new("org.apache.kafka.connect.mirror.MirrorHeartbeatConnector", &["mirror-heartbeat"], keys)
+        keys::describe("MirrorHeartbeatConnector", "mirror-heartbeat", keys::heartbeat())
+    }
+
+    fn ineffective_keys(&self, config: &Config) -> Vec<ConfigError> {
+        keys::of_no_client(config)
     }
 
     fn connector_type(&self) -> ConnectorType {
@@ -40,7 +42,7 @@ impl Connector for MirrorHeartbeat {
         let flow = Flow::new(&context.connector)?;
         if !context.is_trial {
             let factor = flow.config().integer("heartbeats.topic.replication.factor");
-            target::create_internal(&flow.admin("target")?, HEARTBEATS, factor, "compact").await?;
+            target::create_internal(&flow.admin("target")?, HEARTBEATS, factor).await?;
         }
         let interval = flow::interval(flow.config(), JOB).unwrap_or(Duration::from_secs(1));
         Ok(Task::Source(Box::new(HeartbeatTask { host: context.host, flow, interval, due: Instant::now() })))

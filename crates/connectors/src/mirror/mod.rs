@@ -8,6 +8,7 @@
 mod checkpoint;
 mod flow;
 mod heartbeat;
+mod keys;
 mod process;
 mod runs;
 mod source;

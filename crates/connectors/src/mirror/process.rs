@@ -127,11 +127,14 @@ fn worker(file: &Properties, clusters: &[&str], index: usize, source: &str, targ
         !is_of_cluster && !is_of_worker && !key.contains("->") && key != "clusters"
     };
     let mut shared = owned([("enabled", "false"), ("source.cluster.alias", source), ("target.cluster.alias", target)]);
+    shared.extend(super::keys::own_defaults());
+    let is_of_connector = |(key, _): &(String, String)| !WORKER_PREFIXES.iter().any(|prefix| key.starts_with(prefix));
     shared.extend(file.clone().into_iter().filter(|(key, _)| is_shared(key)));
     for (side, alias) in [("source", source), ("target", target)] {
-        shared.extend(cluster(file, alias).into_iter().map(|(key, value)| (format!("{side}.cluster.{key}"), value)));
+        let own = cluster(file, alias).into_iter().filter(is_of_connector);
+        shared.extend(own.map(|(key, value)| (format!("{side}.cluster.{key}"), value)));
     }
-    shared.extend(flow);
+    shared.extend(flow.into_iter().filter(is_of_connector));
     let connector = |class: &str| {
         let mut properties = shared.clone();
         properties

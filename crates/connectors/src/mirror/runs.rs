@@ -24,6 +24,29 @@ impl Run {
     }
 }
 
+/// Chooses the keys of a partition's runs, so that compaction thins old runs and the topic needs no retention.
+#[derive(Default)]
+pub(super) struct Slots {
+    /// Counts runs. It starts at an offset, so that a restarted task does not use the same numbers again.
+    number: i64,
+    /// The slot of the newest run.
+    pub(super) current: i64,
+}
+
+impl Slots {
+    pub(super) fn advance(&mut self, last: Option<Run>, new: Run) {
+        if last.is_none_or(|last| new.upstream <= last.upstream || new.downstream <= last.downstream) {
+            // This run may invalidate earlier ones, so it gets a slot that is not reused.
+            (self.number, self.current) = (new.upstream, new.upstream);
+            return;
+        }
+        // Every second run is in ring 0, every fourth in ring 1, and so on.
+        self.number += 1;
+        let (ring, size) = (self.number.trailing_zeros(), MAX_RUNS as i64 / 2);
+        self.current = -1 - (i64::from(ring) * size + (self.number >> ring >> 1) % size);
+    }
+}
+
 /// The runs of one partition, by rising offsets.
 #[derive(Debug, Default)]
 pub(super) struct Runs(Vec<Run>);
@@ -71,6 +94,19 @@ mod tests {
     fn records_that_were_copied_twice_translate_to_the_second_copy() {
         let runs = runs([(0, 0, 10), (12, 10, 4), (6, 14, 4)]);
         assert_eq!([5, 6, 13].map(|offset| runs.translate(offset)), [Some(5), Some(14), Some(18)]);
+    }
+
+    #[test]
+    fn compaction_keeps_the_first_and_the_recent_runs_and_thins_the_others() {
+        let (mut slots, mut last, mut compacted) = (Slots::default(), None, std::collections::BTreeMap::new());
+        let (recent, count) = (MAX_RUNS as i64, 16 * MAX_RUNS as i64);
+        for index in 0..count {
+            let run = Run { upstream: 7 + index * 3, downstream: index * 2, length: 2 };
+            slots.advance(last.replace(run), run);
+            compacted.insert(slots.current, index);
+        }
+        assert!(compacted.len() <= 4 * MAX_RUNS);
+        assert_eq!(compacted.values().filter(|index| **index == 0 || **index >= count - recent).count(), MAX_RUNS + 1);
     }
 
     #[test]

@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use connect_api::{
     Bytes, Config, ConfigError, Connector, ConnectorContext, ConnectorType, ConsumerRecord, Data, Delivered,
-    Description, Error, Header, Key, KeyType, Properties, Record, Result, Schema, SourceBatch, SourceOffset,
-    SourcePartition, SourceTask, Task, TaskContext, TaskHost, Text, TopicPartition, Type, async_trait,
+    Description, Error, Header, Properties, Record, Result, Schema, SourceBatch, SourceOffset, SourcePartition,
+    SourceTask, Task, TaskContext, TaskHost, Text, TopicPartition, Type, Warnings, async_trait,
 };
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use vltava_client::{Consumer, ConsumerError, Producer, ProducerRecord};
 
 use super::flow::{self, Flow};
-use super::runs::Run;
+use super::runs::{Run, Slots};
 use super::target::{self, Copies};
-use super::wire;
+use super::{keys, wire};
 
 const PARTITIONS: &str = "task.assigned.partitions";
 /// How often a run that is still growing is written.
@@ -28,24 +28,11 @@ pub(crate) struct MirrorSource;
 #[async_trait]
 impl Connector for MirrorSource {
     fn description(&self) -> Description {
-        let own = [
-            flow::factor_key("replication.factor", "2"),
-            flow::factor_key("offset-syncs.topic.replication.factor", "3"),
-            Key::new("config.properties.exclude", KeyType::List, "Patterns of topic configurations to leave out.")
-                .alias("config.properties.blacklist")
-                .default(target::EXCLUDED_CONFIGS),
-            Key::new("emit.offset-syncs.enabled", KeyType::Boolean, "Whether to store which offsets correspond.")
-                .default("true"),
-            Key::new("heartbeats.replication.enabled", KeyType::Boolean, "Whether to always copy heartbeats.")
-                .default("true"),
-        ];
-        let jobs = [
-            flow::job_keys("refresh.topics", "look for new topics and partitions", true, 30),
-            flow::job_keys("sync.topic.configs", "copy topic configurations", true, 600),
-            flow::job_keys("sync.topic.acls", "copy topic ACLs", true, 600),
-        ];
-        let keys = flow::keys(own.into_iter().chain(jobs.into_iter().flatten()));
-        Description::new("org.apache.kafka.connect.mirror.MirrorSourceConnector", &["mirror-source"], keys)
+        keys::describe("MirrorSourceConnector", "mirror-source", keys::source())
+    }
+
+    fn ineffective_keys(&self, config: &Config) -> Vec<ConfigError> {
+        keys::of_no_client(config)
     }
 
     fn connector_type(&self) -> ConnectorType {
@@ -109,12 +96,14 @@ struct Copied {
     name: Text,
     offset_key: SourcePartition,
     run: Option<Run>,
+    slots: Slots,
     /// The run has grown since it was last written.
     has_grown: bool,
 }
 
 struct CopyTask {
     host: Arc<dyn TaskHost>,
+    warnings: Warnings,
     consumer: Consumer,
     partitions: Vec<Copied>,
     indices: BTreeMap<TopicPartition, usize>,
@@ -130,6 +119,12 @@ struct CopyTask {
 impl CopyTask {
     async fn start(context: TaskContext) -> Result<CopyTask> {
         let flow = Flow::new(&context.connector)?;
+        let config = flow.config();
+        let has_isolation = config.properties().keys().any(|key| key.ends_with(".isolation.level"));
+        if !has_isolation && config.text("connector.class").contains("MirrorSource") {
+            let message = "read_committed is used, because Apache's default copies aborted records; set the key";
+            config.warnings().warn("source.consumer.isolation.level", message);
+        }
         let parse = |name: &String| {
             name.rsplit_once('-').and_then(|(topic, number)| Some(TopicPartition::new(topic, number.parse().ok()?)))
         };
@@ -150,7 +145,14 @@ impl CopyTask {
             };
             moved.map_err(Error::failed)?;
             let name = flow.copy_name(&source.topic).into();
-            partitions.push(Copied { source: source.clone(), name, offset_key, run: None, has_grown: false });
+            partitions.push(Copied {
+                source: source.clone(),
+                name,
+                offset_key,
+                run: None,
+                slots: Slots::default(),
+                has_grown: false,
+            });
         }
         let (mut jobs, mut syncs) = (JoinSet::new(), None);
         if !context.is_trial {
@@ -160,6 +162,7 @@ impl CopyTask {
         }
         Ok(CopyTask {
             host: context.host,
+            warnings: config.warnings().clone(),
             consumer,
             partitions,
             indices: sources.into_iter().zip(0..).collect(),
@@ -178,8 +181,17 @@ impl CopyTask {
             let Some(&index) = self.indices.get(&record.partition) else { continue };
             origins.push((index, record.offset));
             last.insert(index, record.offset);
+            let changed = |how: &str| {
+                self.warnings.warn("topics", format_args!("{} at offset {}: {how}", record.partition, record.offset));
+            };
+            if record.timestamp_ms < 0 {
+                changed("the record has no timestamp, and its copy got the current time");
+            }
             let header = |header: vltava_client::Header| Header {
-                key: String::from_utf8_lossy(&header.key).into_owned().into(),
+                key: Text::try_from(header.key.clone()).unwrap_or_else(|_| {
+                    changed("the name of a header is not UTF-8, and its invalid bytes became U+FFFD");
+                    String::from_utf8_lossy(&header.key).into_owned().into()
+                }),
                 data: data(header.value),
             };
             batch.records.push(Record {
@@ -201,12 +213,23 @@ impl CopyTask {
         batch
     }
 
+    /// Continues at the first record of a partition that no longer has `offset`.
+    async fn rewind(&mut self, partition: TopicPartition, offset: i64) -> Result<(), ConsumerError> {
+        self.consumer.seek_to_beginning(std::slice::from_ref(&partition))?;
+        let first = self.consumer.position(&partition).await?;
+        if first > offset {
+            let reason = "the source deleted the records before they were copied";
+            self.host.skip_at(&format_args!("{partition} at offset {offset}"), first.abs_diff(offset), reason);
+        }
+        Ok(())
+    }
+
     /// A sync that fails only makes the translation less exact, so it does not fail the task.
     async fn write_run(&mut self, index: usize) {
         let copied = &mut self.partitions[index];
         let Some(((producer, topic), run)) = self.syncs.as_ref().zip(copied.run) else { return };
         if std::mem::take(&mut copied.has_grown) {
-            let (key, value) = wire::write_sync(&copied.source, run);
+            let (key, value) = wire::write_sync(&copied.source, copied.slots.current, run);
             if let Err(error) = producer.send(ProducerRecord::to(topic).partition(0).key(&key).value(&value)).await {
                 tracing::warn!(%error, "cannot write an offset sync");
             }
@@ -237,10 +260,11 @@ impl SourceTask for CopyTask {
             Ok(records) => return Ok(self.batch(records.into_iter())),
             Err(ConsumerError::OffsetOutOfRange { partition, offset }) => {
                 tracing::warn!(%partition, offset, "the source no longer has this offset; copying from its first record");
-                self.consumer.seek_to_beginning(&[partition])
+                self.rewind(partition, offset).await
             }
             Err(ConsumerError::Truncated { partition, position, end: Some(end) }) => {
                 tracing::warn!(%partition, position, end, "the source was truncated; the copy keeps the lost records");
+                self.host.set_detail("source_truncated", format!("{partition} from offset {position} to {end}").into());
                 self.consumer.seek(&partition, end)
             }
             Err(error) => Err(error),
@@ -253,7 +277,8 @@ impl SourceTask for CopyTask {
             let Some(Delivered { offset: downstream, .. }) = *delivered else { continue };
             if !self.partitions[index].run.as_mut().is_some_and(|run| run.extend(upstream, downstream)) {
                 self.write_run(index).await;
-                self.partitions[index].run = Some(Run { upstream, downstream, length: 1 });
+                let (copied, run) = (&mut self.partitions[index], Run { upstream, downstream, length: 1 });
+                copied.slots.advance(copied.run.replace(run), run);
             }
             self.partitions[index].has_grown = true;
         }
@@ -275,7 +300,13 @@ async fn sync_producer(flow: &Flow) -> Result<Option<(Producer, String)>> {
     }
     let (side, topic) = flow.syncs_topic();
     let factor = flow.config().integer("offset-syncs.topic.replication.factor");
-    target::create_internal(&flow.admin(side)?, &topic, factor, "compact,delete").await?;
+    let admin = flow.admin(side)?;
+    if !admin.list_topics().await.map_err(Error::failed)?.iter().any(|listed| listed.name == topic) {
+        target::create_internal(&admin, &topic, factor).await?;
+    } else if let Err(error) = target::keep_compacted(&admin, &topic).await {
+        let message = format!("offset syncs expire unless {topic} has cleanup.policy=compact; cannot set it: {error}");
+        flow.config().warnings().warn("emit.offset-syncs.enabled", message);
+    }
     Ok(Some((flow.producer(side)?, topic)))
 }
 

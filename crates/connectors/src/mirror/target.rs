@@ -13,9 +13,19 @@ use super::flow::{Flow, matches_any};
 /// Topic configurations that depend on the cluster.
 pub(super) const EXCLUDED_CONFIGS: &str = r"follower\.replication\.throttled\.replicas,leader\.replication\.throttled\.replicas,message\.timestamp\.difference\.max\.ms,message\.timestamp\.type,unclean\.leader\.election\.enable,min\.insync\.replicas";
 
-/// Creates an internal topic with one partition, unless it exists.
-pub(super) async fn create_internal(admin: &Admin, name: &str, factor: Option<i64>, cleanup: &str) -> Result<()> {
-    create(admin, vec![NewTopic::new(name, 1, 1).config("cleanup.policy", cleanup)], factor).await
+/// Creates a compacted internal topic with one partition, unless it exists.
+pub(super) async fn create_internal(admin: &Admin, name: &str, factor: Option<i64>) -> Result<()> {
+    create(admin, vec![NewTopic::new(name, 1, 1).config("cleanup.policy", "compact")], factor).await
+}
+
+/// Turns off the deletion by age in an internal topic that has it.
+pub(super) async fn keep_compacted(admin: &Admin, name: &str) -> Result<()> {
+    let configs = own_configs(admin, [name.to_owned()].iter()).await?;
+    if configs.values().all(|configs| configs.get("cleanup.policy").is_some_and(|policy| policy == "compact")) {
+        return Ok(());
+    }
+    let change = (ConfigResource::topic(name), vec![ConfigChange::set("cleanup.policy", "compact")]);
+    admin.alter_configs(vec![change], Execution::Apply).await.into_values().try_for_each(|it| it.map_err(Error::failed))
 }
 
 async fn create(admin: &Admin, mut topics: Vec<NewTopic>, factor: Option<i64>) -> Result<()> {

@@ -1,7 +1,7 @@
 //! The binary records of MirrorMaker's topics.
 //!
-//! An offset sync is Apache Kafka's, with one more int64 in its key and its value: the start and the length of a run.
-//! Apache Kafka's readers ignore them. The longer key makes compaction keep every run.
+//! An offset sync is Apache Kafka's, with one more int64 in its key and its value: the slot and the length of a run.
+//! Apache Kafka's readers ignore them. The longer key makes compaction keep one run for each slot.
 
 use bytes::{Buf, BufMut, Bytes};
 use connect_api::{CommittedOffset, Data, Record, Schema, TopicPartition, Type};
@@ -16,11 +16,11 @@ fn put_string(out: &mut Vec<u8>, text: &str) {
     out.put_slice(text.as_bytes());
 }
 
-pub(super) fn write_sync(partition: &TopicPartition, run: Run) -> (Vec<u8>, Vec<u8>) {
+pub(super) fn write_sync(partition: &TopicPartition, slot: i64, run: Run) -> (Vec<u8>, Vec<u8>) {
     let mut key = Vec::new();
     put_string(&mut key, &partition.topic);
     key.put_i32(partition.partition);
-    key.put_i64(run.upstream);
+    key.put_i64(slot);
     (key, [run.upstream, run.downstream, run.length].map(i64::to_be_bytes).concat())
 }
 
@@ -73,7 +73,7 @@ mod tests {
     #[test]
     fn a_sync_begins_with_the_bytes_of_apache_kafka() {
         let (partition, run) = (TopicPartition::new("t", 2), Run { upstream: 5, downstream: 3, length: 9 });
-        let (key, value) = write_sync(&partition, run);
+        let (key, value) = write_sync(&partition, -1, run);
         assert_eq!(key[..7], [0, 1, b't', 0, 0, 0, 2]);
         assert_eq!(read_sync(&key, &value), Some((partition.clone(), run)));
         assert_eq!(read_sync(&key[..7], &value[..16]), Some((partition, Run { length: 1, ..run })));

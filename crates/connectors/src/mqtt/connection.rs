@@ -117,7 +117,7 @@ impl Connection {
             }
         }
         // Kafka can get a message twice after a failure anyway, so QoS 2 would add only round trips.
-        let qos = if config.count("mqtt.qos") == 0 { QoS::AtMostOnce } else { QoS::AtLeastOnce };
+        let qos = if config.integer("mqtt.qos") == Some(0) { QoS::AtMostOnce } else { QoS::AtLeastOnce };
         let paths = config.list("mqtt.topics").into_iter().map(|path| if is_trial { unshared(path) } else { path });
         let filters = paths.map(|path| SubscribeFilter::new(path.to_owned(), qos));
         connection.send([Packet::Subscribe(Subscribe { pkid: 1, filters: filters.collect() })]).await?;
@@ -175,9 +175,11 @@ impl Connection {
         match Packet::read(&mut self.input, MAX_PACKET_BYTES) {
             Ok(packet) => Ok(Some(packet)),
             Err(rumqttc::Error::InsufficientBytes(_)) => Ok(None),
-            Err(error) => {
-                Err(Error::failed(format!("an MQTT packet is invalid or above {MAX_PACKET_BYTES} bytes: {error}")))
-            }
+            // Each new subscription would get this message again, and the retained messages before it.
+            Err(rumqttc::Error::PayloadSizeLimitExceeded(bytes)) => Err(Error::fatal(format!(
+                "an MQTT packet has {bytes} bytes, and the limit is {MAX_PACKET_BYTES}; remove the message from the server"
+            ))),
+            Err(error) => Err(Error::failed(format!("an MQTT packet is invalid: {error}"))),
         }
     }
 

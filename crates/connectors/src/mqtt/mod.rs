@@ -13,6 +13,8 @@ use rumqttc::{Publish, QoS};
 
 use connection::{Connection, Server};
 
+const CLASS: &str = "io.confluent.connect.mqtt.MqttSourceConnector";
+
 pub(crate) struct MqttSource;
 
 #[async_trait]
@@ -26,24 +28,26 @@ impl Connector for MqttSource {
                 .required(),
             Key::new("mqtt.topics", KeyType::List, "The MQTT topic filters to subscribe to.").required(),
             text("kafka.topic", "The Kafka topic to write to.").default("mqtt"),
-            number("mqtt.qos", "0 is at most once. 1 and 2 are at least once.", 0..=2, "1"),
+            number("mqtt.qos", "0 is at most once. 1 and 2 are at least once.", 0..=2, "1").default_under(CLASS, ""),
             text("mqtt.client.id", "The id of the session. By default it is made from the connector's name."),
             Key::new(
                 "mqtt.clean.session.enabled",
                 KeyType::Boolean,
                 "Whether the server drops messages while the task is down.",
             )
-            .default("false"),
+            .default("false")
+            .default_under(CLASS, ""),
             text("mqtt.username", "The user."),
             secret("mqtt.password", "The user's password."),
             number("mqtt.connect.timeout.seconds", "The time to connect.", 1..=3600, "30"),
-            number("mqtt.keepalive.time.interval.seconds", "The time between pings.", 1..=65535, "60"),
+            number("mqtt.keepalive.time.interval.seconds", "The time between pings.", 1..=65535, "60")
+                .alias("mqtt.keepalive.interval.seconds"),
             text("mqtt.ssl.trust.store.path", "The trusted certificates. By default the system's are used."),
             secret("mqtt.ssl.trust.store.password", "The password of the trust store."),
             text("mqtt.ssl.key.store.path", "The client's key and certificate."),
             secret("mqtt.ssl.key.store.password", "The password of the key store.").alias("mqtt.ssl.key.password"),
         ];
-        Description::new("io.confluent.connect.mqtt.MqttSourceConnector", &["mqtt-source"], keys)
+        Description::new(CLASS, &["mqtt-source"], keys)
     }
 
     fn connector_type(&self) -> ConnectorType {
@@ -66,6 +70,15 @@ impl Connector for MqttSource {
     }
 
     async fn start(&self, context: TaskContext) -> Result<Task> {
+        let config = &context.connector.config;
+        // Confluent's defaults would discard what the server has queued for an existing session.
+        for (key, own, original) in [("mqtt.qos", "1", "0"), ("mqtt.clean.session.enabled", "false", "true")] {
+            if config.get(key).is_none() {
+                let message =
+                    format!("{own} is used, because Confluent's default {original} loses messages; set the key");
+                config.warnings().warn(key, message);
+            }
+        }
         Ok(Task::Source(Box::new(Subscription {
             connection: Connection::open(&context.connector, context.is_trial).await?,
             topic: context.connector.config.text("kafka.topic").into(),

@@ -14,7 +14,7 @@ const DEFAULT_SCHEDULE_MS: i64 = 60_000;
 const MAX_BUDGET_BYTES: i64 = 4 << 30;
 
 /// Keys of Confluent's sink that would change the results, with the values that are supported.
-const UNSUPPORTED: &[(&str, &[&str])] = &[
+pub(super) const UNSUPPORTED: &[(&str, &[&str])] = &[
     (ENHANCED_AVRO, &["false"]),
     ("hive.integration", &["false"]),
     ("s3.object.tagging.key.value.pairs", &[]),
@@ -63,6 +63,9 @@ fn store_keys() -> Vec<Key> {
         ]),
         Key::new("s3.object.tagging", Boolean, "Whether to tag objects with their offsets and record count.")
             .default("false"),
+        Key::new("s3.send.digest", Boolean, "Whether uploads have a SHA-256 checksum, which Object Lock requires.")
+            .default("false"),
+        Key::new("s3.part.size", Text, "Not used.").ignored("each object is uploaded in one request"),
         Key::new("s3.part.retries", Int, "Retries of a request before the task backs off.")
             .within(0..=1000)
             .default("3"),
@@ -161,6 +164,31 @@ pub(super) fn unsupported(config: &Config) -> Vec<ConfigError> {
         errors.retain(|error| error.key != ENHANCED_AVRO);
     }
     errors
+}
+
+/// The keys of formats and partitioners that the configuration does not use.
+pub(super) fn ineffective(config: &Config) -> Vec<ConfigError> {
+    let names = |key: &str, part: &str| config.text(key).to_lowercase().contains(part);
+    let (has_keys, has_headers) = (config.flag("store.kafka.keys"), config.flag("store.kafka.headers"));
+    let formats = [("format.class", true), ("keys.format.class", has_keys), ("headers.format.class", has_headers)];
+    let writes = |format| formats.iter().any(|(key, is_used)| *is_used && names(key, format));
+    let is_time_based = names("partitioner.class", "time");
+    let rules = [
+        ("avro.codec", writes("avro"), "format.class"),
+        ("parquet.codec", writes("parquet"), "format.class"),
+        ("json.decimal.format", writes("json"), "format.class"),
+        ("format.bytearray.extension", writes("byte"), "format.class"),
+        ("format.bytearray.separator", writes("byte"), "format.class"),
+        ("s3.compression.type", writes("json") || writes("byte"), "format.class"),
+        ("keys.format.class", has_keys, "store.kafka.keys"),
+        ("headers.format.class", has_headers, "store.kafka.headers"),
+        ("partition.field.name", names("partitioner.class", "field"), "partitioner.class"),
+        ("path.format", is_time_based, "partitioner.class"),
+        ("partition.duration.ms", is_time_based, "partitioner.class"),
+        ("timestamp.field", names("timestamp.extractor", "field"), "timestamp.extractor"),
+    ];
+    let unused = rules.into_iter().filter(|(_, is_used, _)| !is_used);
+    unused.map(|(key, _, cause)| ConfigError::new(key, format!("this key has no effect with this `{cause}`"))).collect()
 }
 
 /// The part of a record that an object contains.

@@ -17,7 +17,8 @@ mod task;
 mod window;
 
 use connect_api::{
-    ConfigError, Connector, ConnectorContext, ConnectorType, Description, Result, Task, TaskContext, async_trait,
+    Config, ConfigError, Connector, ConnectorContext, ConnectorType, Description, Result, Task, TaskContext,
+    async_trait,
 };
 
 use self::config::Settings;
@@ -30,6 +31,7 @@ pub(crate) struct S3Sink;
 impl Connector for S3Sink {
     fn description(&self) -> Description {
         Description::new(S3_SINK_NAMES[0], &S3_SINK_NAMES[1..], config::keys())
+            .also_reads(&Vec::from_iter(config::UNSUPPORTED.iter().map(|(key, _)| *key)))
     }
 
     fn connector_type(&self) -> ConnectorType {
@@ -43,6 +45,10 @@ impl Connector for S3Sink {
             errors.extend(Store::check(&context.config).await.err());
         }
         errors
+    }
+
+    fn ineffective_keys(&self, config: &Config) -> Vec<ConfigError> {
+        config::ineffective(config)
     }
 
     async fn start(&self, context: TaskContext) -> Result<Task> {

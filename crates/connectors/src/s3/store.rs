@@ -4,7 +4,7 @@ use std::error::Error as _;
 use std::time::Duration;
 
 use connect_api::{Config, ConfigError, Error, Result};
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::path::Path;
 use object_store::{ClientConfigKey, ClientOptions, ObjectStore, PutOptions, PutPayload, RetryConfig, TagSet};
 use reqwest::Url;
@@ -111,6 +111,9 @@ fn client(config: &Config, max_retries: usize) -> Result<AmazonS3, ConfigError> 
             let no_roots = AmazonS3ConfigKey::Client(ClientConfigKey::NoSystemCertificates);
             builder = builder.with_allow_http(true).with_config(no_roots, "true");
         }
+    }
+    if config.flag("s3.send.digest") {
+        builder = builder.with_checksum_algorithm(Checksum::SHA256);
     }
     if let Some(proxy) = url(config, "s3.proxy.url")? {
         builder = builder.with_proxy_url(proxy);

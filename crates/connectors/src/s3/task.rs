@@ -134,7 +134,10 @@ impl Writer {
         match self.settings.tombstones {
             _ if !record.record.value.value.is_null() => {}
             Tombstones::Write => {}
-            Tombstones::Skip => return Ok(()),
+            Tombstones::Skip => {
+                self.host.skip(record, "the value is null, and `behavior.on.null.values` skips it");
+                return Ok(());
+            }
             Tombstones::Reject => {
                 return Err(Error::data(
                     "the value is null, as in the tombstone after a delete; set behavior.on.null.values to `ignore` or `write`",

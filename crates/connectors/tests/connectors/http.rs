@@ -68,7 +68,8 @@ async fn a_batch_is_retried_and_its_bad_record_is_rejected_alone() {
     let object = Value::Map(vec![("n".into(), Value::Int64(1))]);
     let records = [record("a", object), record("b", "bad"), record("c", Value::Null), record("d", "3")];
     start(&host, &config).await.unwrap().put(&records).await.unwrap();
-    let expected = [r#"/ - [{"n":1},bad]"#, r#"/ - [{"n":1},bad]"#, r#"/ - [{"n":1}]"#, "/ - [bad]", "/ - [3]"];
+    let expected =
+        [r#"/ - [{"n":1},"bad"]"#, r#"/ - [{"n":1},"bad"]"#, r#"/ - [{"n":1}]"#, r#"/ - ["bad"]"#, "/ - [3]"];
     assert_eq!(*seen.lock().unwrap(), expected);
     assert_eq!(
         Vec::from_iter(host.stored().rejected.iter().map(|(it, _)| it.record.key.value.to_string())),
@@ -125,4 +126,43 @@ async fn keys_that_would_change_the_requests_are_rejected() {
         let error = start(&Arc::default(), &[("http.url", &url), (key, "localhost")]).await.err().unwrap();
         assert!(error.message.starts_with(&format!("`{key}`")), "{error}");
     }
+}
+
+#[tokio::test]
+async fn failed_put_commits_what_the_server_has_accepted() {
+    let (url, _) = server(|line, _| (if line.contains("bad") { 500 } else { 200 }, "")).await;
+    let host = Arc::default();
+    let mut task = start(&host, &[("http.url", &url)]).await.unwrap();
+    task.put(&crate::sinks::records("s", [Data::schemaless("a")])).await.unwrap();
+    task.put(&crate::sinks::records("t", ["a", "b", "bad", "c"].map(Data::schemaless))).await.unwrap_err();
+    assert_eq!(Vec::from_iter(host.stored().committed.values().map(|it| it.offset)), [1, 2]);
+}
+
+#[tokio::test]
+async fn confluent_class_has_confluent_defaults() {
+    let (json, pairs) = (("request.body.format", "json"), ("batch.max.size", "2"));
+    for (keys, expected) in [
+        (vec![], "1 | a\""),
+        (vec![pairs], "1,a\""),
+        (vec![json], r#"["1"] | ["a\""]"#),
+        (vec![json, pairs], r#"["1","a\""]"#),
+        (vec![json, ("batch.json.as.array", "false")], r#""1" | "a\"""#),
+    ] {
+        let ((url, seen), host) = (server(|_, _| (200, "")).await, Arc::default());
+        let class = ("connector.class", "io.confluent.connect.http.HttpSinkConnector");
+        let mut task = start(&host, &[&keys[..], &[class, ("http.api.url", &url)]].concat()).await.unwrap();
+        task.put(&[record("k", "1"), record("k", Value::Null), record("k", "a\"")]).await.unwrap();
+        assert_eq!(seen.lock().unwrap().join(" | ").replace("/ - ", ""), expected);
+        assert_eq!(host.skipped().len(), 1);
+    }
+}
+
+#[tokio::test]
+async fn null_field_stays_null_and_a_rejected_record_can_be_skipped() {
+    let ((url, seen), host) = (server(|_, _| (400, "")).await, Arc::default());
+    let schema = r#"{"type":"struct","fields":[{"field":"a","type":"int32","optional":true,"default":7}]}"#;
+    let records = crate::sinks::records("t", [crate::sinks::typed(schema, r#"{"a":null}"#)]);
+    start(&host, &[("http.url", &url), ("behavior.on.error", "log")]).await.unwrap().put(&records).await.unwrap();
+    assert_eq!(*seen.lock().unwrap(), [r#"/ - {"a":null}"#]);
+    assert!(host.skipped()[0].starts_with("t-0@0: the server responds with 400"));
 }

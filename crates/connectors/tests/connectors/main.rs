@@ -3,13 +3,14 @@
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "tests use real files, processes and time")]
 
 mod http;
+mod keys;
 mod mirror;
 mod mqtt;
 mod postgres;
 #[cfg(feature = "s3")]
 mod s3;
 mod servers;
-#[cfg(any(feature = "s3", all(feature = "mysql", feature = "sqlite")))]
+#[cfg_attr(not(feature = "s3"), allow(dead_code, reason = "optional connectors use the other helpers"))]
 mod sinks;
 #[cfg(all(feature = "mysql", feature = "sqlite"))]
 mod sql;

@@ -68,9 +68,19 @@ async fn records_are_copied_and_offsets_are_translated_exactly() {
     write(&producer, &["a", "b", "c"], true).await;
     let host = Arc::default();
     assert_eq!(copy(&host, &servers, 3).await, ["a", "b", "c"]);
+    let syncs = ConfigResource::topic("mm2-offset-syncs.target.internal");
+    let policy = async || {
+        let configs = source.describe_configs([syncs.clone()], DescribeConfigs::default()).await;
+        configs.into_values().flatten().flatten().find(|it| it.name == "cleanup.policy").unwrap().value.unwrap()
+    };
+    assert_eq!(policy().await, "compact");
+    let expiring = vec![vltava_client::ConfigChange::set("cleanup.policy", "compact,delete")];
+    source.alter_configs(vec![(syncs.clone(), expiring)], Execution::Apply).await;
+    testkit::eventually("the syncs can expire", async || policy().await != "compact").await;
     write(&producer, &["aborted"], false).await;
     write(&producer, &["d", "e"], true).await;
     assert_eq!(copy(&host, &servers, 2).await, ["d", "e"]);
+    testkit::eventually("the task has repaired the policy", async || policy().await == "compact").await;
 
     let configs = target.describe_configs([ConfigResource::topic("A.orders")], DescribeConfigs::default()).await;
     let own =
@@ -90,4 +100,9 @@ async fn records_are_copied_and_offsets_are_translated_exactly() {
     }
     let heartbeats = start(&host, "mirror-heartbeat", &servers).await.poll().await.unwrap().records;
     assert_eq!(heartbeats[0].key.value, Value::Bytes(b"\0\x01A\0\x06target"[..].into()));
+
+    write(&producer, &["deleted", "f"], true).await;
+    source.delete_records([(TopicPartition::new("orders", 1), 10)]).await;
+    assert_eq!(copy(&host, &servers, 1).await, ["f"]);
+    assert!(host.skipped()[0].starts_with("orders-1 at offset 8"));
 }
