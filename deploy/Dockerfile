@@ -13,7 +13,8 @@ RUN rm -f rust-toolchain.toml && cargo build --profile dist --locked --package v
 
 FROM alpine:3.22 AS base
 # Testcontainers starts the node from a bash script. The Helm chart reads a node's rack with curl.
-RUN apk add --no-cache bash ca-certificates curl
+# Connectors look up named time zones in tzdata.
+RUN apk add --no-cache bash ca-certificates curl tzdata
 
 # `./test --only kubernetes` builds this stage as it stands here, on stages `build` and `base` of its own.
 FROM base

@@ -1,7 +1,7 @@
 """Builds the image without pulling a base image.
 
 The last stage of deploy/Dockerfile is used unchanged. Its stage `build` is replaced by a given binary, and its stage
-`base` by this machine's busybox, bash and curl.
+`base` by this machine's busybox, bash, curl and time zones.
 """
 
 import re
@@ -24,6 +24,7 @@ def lay_out_base(base: Path, binary: Path) -> None:
     (base / "tmp").chmod(0o1777)
     (base / "etc/passwd").write_text("root:x:0:0::/:/bin/sh\n")
     (base / "etc/group").write_text("root:x:0:\n")
+    shutil.copytree("/usr/share/zoneinfo", base / "usr/share/zoneinfo", symlinks=True)
     for program in ("/bin/busybox", "/bin/bash", "/usr/bin/curl"):
         shutil.copy(program, base / "bin")
     for applet in set(run("/bin/busybox", "--list").split()) - {"busybox"}:

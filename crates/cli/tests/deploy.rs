@@ -150,7 +150,9 @@ fn check_declarations(name: &str) {
 fn image_is_built_with_the_dist_profile_and_has_what_its_scripts_need() {
     let file = deploy("Dockerfile");
     let (stages, last) = file.split_once("\nFROM base\n").expect("a last stage");
-    assert!(stages.contains("--profile dist") && stages.contains("apk add --no-cache bash ca-certificates curl\n"));
+    assert!(
+        stages.contains("--profile dist") && stages.contains("apk add --no-cache bash ca-certificates curl tzdata\n")
+    );
     for script in last.split("\"/etc/kafka/docker/").skip(1).filter_map(|rest| rest.split('"').next()) {
         assert!(deploy(&format!("image/{script}")).starts_with("#!/bin/bash\n"), "{script}");
     }
