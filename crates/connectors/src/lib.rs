@@ -1,5 +1,6 @@
 //! The built-in connectors. Each module uses only `connect-api`, as a custom connector would.
 
+mod digits;
 mod features;
 mod file;
 mod hex;

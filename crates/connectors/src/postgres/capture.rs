@@ -15,7 +15,8 @@ use super::offset::{self, Lsn, Offset, Progress};
 use super::snapshot::Snapshot;
 use super::stream::{Backlog, Stream};
 use super::table::Table;
-use super::{publication, slot, types};
+use super::topics::Topics;
+use super::{guard, publication, slot, types};
 
 const NO_TABLES: &str =
     "no table matched the lists when the task started; `table.include.list` needs the schema, as in public.orders";
@@ -49,6 +50,7 @@ pub(super) struct Capture {
     pub batch_bytes: usize,
     pub last_flush: Instant,
     run_id: String,
+    topics: Topics,
     max_records: usize,
     last_offset: Option<Offset>,
     batches: mpsc::Sender<Result<SourceBatch>>,
@@ -68,11 +70,12 @@ impl Capture {
         let run_id = types::uuid(random, 4);
         let max_records = if is_transactional { MAX_TRANSACTIONAL_BATCH_RECORDS } else { MAX_BATCH_RECORDS };
         Ok(Capture {
-            events: Events::new(&settings, &run_id),
+            events: Events::new(&settings, &run_id, host.clone()),
             max_records: settings.config.count("max.batch.size").min(max_records),
             batch_bytes: 0,
             last_flush: Instant::now(),
             last_offset: None,
+            topics: Topics::default(),
             settings,
             catalog,
             host,
@@ -151,12 +154,21 @@ impl Capture {
         self.host.set_detail("phase", phase.into());
     }
 
-    async fn publish(&self) -> Result<()> {
-        for statement in publication::plan(&self.catalog, &self.settings).await?? {
+    async fn publish(&mut self) -> Result<()> {
+        let statements = publication::plan(&self.catalog, &self.settings).await??;
+        let is_new = publication::find(&self.catalog, self.settings.publication()).await?.is_none();
+        guard::apply(&self.catalog, &self.settings, is_new).await?;
+        for statement in statements {
             let context = format!("cannot set up the publication {}", self.settings.publication());
             self.catalog.execute(&statement).await.map_err(|error| error.context(context))?;
         }
         let tables = self.tables().await?;
+        self.topics.add_all(&tables, &self.settings)?;
+        if self.catalog.value("SELECT current_setting('synchronous_standby_names') LIKE '%*%'").await? {
+            let message = "`*` in synchronous_standby_names matches this connector, so commits may wait for it; list \
+                the standbys by name";
+            self.settings.warn("database", "synchronous standby", message);
+        }
         if tables.is_empty() {
             tracing::warn!("{NO_TABLES}");
             self.host.set_detail("warning", NO_TABLES.into());
@@ -172,7 +184,7 @@ impl Capture {
     /// The captured tables. Of a partitioned table and its partitions, it has the side that the stream reports.
     pub(super) async fn tables(&self) -> Result<Vec<Listed>> {
         let mut tables = publication::captured(&self.catalog.tables().await?, &self.settings)?;
-        let is_via_root = match publication::find(&self.catalog, &self.settings).await? {
+        let is_via_root = match publication::find(&self.catalog, self.settings.publication()).await? {
             Some(publication) => publication.is_via_root,
             None => self.settings.config.flag("publish.via.partition.root"),
         };
@@ -186,7 +198,8 @@ impl Capture {
         Ok(tables)
     }
 
-    pub(super) fn table(&self, definition: Definition) -> Result<Table> {
+    pub(super) fn table(&mut self, definition: Definition) -> Result<Table> {
+        self.topics.add(definition.oid, &definition.schema, &definition.name, &self.settings)?;
         Table::new(definition, &self.settings, &self.events.schemas)
     }
 

@@ -18,13 +18,23 @@ const TABLES: &str = "
         c.relreplident = 'f' OR EXISTS (
             SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisvalid AND i.indimmediate
             AND (c.relreplident = 'd' AND i.indisprimary OR c.relreplident = 'i' AND i.indisreplident)),
-        greatest(c.reltuples, 0)::int8, c.relreplident = 'f'
+        greatest(c.reltuples, 0)::int8, c.relreplident = 'f', c.relnamespace,
+        coalesce(g.kinds, ''), coalesce(g.identity_kinds, '')
     FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+    CROSS JOIN LATERAL (
+        SELECT string_agg(attgenerated::text, '') AS kinds, string_agg(attgenerated::text, '') FILTER (WHERE EXISTS (
+            SELECT FROM pg_index i WHERE i.indrelid = c.oid AND attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1])
+            AND (c.relreplident = 'd' AND i.indisprimary OR c.relreplident = 'i' AND i.indisreplident))) identity_kinds
+        FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND attgenerated <> '' AND NOT attisdropped) g
     WHERE c.relkind IN ('r', 'p') AND c.relpersistence <> 't' AND n.nspname NOT IN ('pg_catalog', 'information_schema')
     ORDER BY n.nspname, c.relname";
 
+/// Since PostgreSQL 18, a NOT NULL constraint can be NOT VALID, and the column then still has nulls.
 const COLUMNS: &str = "
-    SELECT a.attname::text, a.atttypid, a.atttypmod, a.attnotnull OR t.typnotnull, pg_get_expr(d.adbin, d.adrelid)
+    SELECT a.attname::text, a.atttypid, a.atttypmod, t.typnotnull OR a.attnotnull AND NOT EXISTS (
+            SELECT FROM pg_constraint
+            WHERE conrelid = a.attrelid AND contype = 'n' AND NOT convalidated AND a.attnum = ANY (conkey)),
+        CASE a.attgenerated WHEN '' THEN pg_get_expr(d.adbin, d.adrelid) END, a.attgenerated::text
     FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid
     LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
     WHERE a.attrelid = $1 AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum";
@@ -34,12 +44,13 @@ const UNIQUE_KEYS: &str = "
         array_agg(format_type(a.atttypid, a.atttypmod)
             || coalesce(' COLLATE ' || o.collnamespace::regnamespace || '.' || quote_ident(o.collname), '')
             ORDER BY k.n),
-        bool_and(a.attnotnull AND i.indpred IS NULL), i.indisreplident
+        bool_and(a.attnotnull), i.indisreplident, i.indisprimary, bool_or(NOT i.indimmediate)
     FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
     CROSS JOIN unnest(i.indkey) WITH ORDINALITY k(attnum, n)
     JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = k.attnum
     LEFT JOIN pg_collation o ON o.oid = a.attcollation
-    WHERE i.indrelid = $1 AND i.indisunique AND i.indisvalid AND i.indexprs IS NULL AND k.n <= i.indnkeyatts
+    WHERE i.indrelid = $1 AND i.indisunique AND i.indisvalid AND i.indexprs IS NULL AND i.indpred IS NULL
+        AND k.n <= i.indnkeyatts
     GROUP BY c.relname, i.indisprimary, i.indisreplident
     ORDER BY i.indisprimary DESC, i.indisreplident DESC, c.relname";
 
@@ -61,6 +72,11 @@ pub(super) struct Listed {
     pub has_identity: bool,
     pub estimated_rows: i64,
     pub has_full_identity: bool,
+    pub schema_oid: u32,
+    /// A letter for each generated column: `s` if it is stored, and `v` if it is virtual.
+    pub generated: String,
+    /// The same for the columns of the replica identity's index.
+    pub generated_in_key: String,
 }
 
 impl Listed {
@@ -116,11 +132,18 @@ impl Column {
 /// All that the schemas of a table depend on.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Definition {
+    pub oid: u32,
     pub schema: String,
     pub name: String,
     pub columns: Vec<Column>,
     /// The positions of the key's columns.
     pub key: Vec<usize>,
+    /// Why two rows can have the same key.
+    pub key_flaw: Option<&'static str>,
+    /// Whether the replica identity has a column of `unpublished`.
+    pub has_partial_key: bool,
+    /// The generated columns that `columns` lacks.
+    pub unpublished: Vec<String>,
 }
 
 /// The columns of a unique index.
@@ -129,15 +152,19 @@ pub(super) struct UniqueKey {
     pub columns: Vec<String>,
     /// The type of each column in SQL, with its collation.
     pub types: Vec<String>,
-    /// Whether it orders all rows: it has no nulls and no predicate.
+    /// Whether it orders all rows: it has no nulls.
     pub is_total: bool,
     pub is_replica_identity: bool,
+    is_primary: bool,
+    is_deferrable: bool,
 }
 
 /// A connection for catalog queries. Clones share the connection.
 #[derive(Clone)]
 pub(super) struct Catalog {
     client: Arc<Client>,
+    /// `server_version_num`.
+    pub version: i32,
     /// Built-in types, which never change.
     builtin: HashMap<u32, (SqlType, i32)>,
 }
@@ -151,8 +178,9 @@ impl Catalog {
     }
 
     pub(super) async fn new(client: Client) -> Result<Catalog> {
-        let catalog = Catalog { client: Arc::new(client), builtin: HashMap::new() };
-        catalog.execute(SESSION).await?;
+        let mut catalog = Catalog { client: Arc::new(client), version: 0, builtin: HashMap::new() };
+        catalog.execute(&format!("{SESSION}; SET jit = off")).await?;
+        catalog.version = catalog.value("SELECT current_setting('server_version_num')::int").await?;
         Ok(catalog)
     }
 
@@ -188,6 +216,9 @@ impl Catalog {
                 has_identity: get(row, 6)?,
                 estimated_rows: get(row, 7)?,
                 has_full_identity: get(row, 8)?,
+                schema_oid: get(row, 9)?,
+                generated: get(row, 10)?,
+                generated_in_key: get(row, 11)?,
             })
         };
         self.query(TABLES, &[]).await?.iter().map(listed).collect()
@@ -201,24 +232,39 @@ impl Catalog {
                 types: get(row, 1)?,
                 is_total: get(row, 2)?,
                 is_replica_identity: get(row, 3)?,
+                is_primary: get(row, 4)?,
+                is_deferrable: get(row, 5)?,
             })
         };
         self.query(UNIQUE_KEYS, &[&table]).await?.iter().map(key).collect()
     }
 
-    /// The current definition of a table. With `only`, it has no other columns.
-    pub(super) async fn current(&mut self, table: &Listed, only: Option<&[String]>) -> Result<Definition> {
+    /// The current definition of a table. With `only`, it has no other columns. Otherwise it lacks the generated
+    /// columns whose letter is in `omitted`.
+    pub(super) async fn current(
+        &mut self,
+        table: &Listed,
+        only: Option<&[String]>,
+        omitted: &str,
+    ) -> Result<Definition> {
         let rows = self.query(COLUMNS, &[&table.oid]).await?;
-        let column = |row: &Row| {
-            Ok(RelationColumn { name: get(row, 0)?, type_oid: get(row, 1)?, modifier: get(row, 2)?, is_identity: true })
-        };
-        let mut columns: Vec<RelationColumn> = rows.iter().map(column).collect::<Result<_>>()?;
-        columns.retain(|column| only.is_none_or(|names| names.contains(&column.name)));
+        let mut columns = Vec::new();
+        for row in &rows {
+            let (name, kind): (String, String) = (get(row, 0)?, get(row, 5)?);
+            if only.map_or(kind.is_empty() || !omitted.contains(&kind), |names| names.contains(&name)) {
+                columns.push(RelationColumn {
+                    name,
+                    type_oid: get(row, 1)?,
+                    modifier: get(row, 2)?,
+                    is_identity: true,
+                });
+            }
+        }
         let (schema, name) = (table.schema.clone(), table.name.clone());
         let relation = Relation { oid: table.oid, schema, name, identity: b'f', columns };
         let mut definition = self.complete(&relation, &rows).await?;
-        // A column list may omit the primary key. The stream then has the replica identity as its key.
-        if only.is_some() && definition.key.is_empty() {
+        // The publication may omit the primary key. The stream then has the replica identity as its key.
+        if definition.key.is_empty() {
             let keys = self.unique_keys(table.oid).await?;
             definition.key = key_of(&relation, keys.iter().find(|key| key.is_replica_identity));
         }
@@ -249,8 +295,32 @@ impl Catalog {
                 is_identity: column.is_identity,
             });
         }
-        let key = key_of(relation, self.unique_keys(relation.oid).await?.first());
-        Ok(Definition { schema: relation.schema.clone(), name: relation.name.clone(), columns, key })
+        let mut unpublished = Vec::new();
+        for row in rows {
+            let name: String = get(row, 0)?;
+            if known.contains_key(&name) && !get::<String>(row, 5)?.is_empty() {
+                unpublished.push(name);
+            }
+        }
+        let keys = self.unique_keys(relation.oid).await?;
+        let identity = keys.iter().find(|key| match relation.identity {
+            b'd' => key.is_primary,
+            kind => kind == b'i' && key.is_replica_identity,
+        });
+        Ok(Definition {
+            oid: relation.oid,
+            schema: relation.schema.clone(),
+            name: relation.name.clone(),
+            key: key_of(relation, keys.first()),
+            key_flaw: match keys.first() {
+                Some(key) if key.is_deferrable => Some("is deferrable"),
+                Some(key) if !key.is_total => Some("allows nulls"),
+                _ => None,
+            },
+            has_partial_key: identity.is_some_and(|key| key.columns.iter().any(|name| unpublished.contains(name))),
+            columns,
+            unpublished,
+        })
     }
 
     /// A type with its domains resolved, and the modifier that a domain sets.

@@ -1,5 +1,6 @@
 //! The connector's keys, and their values in the form that the task uses.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use connect_api::{Config, ConfigError, ConnectorContext, Key, KeyType};
@@ -30,6 +31,11 @@ const UNSUPPORTED: &[(&str, &[&str])] = &[
     ("xmin.fetch.interval.ms", &["0"]),
 ];
 
+/// Keys of Debezium that change no record.
+const TUNING: &str = "max.queue.size max.queue.size.in.bytes poll.interval.ms snapshot.max.threads snapshot.fetch.size \
+    snapshot.delay.ms snapshot.lock.timeout.ms status.update.interval.ms slot.max.retries slot.retry.delay.ms \
+    database.tcpKeepAlive";
+
 fn text(name: &str, doc: &str) -> Key {
     Key::new(name, KeyType::String, doc)
 }
@@ -48,7 +54,34 @@ fn number(name: &str, default: &str, range: std::ops::RangeInclusive<i64>, doc: 
 }
 
 pub(super) fn keys() -> Vec<Key> {
-    [connection_keys(), replication_keys(), selection_keys(), record_keys(), type_keys()].concat()
+    let ignored = |name, reason| text(name, "Accepted for compatibility with Debezium.").ignored(reason);
+    let tuning = TUNING.split(' ').map(|name| ignored(name, "it tunes Debezium's implementation")).collect();
+    let signals = ["signal.data.collection", "signal.enabled.channels"];
+    let signals = signals.map(|name| ignored(name, "signals are not supported")).to_vec();
+    [connection_keys(), replication_keys(), selection_keys(), record_keys(), type_keys(), tuning, signals].concat()
+}
+
+/// The keys that are read without a definition.
+pub(super) fn other_keys() -> Vec<&'static str> {
+    let own =
+        ["column.mask.with.*", "column.mask.hash.*", "column.truncate.to.*", "snapshot.select.statement.overrides.*"];
+    UNSUPPORTED.iter().map(|(key, _)| *key).chain(own).collect()
+}
+
+pub(super) fn ineffective(config: &Config) -> Vec<ConfigError> {
+    const OVERRIDES: &str = "snapshot.select.statement.overrides";
+    let (listed, queries) = (config.list(OVERRIDES), config.with_prefix(&format!("{OVERRIDES}.")));
+    let mut found = Vec::new();
+    for table in queries.keys().filter(|table| !listed.contains(&table.as_str())) {
+        found.push(ConfigError::new(format!("{OVERRIDES}.{table}"), format!("`{OVERRIDES}` does not list the table")));
+    }
+    if let Some(table) = listed.iter().find(|table| !queries.contains_key(**table)) {
+        found.push(ConfigError::new(OVERRIDES, format!("`{OVERRIDES}.{table}` is not set")));
+    }
+    if config.count("heartbeat.interval.ms") == 0 {
+        found.push(ConfigError::new("heartbeat.action.query", "it needs `heartbeat.interval.ms`"));
+    }
+    found
 }
 
 fn connection_keys() -> Vec<Key> {
@@ -84,6 +117,13 @@ fn replication_keys() -> Vec<Key> {
             "The tables of the publication that the connector creates if there is none.",
         ),
         text("replica.identity.autoset.values", "Tables to give a full replica identity, as `SCHEMA.TABLE:FULL,…`."),
+        choice(
+            super::guard::KEY,
+            &["auto", "always", "never"],
+            "Whether an event trigger gives a replica identity to published tables that DDL leaves without one. \
+             With `auto`, a superuser creates it together with the publication.",
+        )
+        .default_under(super::CLASS, "never"),
         flag("publish.via.partition.root", "false", "Creates a publication that reports partitions as their root."),
         choice(
             "snapshot.mode",
@@ -179,6 +219,11 @@ impl Settings {
         // PostgreSQL keeps 63 printable ASCII characters.
         let application = format!("Vltava {}", context.name.escape_default()).chars().take(63).collect();
         Ok(Settings { config: config.clone(), endpoint: endpoint(context).await?, selection, modes, application })
+    }
+
+    /// Warns once for each kind of problem of a table or column.
+    pub(super) fn warn(&self, subject: &str, kind: &str, message: impl Display) {
+        self.config.warnings().warn(&format!("{subject} ({kind})"), message);
     }
 
     pub(super) fn prefix(&self) -> &str {

@@ -1,8 +1,9 @@
 //! Builds Debezium's records: change envelopes, tombstones, transaction boundaries, messages and heartbeats.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
-use connect_api::{Bytes, Data, Field, Header, Record, Result, Schema, Struct, Text, Type, Value};
+use connect_api::{Bytes, Data, Field, Header, Record, Result, Schema, Struct, TaskHost, Text, Type, Value};
 
 use super::config::Settings;
 use super::offset::Lsn;
@@ -179,6 +180,7 @@ pub(super) struct Events {
     heartbeat_topic: Text,
     headers: Vec<Header>,
     skipped: Vec<String>,
+    host: Arc<dyn TaskHost>,
     has_tombstones: bool,
     skips_unchanged: bool,
     binary: Binary,
@@ -187,7 +189,7 @@ pub(super) struct Events {
 }
 
 impl Events {
-    pub(super) fn new(settings: &Settings, run_id: &str) -> Events {
+    pub(super) fn new(settings: &Settings, run_id: &str, host: Arc<dyn TaskHost>) -> Events {
         let (config, prefix) = (&settings.config, settings.prefix());
         let join = |parts: [&str; 2]| Text::from(parts.join(config.text("topic.delimiter")));
         let context =
@@ -213,6 +215,7 @@ impl Events {
             skips_unchanged: config.flag("skip.messages.without.change"),
             binary: settings.modes.binary,
             counts: None,
+            host,
         }
     }
 
@@ -232,14 +235,16 @@ impl Events {
             self.push("u", table, key, [Value::Null, after], source, None);
             return Ok(());
         };
-        let before = table.row(old)?;
+        let before = table.old_row(old)?;
         if table.changes_key(old, new)? {
             let old_key = table.key(old)?;
             let header = |name, key: &Data| Some(Header { key: Text::from_static(name), data: key.clone() });
             let (to, from) = (header("__debezium.newkey", &key), header("__debezium.oldkey", &old_key));
             self.push("d", table, old_key, [before, Value::Null], source, to);
             self.push("c", table, key, [Value::Null, after], source, from);
-        } else if !(self.skips_unchanged && before == after) {
+        } else if self.skips_unchanged && before == after {
+            self.skip(table, source, "`skip.messages.without.change` leaves out the update");
+        } else {
             self.push("u", table, key, [before, after], source, None);
         }
         Ok(())
@@ -247,8 +252,8 @@ impl Events {
 
     pub(super) fn delete(&mut self, table: &Table, old: &[Cell], source: &Source) -> Result<()> {
         // A key with invented values would delete another row from a compacted topic.
-        let key = if table.has_old_key { table.key(old)? } else { Data::NULL };
-        self.push("d", table, key, [table.row(old)?, Value::Null], source, None);
+        let key = if table.has_key(old) { table.key(old)? } else { Data::NULL };
+        self.push("d", table, key, [table.old_row(old)?, Value::Null], source, None);
         Ok(())
     }
 
@@ -266,7 +271,11 @@ impl Events {
         header: Option<Header>,
     ) {
         if self.skipped.iter().any(|skipped| skipped == op) {
-            return;
+            if op == "t" {
+                table
+                    .warn("truncate", "a TRUNCATE was skipped, so copies keep the rows; set `skipped.operations=none`");
+            }
+            return self.skip(table, source, "`skipped.operations` leaves out the change");
         }
         let now = now_us();
         let values = vec![
@@ -288,6 +297,10 @@ impl Events {
         });
         self.records.push(record);
         self.records.extend(tombstone);
+    }
+
+    fn skip(&self, table: &Table, source: &Source, reason: &str) {
+        self.host.skip_at(&format_args!("{} at LSN {}", table.id, source.lsn), 1, reason);
     }
 
     fn source(&self, source: &Source, schema: &Text, table: &Text) -> Value {

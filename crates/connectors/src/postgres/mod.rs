@@ -13,7 +13,9 @@ mod capture;
 mod catalog;
 mod config;
 pub(crate) mod connection;
+mod drift;
 mod events;
+mod guard;
 mod offset;
 mod pgoutput;
 mod publication;
@@ -24,6 +26,7 @@ mod snapshot;
 mod stream;
 mod table;
 mod task;
+mod topics;
 mod types;
 mod wire;
 
@@ -38,6 +41,7 @@ use config::Settings;
 use connection::{ConnectError, identifier};
 use wire::{Purpose, Wire};
 
+const CLASS: &str = "io.debezium.connector.postgresql.PostgresConnector";
 /// The oldest supported `server_version_num`.
 const MIN_SERVER_VERSION: i32 = 130_000;
 
@@ -46,7 +50,7 @@ pub(crate) struct PostgresConnector;
 #[async_trait]
 impl Connector for PostgresConnector {
     fn description(&self) -> Description {
-        Description::new("io.debezium.connector.postgresql.PostgresConnector", &["postgres"], config::keys())
+        Description::new(CLASS, &["postgres"], config::keys()).also_reads(&config::other_keys())
     }
 
     fn connector_type(&self) -> ConnectorType {
@@ -59,6 +63,10 @@ impl Connector for PostgresConnector {
             Err(error) => return vec![error],
         };
         checked.unwrap_or_else(|error| vec![ConfigError::new("database.hostname", error)])
+    }
+
+    fn ineffective_keys(&self, config: &Config) -> Vec<ConfigError> {
+        config::ineffective(config)
     }
 
     fn supports_exactly_once(&self, _config: &Config) -> bool {
@@ -87,7 +95,8 @@ impl Connector for PostgresConnector {
             format!(
                 "The replication slot {slot} retains WAL until it is dropped, and can fill the database's disk. Unless \
                  another connector uses them, run SELECT pg_drop_replication_slot('{slot}') and DROP PUBLICATION \
-                 {publication}."
+                 {publication}, then DROP SCHEMA IF EXISTS {} CASCADE.",
+                guard::name(config.text("publication.name"))
             )
         })
     }
@@ -113,8 +122,12 @@ async fn check_server(settings: &Settings) -> Result<Vec<ConfigError>> {
         Ok(client) => Catalog::new(client).await?,
         Err(error) => return Ok(vec![ConfigError::new(key_of(&error), error.message)]),
     };
-    if catalog.value::<i32>("SELECT current_setting('server_version_num')::int").await? < MIN_SERVER_VERSION {
+    if catalog.version < MIN_SERVER_VERSION {
         return Err(Error::fatal("change capture needs PostgreSQL 13 or later"));
+    }
+    let tables = publication::captured(&catalog.tables().await?, settings)?;
+    if let Err(error) = topics::Topics::default().add_all(&tables, settings) {
+        return Ok(vec![error]);
     }
     if !settings.streams() {
         return Ok(Vec::new());

@@ -12,8 +12,23 @@ const MODE: &str = "publication.autocreate.mode";
 /// The most tables that a message names.
 const MAX_NAMED_TABLES: usize = 20;
 
+/// From this version on, a publication can have whole schemas.
+const SCHEMAS_VERSION: i32 = 150_000;
+/// From this version on, stored generated columns can be published, and must be if the replica identity has them.
+const GENERATED_VERSION: i32 = 180_000;
+/// ALTER TABLE blocks the application's statements while it waits for its lock.
+const LOCK_TIMEOUT: &str = "SET LOCAL lock_timeout = '200ms'";
+
+pub(super) const PARTIAL_KEY: &str = "the key has a generated column that PostgreSQL does not stream, so several rows \
+    would share a key; set REPLICA IDENTITY FULL and `message.key.columns`, or leave the table out";
+
+const SCHEMAS: &str =
+    "SELECT pnnspid FROM pg_publication_namespace JOIN pg_publication p ON p.oid = pnpubid WHERE pubname = $1";
+
 const PUBLICATION: &str = "
-    SELECT puballtables, pubviaroot, ARRAY(SELECT prrelid FROM pg_publication_rel WHERE prpubid = p.oid)
+    SELECT puballtables, pubviaroot, ARRAY(SELECT prrelid FROM pg_publication_rel WHERE prpubid = p.oid),
+        (to_jsonb(p) ->> 'pubgencols' = 's') IS TRUE, pubinsert AND pubupdate AND pubdelete, pubupdate OR pubdelete,
+        ARRAY(SELECT prrelid FROM pg_publication_rel r WHERE prpubid = p.oid AND to_jsonb(r) ->> 'prattrs' IS NOT NULL)
     FROM pg_publication p WHERE pubname = $1";
 
 /// Row filters and column lists exist since PostgreSQL 15. `to_jsonb` lets older servers run this query too.
@@ -39,19 +54,79 @@ pub(super) async fn subsets(catalog: &Catalog, settings: &Settings) -> Result<BT
     rows.iter().map(|row| Ok((get(row, 0)?, Subset { row_filter: get(row, 1)?, columns: get(row, 2)? }))).collect()
 }
 
-/// The publication as it exists.
+/// A publication.
+#[derive(Clone, Default)]
 pub(super) struct Publication {
     has_all_tables: bool,
     pub is_via_root: bool,
     /// The tables that it lists.
     tables: BTreeSet<u32>,
+    schemas: BTreeSet<u32>,
+    /// The tables that it lists with their columns.
+    with_columns: BTreeSet<u32>,
+    has_stored_columns: bool,
+    has_all_operations: bool,
+    /// Whether it reports updates or deletes.
+    needs_identity: bool,
+    server_version: i32,
 }
 
-pub(super) async fn find(catalog: &Catalog, settings: &Settings) -> Result<Option<Publication>> {
-    let rows = catalog.query(PUBLICATION, &[&settings.publication()]).await?;
+impl Publication {
+    /// The publication that the connector creates, before it has tables.
+    fn planned(catalog: &Catalog) -> Publication {
+        let (server_version, has_stored_columns) = (catalog.version, catalog.version >= GENERATED_VERSION);
+        Publication { server_version, has_stored_columns, needs_identity: true, ..Publication::default() }
+    }
+
+    fn contains(&self, table: &Listed) -> bool {
+        table.is_logged
+            && (self.has_all_tables || self.schemas.contains(&table.schema_oid) || is_in(&self.tables, table))
+    }
+
+    /// Why PostgreSQL rejects updates and deletes on a table of this publication, and the remedy.
+    fn blocks(&self, table: &Listed) -> Option<&'static str> {
+        let generated = if table.has_full_identity { &table.generated } else { &table.generated_in_key };
+        if !self.needs_identity || !table.is_logged || table.is_partitioned {
+            None
+        } else if !table.has_identity {
+            Some("Give each a primary key that is not deferrable, or run ALTER TABLE … REPLICA IDENTITY FULL")
+        } else if is_in(&self.with_columns, table) {
+            table.has_full_identity.then_some("A column list excludes REPLICA IDENTITY FULL; use a key as the identity")
+        } else if generated.contains('v') {
+            Some("A virtual generated column excludes REPLICA IDENTITY FULL; use a key as the identity")
+        } else if generated.contains('s') && self.server_version >= GENERATED_VERSION && !self.has_stored_columns {
+            Some("Run ALTER PUBLICATION … SET (publish_generated_columns = stored)")
+        } else {
+            None
+        }
+    }
+}
+
+fn is_in(set: &BTreeSet<u32>, table: &Listed) -> bool {
+    table.ancestors.iter().chain([&table.oid]).any(|oid| set.contains(oid))
+}
+
+pub(super) async fn find(catalog: &Catalog, name: &str) -> Result<Option<Publication>> {
+    let rows = catalog.query(PUBLICATION, &[&name]).await?;
     let Some(row) = rows.first() else { return Ok(None) };
-    let tables = get::<Vec<u32>>(row, 2)?.into_iter().collect();
-    Ok(Some(Publication { has_all_tables: get(row, 0)?, is_via_root: get(row, 1)?, tables }))
+    let schemas = if catalog.version >= SCHEMAS_VERSION { catalog.query(SCHEMAS, &[&name]).await? } else { Vec::new() };
+    Ok(Some(Publication {
+        has_all_tables: get(row, 0)?,
+        is_via_root: get(row, 1)?,
+        tables: get::<Vec<u32>>(row, 2)?.into_iter().collect(),
+        has_stored_columns: get(row, 3)?,
+        has_all_operations: get(row, 4)?,
+        needs_identity: get(row, 5)?,
+        with_columns: get::<Vec<u32>>(row, 6)?.into_iter().collect(),
+        schemas: schemas.iter().map(|row| get(row, 0)).collect::<Result<_>>()?,
+        server_version: catalog.version,
+    }))
+}
+
+/// The kinds of generated columns that the stream lacks, as in [`Listed::generated`].
+pub(super) async fn omitted_columns(catalog: &Catalog, settings: &Settings) -> Result<&'static str> {
+    let publication = find(catalog, settings.publication()).await?.unwrap_or_else(|| Publication::planned(catalog));
+    Ok(if publication.has_stored_columns { "v" } else { "sv" })
 }
 
 /// The tables that the include and exclude lists select.
@@ -67,22 +142,41 @@ pub(super) fn captured(tables: &[Listed], settings: &Settings) -> Result<Vec<Lis
 
 /// The statements that set replica identities and the publication. The inner error says why they must not run.
 pub(super) async fn plan(catalog: &Catalog, settings: &Settings) -> Result<Result<Vec<String>, ConfigError>> {
-    let (existing, mut tables) = (find(catalog, settings).await?, catalog.tables().await?);
-    let mut statements = Vec::new();
+    let (existing, mut tables) = (find(catalog, settings.publication()).await?, catalog.tables().await?);
+    let (mut statements, mut altered) = (Vec::new(), Vec::new());
     for table in tables.iter_mut().filter(|table| !table.has_full_identity) {
         let selection = &settings.selection;
         if selection.wants_full_identity(&table.id())? && selection.captures(&table.schema, &table.name)? {
-            statements.push(format!("ALTER TABLE {} REPLICA IDENTITY FULL", table.sql()));
-            table.has_identity = true;
+            statements.push(format!("{LOCK_TIMEOUT}; ALTER TABLE {} REPLICA IDENTITY FULL", table.sql()));
+            (table.has_identity, table.has_full_identity) = (true, true);
+            altered.push(table.clone());
+        }
+    }
+    // The new identity must also suit the publications of others.
+    if !altered.is_empty() {
+        for row in catalog.query("SELECT pubname::text FROM pg_publication", &[]).await? {
+            let Some(other) = find(catalog, &get::<String>(&row, 0)?).await? else { continue };
+            let published = altered.iter().filter(|table| other.contains(table));
+            if let Err(error) = check_identities(&other, published, "remove them from this key") {
+                return Ok(Err(ConfigError::new("replica.identity.autoset.values", error.message)));
+            }
         }
     }
     let mut captured = captured(&tables, settings)?;
     captured.retain(|table| table.is_logged);
-    Ok(statement(existing, &tables, &captured, settings).map(|last| statements.into_iter().chain(last).collect()))
+    for table in captured.iter().filter(|table| !table.has_full_identity && !table.generated_in_key.is_empty()) {
+        if catalog.version < GENERATED_VERSION && !settings.selection.has_key_columns(&table.id())? {
+            return Ok(Err(ConfigError::new("table.include.list", format!("{}: {PARTIAL_KEY}", table.id()))));
+        }
+    }
+    let target = existing.clone().unwrap_or_else(|| Publication::planned(catalog));
+    let last = statement(existing, &target, &tables, &captured, settings);
+    Ok(last.map(|last| statements.into_iter().chain(last).collect()))
 }
 
 fn statement(
     existing: Option<Publication>,
+    target: &Publication,
     tables: &[Listed],
     captured: &[Listed],
     settings: &Settings,
@@ -90,18 +184,21 @@ fn statement(
     let name = identifier(settings.publication());
     let reject = |why: &str| Err(ConfigError::new(MODE, format!("the publication {name} {why}")));
     let via_root = settings.config.flag("publish.via.partition.root");
-    let options = if via_root { " WITH (publish_via_partition_root = true)" } else { "" };
+    let generated = if target.has_stored_columns { ", publish_generated_columns = stored" } else { "" };
+    let options = format!(" WITH (publish_via_partition_root = {via_root}{generated})");
     let wanted: BTreeSet<u32> = captured.iter().map(|table| table.oid).collect();
     // Another connector may share the publication, so tables are only ever added.
     let missing = captured.iter().filter(|table| existing.as_ref().is_none_or(|it| !it.tables.contains(&table.oid)));
     let list = missing.map(Listed::sql).collect::<Vec<_>>().join(", ");
-    let is_in =
-        |set: &BTreeSet<u32>, table: &Listed| table.ancestors.iter().chain([&table.oid]).any(|it| set.contains(it));
     match (settings.config.text(MODE), existing) {
         ("disabled", None) => reject("does not exist; create it, or use another mode"),
         ("no_tables", None) => Ok(Some(format!("CREATE PUBLICATION {name}{options}"))),
         ("all_tables", None) => {
-            check_identities(tables.iter(), "use the mode `filtered` and leave them out of `table.include.list`")?;
+            check_identities(
+                target,
+                tables.iter(),
+                "use the mode `filtered` and leave them out of `table.include.list`",
+            )?;
             Ok(Some(format!("CREATE PUBLICATION {name} FOR ALL TABLES{options}")))
         }
         ("filtered", Some(existing)) if existing.has_all_tables => {
@@ -112,7 +209,7 @@ fn statement(
         ("filtered", existing) => {
             let was_published = |table| existing.as_ref().is_some_and(|existing| is_in(&existing.tables, table));
             let added = tables.iter().filter(|table| is_in(&wanted, table) && !was_published(table));
-            check_identities(added, "leave them out of `table.include.list`")?;
+            check_identities(target, added, "leave them out of `table.include.list`")?;
             Ok(Some(match existing {
                 Some(_) => format!("ALTER PUBLICATION {name} ADD TABLE {list}"),
                 None => format!("CREATE PUBLICATION {name} FOR TABLE {list}{options}"),
@@ -122,15 +219,46 @@ fn statement(
     }
 }
 
-fn check_identities<'a>(tables: impl Iterator<Item = &'a Listed>, alternative: &str) -> Result<(), ConfigError> {
-    let at_risk = tables.filter(|table| table.is_logged && !table.is_partitioned && !table.has_identity);
-    let Some(names) = names(at_risk.map(Listed::id).collect()) else { return Ok(()) };
+fn check_identities<'a>(
+    publication: &Publication,
+    tables: impl Iterator<Item = &'a Listed>,
+    alternative: &str,
+) -> Result<(), ConfigError> {
+    let (blocked, remedies): (Vec<_>, BTreeSet<_>) =
+        tables.filter_map(|table| Some((table.id(), publication.blocks(table)?))).unzip();
+    let Some(names) = names(blocked) else { return Ok(()) };
     let message = format!(
-        "PostgreSQL would reject updates and deletes on these tables once they are published, because they have no \
-         replica identity: {names}. Give each a primary key, or run ALTER TABLE … REPLICA IDENTITY FULL, or \
-         {alternative}"
+        "PostgreSQL rejects updates and deletes on these tables while they are published, because they have no \
+         usable replica identity: {names}. {}, or {alternative}",
+        Vec::from_iter(remedies).join(". ")
     );
     Err(ConfigError::new(MODE, message))
+}
+
+/// Warns of the tables that the publication blocks, and of changes that it does not report.
+pub(super) async fn report(catalog: &Catalog, settings: &Settings, tables: &[Listed]) -> Result<()> {
+    let Some(publication) = find(catalog, settings.publication()).await? else { return Ok(()) };
+    let warnings = settings.config.warnings();
+    if !publication.has_all_operations {
+        warnings
+            .warn("publication.name", "the publication omits inserts, updates or deletes; check its `publish` option");
+    }
+    if settings.config.flag("publish.via.partition.root") && !publication.is_via_root {
+        warnings
+            .warn("publish.via.partition.root", "the publication exists without this option; run ALTER PUBLICATION");
+    }
+    for table in tables {
+        if publication.contains(table) {
+            if let Err(error) = check_identities(&publication, [table].into_iter(), "do not publish them") {
+                settings.warn(&table.id(), "blocked", error.message);
+            }
+        } else if !table.is_partitioned && settings.selection.captures(&table.schema, &table.name)? {
+            let message = "the publication lacks the table, so its changes are not captured; add it, or leave it out \
+                of the lists";
+            settings.warn(&table.id(), "unpublished", message);
+        }
+    }
+    Ok(())
 }
 
 /// Names those of `tables` whose changes the publication does not report under their own name.

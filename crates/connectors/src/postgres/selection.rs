@@ -68,7 +68,8 @@ pub(super) struct Selection {
     pub messages: Filter,
     snapshots: Patterns,
     full_identities: Patterns,
-    keys: Vec<Patterns>,
+    /// For each column of `message.key.columns`, the patterns of its table and of itself.
+    keys: Vec<(Patterns, Patterns)>,
     masks: Vec<(Patterns, Mask)>,
 }
 
@@ -106,17 +107,25 @@ impl Selection {
         self.full_identities.matches(table)
     }
 
-    /// The positions of the configured key columns among `columns`, which are `SCHEMA.TABLE.COLUMN`.
-    pub(super) fn key_columns(&self, columns: &[String]) -> Result<Vec<usize>> {
-        let mut key = Vec::new();
-        for patterns in &self.keys {
+    pub(super) fn has_key_columns(&self, table: &str) -> Result<bool> {
+        self.keys.iter().try_fold(false, |found, (tables, _)| Ok(found || tables.matches(table)?))
+    }
+
+    /// The positions of the configured key columns among `columns`, which are `SCHEMA.TABLE.COLUMN`, and whether the
+    /// table has all of them.
+    pub(super) fn key_columns(&self, table: &str, columns: &[String]) -> Result<(Vec<usize>, bool)> {
+        let (mut key, mut is_complete) = (Vec::new(), true);
+        for (tables, patterns) in &self.keys {
+            let mut is_found = false;
             for (index, name) in columns.iter().enumerate() {
-                if patterns.matches(name)? && !key.contains(&index) {
-                    key.push(index);
+                if patterns.matches(name)? {
+                    is_found = true;
+                    key.extend((!key.contains(&index)).then_some(index));
                 }
             }
+            is_complete &= is_found || !tables.matches(table)?;
         }
-        Ok(key)
+        Ok((key, is_complete))
     }
 
     /// The first mask of the column in the order of the keys, so a mask takes precedence over a truncation.
@@ -139,14 +148,15 @@ fn identity_patterns(config: &Config) -> Result<Patterns, ConfigError> {
     Patterns::parse(KEY, &config.list(KEY).into_iter().map(table).collect::<Result<Vec<_>, _>>()?.join(","))
 }
 
-fn key_patterns(config: &Config) -> Result<Vec<Patterns>, ConfigError> {
+fn key_patterns(config: &Config) -> Result<Vec<(Patterns, Patterns)>, ConfigError> {
     const KEY: &str = "message.key.columns";
     let mut keys = Vec::new();
     for entry in config.text(KEY).split(';').map(str::trim).filter(|entry| !entry.is_empty()) {
         let malformed = || ConfigError::new(KEY, format!("`{entry}` is not of the form SCHEMA.TABLE:COLUMN,COLUMN"));
         let (table, columns) = entry.split_once(':').ok_or_else(malformed)?;
         for column in columns.split(',') {
-            keys.push(Patterns::parse(KEY, &format!(r"(?:{table})\.(?:{})", column.trim()))?);
+            let column = Patterns::parse(KEY, &format!(r"(?:{table})\.(?:{})", column.trim()))?;
+            keys.push((Patterns::parse(KEY, &format!("(?:{table})"))?, column));
         }
     }
     Ok(keys)

@@ -24,6 +24,8 @@ pub(super) struct Snapshot {
     pub progress: Progress,
     pending: Vec<Listed>,
     subsets: BTreeMap<u32, Subset>,
+    /// The kinds of generated columns to leave out.
+    omitted: &'static str,
     source: Source,
     /// The rows that this run has read.
     rows: u64,
@@ -61,11 +63,15 @@ impl Snapshot {
             }
         }
         // The stream would never update or delete what the publication leaves out.
-        let subsets = match capture.settings.streams() {
-            true => publication::subsets(&capture.catalog, &capture.settings).await?,
-            false => BTreeMap::new(),
+        let Capture { catalog, settings, .. } = capture;
+        let (subsets, omitted) = match settings.streams() {
+            true => {
+                (publication::subsets(catalog, settings).await?, publication::omitted_columns(catalog, settings).await?)
+            }
+            false => (BTreeMap::new(), ""),
         };
-        let mut snapshot = Snapshot { wire, lsn, progress, pending, subsets, source, rows: 0 };
+        wire.query("SAVEPOINT unlocked").await?;
+        let mut snapshot = Snapshot { wire, lsn, progress, pending, subsets, omitted, source, rows: 0 };
         snapshot.check_cursor(capture).await?;
         Ok(snapshot)
     }
@@ -99,6 +105,8 @@ impl Snapshot {
         for listed in std::mem::take(&mut self.pending) {
             let read = self.read(capture, &listed, total).await;
             read.map_err(|error| error.context(format!("cannot read the snapshot of {}", listed.id())))?;
+            // This releases the table's lock. DDL would wait for it, and the application would wait behind the DDL.
+            self.wire.query("ROLLBACK TO unlocked").await?;
             self.progress.done.push(listed.oid);
             self.progress.cursor = None;
         }
@@ -118,7 +126,7 @@ impl Snapshot {
     async fn read(&mut self, capture: &mut Capture, listed: &Listed, total: usize) -> Result<()> {
         self.lock(listed).await?;
         let subset = self.subsets.remove(&listed.oid).unwrap_or_default();
-        let scan = Scan::new(capture, listed, subset, self.progress.cursor.as_ref()).await?;
+        let scan = Scan::new(capture, listed, subset, self.omitted, self.progress.cursor.as_ref()).await?;
         self.wire.start_copy(&format!("COPY ({}) TO STDOUT", scan.sql), b'H').await?;
         let first_marker = match &self.progress {
             Progress { cursor: Some(_), .. } => "true",
@@ -127,7 +135,7 @@ impl Snapshot {
         };
         let (mut cells, mut rows) = (Vec::new(), 0_u64);
         loop {
-            let line = match self.wire.reader.next().await? {
+            let line = match self.wire.reader.next().await.map_err(|error| scan.classify(error))? {
                 (b'd', line) => line,
                 (b'Z', _) => break,
                 _ => continue,
@@ -188,9 +196,18 @@ async fn order(capture: &Capture, table: &Listed) -> Result<Option<UniqueKey>> {
 }
 
 impl Scan {
-    async fn new(capture: &mut Capture, listed: &Listed, subset: Subset, cursor: Option<&Cursor>) -> Result<Scan> {
-        let definition = capture.catalog.current(listed, subset.columns.as_deref()).await?;
+    async fn new(
+        capture: &mut Capture,
+        listed: &Listed,
+        subset: Subset,
+        omitted: &str,
+        cursor: Option<&Cursor>,
+    ) -> Result<Scan> {
+        let definition = capture.catalog.current(listed, subset.columns.as_deref(), omitted).await?;
         let table = capture.table(definition)?;
+        if capture.catalog.value(&format!("SELECT row_security_active({}::oid)", listed.oid)).await? {
+            table.warn("row security", "row-level security may hide rows from the snapshot; give the user BYPASSRLS");
+        }
         let columns = &table.definition.columns;
         let position = |name: &String| columns.iter().position(|column| column.name == *name);
         let order = order(capture, listed).await?.and_then(|key| {
@@ -218,6 +235,16 @@ impl Scan {
             sql += &format!(" ORDER BY {names}");
         }
         Ok(Scan { table, sql, order })
+    }
+
+    /// Without an order, each restart would send the same rows again and fail at the same value.
+    fn classify(&self, error: Error) -> Error {
+        let is_in = |class: &&str| error.message.contains(&format!("(SQLSTATE {class}"));
+        if self.order.is_none() && ["21", "22", "54", "P0", "XX"].iter().any(is_in) {
+            Error::fatal(error)
+        } else {
+            error
+        }
     }
 
     fn cursor(&self, table: u32, cells: &[Cell]) -> Option<Cursor> {

@@ -235,13 +235,7 @@ impl<'a> Stream<'a> {
         // The server repeats the message after each ANALYZE, for example. The old schemas are cached downstream.
         let table = match self.tables.remove(&relation.oid).flatten() {
             Some((_, table)) if table.definition == definition => table,
-            _ => {
-                let table = self.capture.table(definition)?;
-                if !table.has_old_key {
-                    tracing::warn!(table = &*table.id, "deletes have no key, because the replica identity lacks it");
-                }
-                table
-            }
+            _ => self.capture.table(definition)?,
         };
         self.tables.insert(relation.oid, Some((relation, table)));
         Ok(())

@@ -1,22 +1,27 @@
 //! The schemas of one table, and the conversion of its rows to keys and values.
 
+use std::fmt::Display;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use connect_api::{Data, Error, Field, Result, Schema, Struct, Text, Type, Value};
 
 use super::catalog::{Column, Definition};
-use super::config::{Settings, is_topic_character};
+use super::config::Settings;
 use super::events::Schemas;
 use super::pgoutput::Cell;
+use super::publication::PARTIAL_KEY;
 use super::selection::Mask;
+use super::topics::topic;
 use super::types::{self, Codec, SqlType};
 
-/// The longest name of a topic.
-const MAX_TOPIC_CHARS: usize = 249;
 const UNFIT: &str = "does not fit its schema, as with NaN in a decimal or an array of several dimensions; change the \
     type's handling mode, or exclude the column";
 const UNAVAILABLE: &str = "is an unchanged TOAST value, and its type has no placeholder; set REPLICA IDENTITY FULL on \
     the table, or exclude the column";
+const MISSING: &str = "is null although its column is required; correct the row or the snapshot's query";
+const NO_OLD_KEY: &str = "the replica identity lacks a column of the key, so deletes have no key and key updates delete \
+    nothing; set REPLICA IDENTITY FULL, or name the identity's columns in `message.key.columns`";
 
 /// How a column becomes a field.
 struct Conversion {
@@ -32,6 +37,9 @@ struct Conversion {
     /// The value of an unchanged TOAST value, if the schema can hold one.
     placeholder: Option<Value>,
     has_warned: AtomicBool,
+    /// Whether the codec can change a value, and has not yet been reported for that.
+    checks_loss: AtomicBool,
+    is_required: bool,
 }
 
 /// The fields of a key or a row.
@@ -50,34 +58,40 @@ pub(super) struct Table {
     pub topic: Text,
     pub envelope: Schema,
     /// Whether old rows contain all columns of the key.
-    pub has_old_key: bool,
+    has_old_key: bool,
     key: Option<Fields>,
     row: Fields,
     is_strict: bool,
+    settings: Arc<Settings>,
 }
 
 impl Table {
-    pub(super) fn new(definition: Definition, settings: &Settings, schemas: &Schemas) -> Result<Table> {
+    pub(super) fn new(definition: Definition, settings: &Arc<Settings>, schemas: &Schemas) -> Result<Table> {
         let (config, selection) = (&settings.config, &settings.selection);
         let id = format!("{}.{}", definition.schema, definition.name);
-        let parts = [settings.prefix(), &definition.schema, &definition.name];
-        let topic = parts.join(config.text("topic.delimiter"));
-        let topic: String =
-            topic.chars().map(|it| if is_topic_character(it) { it } else { '_' }).take(MAX_TOPIC_CHARS).collect();
+        let topic = topic(&definition.schema, &definition.name, settings);
         let schema_name = |suffix: &str| {
             let name = format!("{topic}.{suffix}");
             if config.text("schema.name.adjustment.mode") == "avro" { avro_name(&name, "_.") } else { name }
         };
         let names: Vec<String> = definition.columns.iter().map(|column| format!("{id}.{}", column.name)).collect();
-        let convert = |index: usize, mask| Conversion::new(index, &definition.columns[index], mask, settings);
+        let convert =
+            |index: usize, mask| Conversion::new(index, &names[index], &definition.columns[index], mask, settings);
         let mut row = Vec::new();
         for (index, name) in names.iter().enumerate() {
             if selection.columns.allows(name)? {
                 row.extend(convert(index, selection.mask(name)?));
             }
         }
-        let row = Fields::new(schema_name("Value"), true, row);
-        let configured = selection.key_columns(&names)?;
+        let row = Fields::new(schema_name("Value"), true, row)?;
+        for name in definition.unpublished.iter().map(|column| format!("{id}.{column}")) {
+            if selection.columns.allows(&name)? {
+                let message = "records lack this generated column, because it is not streamed. PostgreSQL 18 streams \
+                    stored ones with publish_generated_columns = stored; otherwise, compute it in the copy";
+                settings.warn(&name, "left out", message);
+            }
+        }
+        let configured = configured_key(&id, &definition, &names, settings)?;
         let key_columns = if configured.is_empty() { &definition.key } else { &configured };
         let key: Vec<Conversion> = key_columns.iter().filter_map(|index| convert(*index, None)).collect();
         if key.len() < key_columns.len() {
@@ -85,10 +99,15 @@ impl Table {
                 format!("the key of {id} has a column of an unknown type; set `include.unknown.datatypes=true`");
             return Err(Error::fatal(message));
         }
+        let has_old_key = key_columns.iter().all(|index| definition.columns[*index].is_identity);
+        if !has_old_key {
+            settings.warn(&id, "identity", NO_OLD_KEY);
+        }
         Ok(Table {
             envelope: schemas.envelope(&row.schema).named(schema_name("Envelope")),
-            has_old_key: key_columns.iter().all(|index| definition.columns[*index].is_identity),
-            key: (!key.is_empty()).then(|| Fields::new(schema_name("Key"), false, key)),
+            has_old_key,
+            settings: settings.clone(),
+            key: (!key.is_empty()).then(|| Fields::new(schema_name("Key"), false, key)).transpose()?,
             row,
             is_strict: config.text("event.converting.failure.handling.mode") == "fail",
             id: id.into(),
@@ -106,11 +125,39 @@ impl Table {
 
     pub(super) fn key(&self, cells: &[Cell]) -> Result<Data> {
         let Some(key) = &self.key else { return Ok(Data::NULL) };
-        Ok(Data::new(key.schema.clone(), self.convert(key, cells, true)?))
+        if key.conversions.iter().any(|it| cells.get(it.index) == Some(&Cell::Unchanged)) {
+            let problem = "has an unchanged TOAST value; remove that column from `message.key.columns`";
+            return Err(Error::fatal(format!("a key of {} {problem}", self.id)));
+        }
+        Ok(Data::new(key.schema.clone(), self.convert(key, cells, true, false)?))
     }
 
     pub(super) fn row(&self, cells: &[Cell]) -> Result<Value> {
-        self.convert(&self.row, cells, self.is_strict)
+        self.convert(&self.row, cells, self.is_strict, false)
+    }
+
+    /// The row before an update or delete, which has nulls outside the replica identity.
+    pub(super) fn old_row(&self, cells: &[Cell]) -> Result<Value> {
+        self.convert(&self.row, cells, self.is_strict, true)
+    }
+
+    /// Whether an old row has the whole key. A partition's identity can be smaller than that of its published root.
+    pub(super) fn has_key(&self, old: &[Cell]) -> bool {
+        let is_missing = |it: &Conversion| it.is_required && old.get(it.index) == Some(&Cell::Null);
+        if self.has_old_key && self.key.iter().flat_map(|key| &key.conversions).any(is_missing) {
+            self.warn("identity", NO_OLD_KEY);
+            return false;
+        }
+        self.has_old_key
+    }
+
+    pub(super) fn warn(&self, kind: &str, message: &str) {
+        self.settings.warn(&self.id, kind, message);
+    }
+
+    #[cold]
+    fn warn_of(&self, conversion: &Conversion, kind: &str, message: impl Display) {
+        self.settings.warn(&format!("{}.{}", self.id, conversion.field.name), kind, message);
     }
 
     /// Whether an update has changed the key.
@@ -118,18 +165,24 @@ impl Table {
         let differs = |conversion: &Conversion| old.get(conversion.index) != new.get(conversion.index);
         // Different text can be the same value, such as 1.0 and 1.00.
         let text_differs = self.key.as_ref().is_some_and(|key| key.conversions.iter().any(differs));
-        Ok(self.has_old_key && text_differs && self.key(old)? != self.key(new)?)
+        Ok(text_differs && self.has_key(old) && self.key(old)? != self.key(new)?)
     }
 
-    fn convert(&self, fields: &Fields, cells: &[Cell], is_strict: bool) -> Result<Value> {
+    fn convert(&self, fields: &Fields, cells: &[Cell], is_strict: bool, is_old: bool) -> Result<Value> {
         let mut values = Vec::with_capacity(fields.conversions.len());
         for conversion in &fields.conversions {
             let schema = &conversion.field.schema;
             let value = match cells.get(conversion.index) {
                 Some(Cell::Text(text)) => match conversion.codec.decode(text, schema) {
-                    Some(value) => value,
+                    Some(value) => {
+                        self.check(conversion, text, &value);
+                        value
+                    }
                     None => self.report(conversion, UNFIT, is_strict).map(|()| Value::Null)?,
                 },
+                Some(Cell::Null) if conversion.is_required && !is_old => {
+                    self.report(conversion, MISSING, is_strict).map(|()| conversion.absent.clone())?
+                }
                 Some(Cell::Null) => conversion.absent.clone(),
                 Some(Cell::Unchanged) => match &conversion.placeholder {
                     Some(placeholder) if matches!(conversion.mask, Some(Mask::Replace(_))) => placeholder.clone(),
@@ -150,6 +203,20 @@ impl Table {
         Ok(Struct::new(fields.schema.clone(), values).into())
     }
 
+    /// Warns if a reader cannot restore `text` from its converted value.
+    fn check(&self, conversion: &Conversion, text: &str, value: &Value) {
+        if conversion.checks_loss.load(Ordering::Relaxed)
+            && let Some(loss) = conversion.codec.loss(text)
+        {
+            conversion.checks_loss.store(false, Ordering::Relaxed);
+            self.warn_of(conversion, "changed", format_args!("a value has lost {loss}"));
+        }
+        if conversion.placeholder.as_ref() == Some(value) {
+            let message = "a value equals `unavailable.value.placeholder`, so sinks ignore it; choose another one";
+            self.warn_of(conversion, "placeholder", message);
+        }
+    }
+
     /// Fails, or warns once for each column, because a value cannot be written as it is.
     #[cold]
     fn report(&self, conversion: &Conversion, problem: &str, is_strict: bool) -> Result<()> {
@@ -158,26 +225,49 @@ impl Table {
             return Err(Error::fatal(message));
         }
         if !conversion.has_warned.swap(true, Ordering::Relaxed) {
-            tracing::warn!("{message}. Such values are written as null, or as the default of a required column");
+            let outcome = "Such values become null, or the default of a required column, unless \
+                `event.converting.failure.handling.mode` is `fail`";
+            self.warn_of(conversion, "replaced", format_args!("{message}. {outcome}"));
         }
         Ok(())
     }
 }
 
+/// The positions of the columns in `message.key.columns`. Without any, it checks the table's own key.
+fn configured_key(id: &str, definition: &Definition, names: &[String], settings: &Settings) -> Result<Vec<usize>> {
+    let (configured, is_complete) = settings.selection.key_columns(id, names)?;
+    if definition.has_partial_key && (configured.is_empty() || !is_complete) {
+        return Err(Error::fatal(format!("{id}: {PARTIAL_KEY}. Then reset the offsets for a new snapshot")));
+    }
+    if !is_complete {
+        settings.warn(id, "key", "the table lacks a column of `message.key.columns`, so rows may share a key");
+    } else if let Some(flaw) = definition.key_flaw.filter(|_| configured.is_empty()) {
+        let outcome = "so two rows can share it, and a copy then loses one; set `message.key.columns`";
+        settings.warn(id, "key", format_args!("the key {flaw}, {outcome}"));
+    }
+    Ok(configured)
+}
+
 impl Fields {
-    fn new(name: String, is_optional: bool, conversions: Vec<Conversion>) -> Fields {
+    fn new(name: String, is_optional: bool, conversions: Vec<Conversion>) -> Result<Fields> {
         let schema = Schema::structure(conversions.iter().map(|conversion| conversion.field.clone()));
-        Fields { schema: schema.named(name).with_optional(is_optional), conversions }
+        let mut names = schema.fields().iter().map(|field| &field.name).enumerate();
+        if let Some((_, field)) = names.find(|(index, field)| schema.field_index(field) != Some(*index)) {
+            let remedy = "exclude one, or set `field.name.adjustment.mode=none`";
+            return Err(Error::fatal(format!("two columns would share the field `{field}` of {name}; {remedy}")));
+        }
+        Ok(Fields { schema: schema.named(name).with_optional(is_optional), conversions })
     }
 }
 
 impl Conversion {
     /// Returns `None` for a column whose type has no mapping.
-    fn new(index: usize, column: &Column, mask: Option<Mask>, settings: &Settings) -> Option<Conversion> {
+    fn new(index: usize, id: &str, column: &Column, mask: Option<Mask>, settings: &Settings) -> Option<Conversion> {
         let Some((codec, mut schema)) = types::map(&column.sql, column.modifier, &settings.modes) else {
-            tracing::warn!(
-                column = column.name,
-                "leaving out a column of an unknown type; see include.unknown.datatypes"
+            settings.warn(
+                id,
+                "left out",
+                "records lack this column of an unknown type; set `include.unknown.datatypes`",
             );
             return None;
         };
@@ -186,7 +276,7 @@ impl Conversion {
         let length = usize::try_from(column.modifier - 4).ok().filter(|_| has_length).unwrap_or(usize::MAX);
         if let Some(mask) = &mask {
             if schema.kind != Type::String && !matches!(mask, Mask::Truncate(_)) {
-                tracing::warn!(column = column.name, "masks apply only to strings; exclude the column instead");
+                settings.warn(id, "not masked", "masks apply only to strings; exclude the column instead");
             }
             schema = mask.describe(schema, length);
         }
@@ -199,7 +289,18 @@ impl Conversion {
         let placeholder = codec.placeholder(&schema, &settings.modes);
         let is_avro = settings.config.text("field.name.adjustment.mode") == "avro";
         let field = Field::new(if is_avro { avro_name(&column.name, "_") } else { column.name.clone() }, schema);
-        Some(Conversion { index, field, codec, mask, length, absent, placeholder, has_warned: AtomicBool::new(false) })
+        Some(Conversion {
+            checks_loss: AtomicBool::new(codec.may_lose()),
+            is_required: !column.is_optional,
+            index,
+            field,
+            codec,
+            mask,
+            length,
+            absent,
+            placeholder,
+            has_warned: AtomicBool::new(false),
+        })
     }
 }
 

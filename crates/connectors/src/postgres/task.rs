@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 use super::capture::{Capture, Start};
 use super::catalog::Catalog;
 use super::config::Settings;
+use super::drift::Drift;
 use super::offset::{self, Lsn, Offset, Progress};
 use super::slot;
 
@@ -52,10 +53,11 @@ impl PostgresTask {
         let mut background = JoinSet::new();
         let capture =
             Capture::new(settings.clone(), catalog.clone(), host.clone(), confirmed, sender, context.is_transactional)?;
-        background.spawn(capture.run(start));
         if has_slot {
+            background.spawn(Drift::new(settings.clone(), catalog.clone()).await?.run());
             background.spawn(monitor(settings.clone(), catalog.clone(), host.clone()));
         }
+        background.spawn(capture.run(start));
         let drops_slot = has_slot && settings.config.flag("slot.drop.on.stop");
         Ok(PostgresTask { settings, catalog, host, batches, stored, drops_slot, background })
     }

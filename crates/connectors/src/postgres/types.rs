@@ -105,7 +105,7 @@ pub(super) enum Codec {
     Text,
     Bytea(Binary),
     Unknown(Binary),
-    Bits,
+    Bits { is_varying: bool },
     Numeric(Numeric),
     Temporal(Temporal),
     Shape(Shape),
@@ -152,7 +152,10 @@ fn map_named(name: &str, modifier: i32, modes: &Modes) -> Option<(Codec, Schema)
         "bit" | "varbit" if modifier == 1 => (Codec::Boolean, Schema::of(Type::Boolean)),
         "bit" | "varbit" => {
             let length = if modifier < 0 { i32::MAX } else { modifier };
-            (Codec::Bits, semantic(Type::Bytes, "data.Bits").with_parameter("length", length.to_string()))
+            (
+                Codec::Bits { is_varying: name == "varbit" || modifier < 0 },
+                semantic(Type::Bytes, "data.Bits").with_parameter("length", length.to_string()),
+            )
         }
         "int2" => (Codec::Int16, Schema::of(Type::Int16)),
         "int4" => (Codec::Int32, Schema::of(Type::Int32)),
@@ -189,6 +192,8 @@ impl Codec {
     /// Converts PostgreSQL's text. It returns `None` if `schema` cannot hold the value.
     pub(super) fn decode(&self, text: &Text, schema: &Schema) -> Option<Value> {
         Some(match self {
+            // An empty `varbit(1)`.
+            Codec::Boolean if text.is_empty() => return None,
             Codec::Boolean => Value::Boolean(text.starts_with(['t', '1'])),
             Codec::Int16 => Value::Int16(text.parse().ok()?),
             Codec::Int32 => Value::Int32(text.parse().ok()?),
@@ -198,7 +203,7 @@ impl Codec {
             Codec::Text => Value::String(text.clone()),
             Codec::Bytea(binary) => binary.value(unhex(text.strip_prefix("\\x")?)?.into()),
             Codec::Unknown(binary) => binary.value(text.as_bytes().clone()),
-            Codec::Bits => bits(text),
+            Codec::Bits { .. } => bits(text),
             Codec::Numeric(numeric) => numeric.decode(text, schema)?,
             Codec::Temporal(temporal) => temporal.decode(text)?,
             Codec::Shape(shape) => shape.decode(text, schema)?,
@@ -210,6 +215,36 @@ impl Codec {
             }
             Codec::SparseVector => collections::sparse_vector(text, schema)?,
         })
+    }
+
+    /// Whether [`Codec::loss`] can find anything.
+    pub(super) fn may_lose(&self) -> bool {
+        matches!(self, Codec::Bits { .. } | Codec::Numeric(_) | Codec::Temporal(_) | Codec::Shape(_) | Codec::Array(_))
+    }
+
+    /// What Debezium's format drops of this value, and the remedy.
+    pub(super) fn loss(&self, text: &str) -> Option<&'static str> {
+        match self {
+            Codec::Bits { is_varying: true } if !text.starts_with('1') && text != "0" => {
+                Some("its length, because the format has no leading zeros; use a bit column of a fixed length")
+            }
+            Codec::Numeric(numeric) => numeric.loss(text),
+            Codec::Temporal(temporal) => temporal.loss(text),
+            Codec::Shape(Shape::Polygon) => {
+                let mut points = text.trim_matches(['(', ')']).split("),(");
+                (points.next() == points.last()).then_some("its last point, which repeats the first; use a path")
+            }
+            Codec::Array(_) if text.starts_with('[') => Some("its lower bound; use arrays that start at 1"),
+            Codec::Array(element) if element.may_lose() => {
+                let mut loss = None;
+                collections::elements(text, ',', |item| {
+                    loss = loss.or_else(|| element.loss(&item?));
+                    Some(())
+                });
+                loss
+            }
+            _ => None,
+        }
     }
 
     /// The value that stands for an unchanged TOAST value, if the schema can hold one.

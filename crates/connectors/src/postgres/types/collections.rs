@@ -1,5 +1,7 @@
 //! Arrays, `hstore` and sparse vectors.
 
+use std::borrow::Cow;
+
 use connect_api::{Field, Schema, Struct, Text, Type, Value};
 use serde_json::json;
 
@@ -10,26 +12,39 @@ type Entries = Vec<(String, Option<String>)>;
 /// An array of one dimension.
 pub(super) fn array(text: &Text, element: &Codec, schema: &Schema) -> Option<Value> {
     let Type::Array(schema) = &schema.kind else { return None };
-    // Bounds such as `[0:2]=` may precede the braces.
-    let mut rest = text.split_once('{')?.1.strip_suffix('}')?;
     // PostGIS separates elements by colons.
     let delimiter = if matches!(element, Codec::Shape(shape) if shape.is_postgis()) { ':' } else { ',' };
     let mut values = Vec::new();
+    elements(text, delimiter, |item| {
+        values.push(match item {
+            Some(Cow::Borrowed(item)) => element.decode(&text.slice_ref(item), schema)?,
+            Some(Cow::Owned(item)) => element.decode(&item.into(), schema)?,
+            None => schema.optional.then_some(Value::Null)?,
+        });
+        Some(())
+    })?;
+    Some(Value::Array(values))
+}
+
+/// Visits the text of each element, or `None` for a null. It fails for an array of several dimensions.
+pub(super) fn elements<'a>(
+    text: &'a str,
+    delimiter: char,
+    mut visit: impl FnMut(Option<Cow<'a, str>>) -> Option<()>,
+) -> Option<()> {
+    // Bounds such as `[0:2]=` may precede the braces.
+    let mut rest = text.split_once('{')?.1.strip_suffix('}').filter(|rest| !rest.starts_with('{'))?;
     while !rest.is_empty() {
-        values.push(if rest.starts_with('"') {
-            element.decode(&quoted(&mut rest)?.into(), schema)?
+        if rest.starts_with('"') {
+            visit(Some(quoted(&mut rest)?.into()))?;
         } else {
             let item;
             (item, rest) = rest.split_at(rest.find(delimiter).unwrap_or(rest.len()));
-            match item {
-                "NULL" => Value::Null,
-                _ if item.starts_with('{') => return None,
-                _ => element.decode(&text.slice_ref(item), schema)?,
-            }
-        });
+            visit((item != "NULL").then_some(item.into()))?;
+        }
         rest = rest.strip_prefix(delimiter).unwrap_or(rest);
     }
-    Some(Value::Array(values))
+    Some(())
 }
 
 /// Takes a string in double quotes with backslash escapes from the start of `rest`.

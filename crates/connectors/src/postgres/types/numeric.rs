@@ -3,6 +3,7 @@
 use connect_api::{Bytes, Decimal, Field, Logical, Schema, Struct, Text, Type, Value};
 
 use super::{Codec, Modes, semantic};
+use crate::digits;
 
 /// The most digits that always fit an `i128`.
 const MAX_SMALL_DIGITS: usize = 38;
@@ -53,6 +54,20 @@ impl Numeric {
             Some(digits) => self.convert(&self.plain_money(text, digits)?.into(), schema),
             None => self.convert(text, schema),
         }
+    }
+
+    pub(super) fn loss(&self, text: &str) -> Option<&'static str> {
+        let is_exact = match (self.form, self.money_digits) {
+            (Form::Double, None) => digits::fits::<f64>(text),
+            (Form::Double, Some(scale)) => digits::fits::<f64>(&self.plain_money(text, scale)?),
+            (Form::Fixed(wanted), Some(scale)) => {
+                let dropped = usize::try_from(scale - wanted).ok()?;
+                let is_rounded = text.bytes().rev().filter(u8::is_ascii_digit).take(dropped).any(|it| it != b'0');
+                return is_rounded.then_some("digits; raise `money.fraction.digits`");
+            }
+            _ => true,
+        };
+        (!is_exact).then_some("digits; set `decimal.handling.mode` to `precise` or `string`")
     }
 
     fn convert(&self, text: &Text, schema: &Schema) -> Option<Value> {

@@ -7,9 +7,12 @@ use std::fmt::Write;
 use connect_api::{Logical, Schema, Type, Value};
 
 use super::{Codec, Modes, semantic};
+use crate::digits;
 
 const SECOND_US: i64 = 1_000_000;
 const DAY_US: i64 = 86_400 * SECOND_US;
+/// A twelfth of 365.25 days.
+const MONTH_US: i64 = DAY_US * 1461 / 48;
 /// The milliseconds by which the JDBC driver represents `infinity` and `-infinity`.
 const INFINITY_MS: [i64; 2] = [9_223_372_036_825_200_000, -9_223_372_036_832_400_000];
 /// Debezium's days for `infinity` and `-infinity`.
@@ -127,8 +130,10 @@ impl Temporal {
             },
             Temporal::IntervalMicros => {
                 let [years, months, days, hours, minutes, seconds] = interval(text)?;
-                let days = (years * 12.0 + months) * (365.25 / 12.0) + days;
-                Value::Int64(((((days * 24.0 + hours) * 60.0 + minutes) * 60.0 + seconds) * 1e6) as i64)
+                let whole =
+                    [(years * 12.0 + months, MONTH_US), (days, DAY_US), (hours * 60.0 + minutes, 60 * SECOND_US)];
+                let us: i128 = whole.into_iter().map(|(count, unit)| count as i128 * i128::from(unit)).sum();
+                Value::Int64((us + (seconds * 1e6).round() as i128).try_into().ok()?)
             }
             Temporal::IntervalText => {
                 let [years, months, days, hours, minutes, seconds] = interval(text)?;
@@ -137,10 +142,28 @@ impl Temporal {
         })
     }
 
+    pub(super) fn loss(self, text: &str) -> Option<&'static str> {
+        match self {
+            Temporal::Time(Unit::Connect) | Temporal::Timestamp(Unit::Connect) if digits::fraction(text) > 3 => {
+                Some("its microseconds; set `time.precision.mode=adaptive`")
+            }
+            Temporal::Time(Unit::Iso) if text.starts_with("24") => {
+                Some("the hour 24; set `time.precision.mode=adaptive`")
+            }
+            Temporal::ZonedTime if !text.ends_with("+00") => {
+                Some("its offset, and is in UTC; store the zone separately")
+            }
+            Temporal::IntervalMicros if !text.starts_with("PT") => {
+                Some("its months and days, which became microseconds; set `interval.handling.mode=string`")
+            }
+            _ => None,
+        }
+    }
+
     fn infinity(self, text: &str) -> Option<Value> {
         let side = usize::from(text.starts_with('-'));
         Some(match self {
-            Temporal::ZonedTimestamp(_) => text.into(),
+            Temporal::ZonedTimestamp(_) | Temporal::IntervalText => text.into(),
             Temporal::Date(Unit::Iso) => ["+5877611-06-21Z", "-5877611-06-22Z"][side].into(),
             Temporal::Timestamp(Unit::Iso) => ["+292278994-08-16T23:00:00Z", "-292275055-05-16T23:00:00Z"][side].into(),
             Temporal::Date(Unit::Connect) => Value::Date(INFINITY_DAYS[side]),
@@ -290,7 +313,8 @@ mod tests {
 
     #[test]
     fn edges_of_the_calendar_and_the_clock() {
-        let cases: [(Temporal, &str, Value); 13] = [
+        let cases: [(Temporal, &str, Value); 14] = [
+            (Temporal::IntervalMicros, "PT1.000001S", 1_000_001_i64.into()),
             (Temporal::Date(Unit::Micros), "infinity", 2_146_033_979.into()),
             (Temporal::Date(Unit::Iso), "-infinity", "-5877611-06-22Z".into()),
             (Temporal::Date(Unit::Micros), "0001-12-31 BC", (-719_163).into()),

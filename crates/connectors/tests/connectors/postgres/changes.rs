@@ -149,3 +149,55 @@ async fn unchanged_toast_value_without_a_placeholder_is_a_conversion_failure() {
     let error = fixture.failure().await;
     assert!(error.message.contains("public.t.big is an unchanged TOAST value"), "{error}");
 }
+
+#[tokio::test]
+async fn later_table_that_would_merge_rows_or_columns_fails_the_task() {
+    let cases = [
+        (r#"(n int PRIMARY KEY, "a b" int, "a-b" int)"#, "t", "share the field `a_b`"),
+        ("(n int PRIMARY KEY)", r#""a b""#, "share the topic p.public.a_b"),
+    ];
+    for (columns, table, expected) in cases {
+        let config = [("field.name.adjustment.mode", "avro")];
+        let Some(mut fixture) = Fixture::new("CREATE TABLE a_b (n int PRIMARY KEY)", &config).await else { return };
+        fixture.stream().await;
+        fixture.db.execute(&format!("CREATE TABLE {table} {columns}; INSERT INTO {table} VALUES (1)")).await;
+        let error = fixture.failure().await;
+        assert!(error.message.contains(expected), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn keys_are_not_taken_from_a_partial_index_or_invented_for_a_partition() {
+    let sql = "CREATE TABLE a (n int NOT NULL); CREATE UNIQUE INDEX ON a (n) WHERE n > 5;
+        ALTER TABLE a REPLICA IDENTITY FULL; CREATE TABLE t (id int PRIMARY KEY, u int NOT NULL) PARTITION BY LIST (id);
+        CREATE TABLE p PARTITION OF t (UNIQUE (u)) DEFAULT; ALTER TABLE p REPLICA IDENTITY USING INDEX p_u_key";
+    let Some(mut fixture) = Fixture::new(sql, &[("publish.via.partition.root", "true")]).await else { return };
+    fixture.stream().await;
+    fixture.db.execute("INSERT INTO a VALUES (1); INSERT INTO t VALUES (1, 2); DELETE FROM t").await;
+    let keys: Vec<String> = fixture.drain().await.iter().map(|record| record.key.value.to_string()).collect();
+    assert_eq!(keys, ["null", "Struct{id=1}", "null", "null"]);
+    assert!(fixture.host.warnings().messages().contains_key("public.t (identity)"));
+}
+
+#[tokio::test]
+async fn snapshot_releases_the_lock_of_a_finished_table() {
+    let sql = "CREATE TABLE a (id int PRIMARY KEY); CREATE TABLE b (id int PRIMARY KEY);
+        INSERT INTO b SELECT generate_series(1, 20)";
+    let Some(mut fixture) = Fixture::new(sql, &[("max.batch.size", "1")]).await else { return };
+    fixture.start().await.unwrap();
+    fixture.take(1).await;
+    fixture.db.execute("INSERT INTO b VALUES (21); LOCK a NOWAIT").await;
+    assert_eq!(fixture.drain().await.len(), 20);
+}
+
+#[tokio::test]
+async fn snapshot_query_that_fails_at_a_row_is_not_restarted() {
+    let config = [
+        ("snapshot.select.statement.overrides", "public.t"),
+        ("snapshot.select.statement.overrides.public.t", "SELECT 1 / id AS id FROM t"),
+    ];
+    let sql = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (0)";
+    let Some(mut fixture) = Fixture::new(sql, &config).await else { return };
+    fixture.start().await.unwrap();
+    assert_eq!(fixture.failure().await.kind, connect_api::ErrorKind::Fatal);
+}

@@ -1,0 +1,106 @@
+//! Polls the catalog for what the stream does not report: DDL that changes rows, and tables that the publication
+//! misses or blocks. Its queries lock no table of the application.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use connect_api::Result;
+use tokio::time::{Instant, sleep};
+
+use super::catalog::{Catalog, Listed, get};
+use super::config::Settings;
+use super::publication;
+
+const MIN_INTERVAL: Duration = Duration::from_secs(2);
+const MAX_INTERVAL: Duration = Duration::from_secs(60);
+/// The pause is this many times as long as the last check, so a large catalog is read less often.
+const PAUSE_FACTOR: u32 = 30;
+
+/// A longer `varchar` changes no value.
+const COLUMNS: &str = "
+    SELECT attrelid, attnum, attname::text,
+        format_type(atttypid, CASE WHEN atttypid <> 'varchar'::regtype THEN atttypmod END),
+        atthasdef OR atthasmissing OR attnotnull OR typdefault IS NOT NULL
+    FROM pg_attribute JOIN pg_type t ON t.oid = atttypid WHERE attrelid = ANY ($1) AND attnum > 0";
+
+#[derive(Default)]
+struct State {
+    tables: HashMap<u32, Listed>,
+    /// The name and type by table and column number.
+    columns: HashMap<(u32, i16), (String, String)>,
+}
+
+pub(super) struct Drift {
+    settings: Arc<Settings>,
+    catalog: Catalog,
+    last: State,
+}
+
+impl Drift {
+    /// Reads the state that later checks compare with.
+    pub(super) async fn new(settings: Arc<Settings>, catalog: Catalog) -> Result<Drift> {
+        let mut drift = Drift { settings, catalog, last: State::default() };
+        drift.compare(drift.catalog.tables().await?).await?;
+        Ok(drift)
+    }
+
+    pub(super) async fn run(mut self) {
+        let mut pause = MIN_INTERVAL;
+        loop {
+            sleep(pause).await;
+            let start = Instant::now();
+            if let Err(error) = self.check().await {
+                self.settings.warn("database", "catalog", format_args!("cannot check for DDL: {error}"));
+            }
+            pause = (start.elapsed() * PAUSE_FACTOR).clamp(MIN_INTERVAL, MAX_INTERVAL);
+        }
+    }
+
+    async fn check(&mut self) -> Result<()> {
+        let tables = self.catalog.tables().await?;
+        publication::report(&self.catalog, &self.settings, &tables).await?;
+        self.compare(tables).await
+    }
+
+    async fn compare(&mut self, tables: Vec<Listed>) -> Result<()> {
+        let captured: HashSet<u32> = publication::captured(&tables, &self.settings)?.iter().map(|it| it.oid).collect();
+        let mut next = State { tables: tables.into_iter().map(|it| (it.oid, it)).collect(), ..State::default() };
+        for (oid, old) in &self.last.tables {
+            let new = next.tables.get(oid);
+            let ancestors = new.map_or(&[][..], |new| &new.ancestors);
+            if old.ancestors != ancestors && old.ancestors.iter().chain(ancestors).any(|it| captured.contains(it)) {
+                self.warn(&old.id(), "the partition was attached, detached or dropped");
+            } else if new.is_none_or(|new| new.id() != old.id())
+                && (captured.contains(oid) || self.settings.selection.captures(&old.schema, &old.name)?)
+            {
+                self.warn(&old.id(), "the table was renamed or dropped");
+            }
+        }
+        let names: HashSet<(u32, &str)> = self.last.columns.iter().map(|(id, (name, _))| (id.0, &**name)).collect();
+        for row in self.catalog.query(COLUMNS, &[&Vec::from_iter(captured)]).await? {
+            let id: (u32, i16) = (get(&row, 0)?, get(&row, 1)?);
+            let column: (String, String) = (get(&row, 2)?, get(&row, 3)?);
+            let change = match self.last.columns.get(&id) {
+                Some(old) => (*old != column).then_some("the column was renamed or retyped"),
+                None if names.contains(&(id.0, &*column.0)) => Some("the column was dropped and added again"),
+                None => get::<bool>(&row, 4)?.then_some("the column was added with a default"),
+            };
+            if let (Some(change), Some(table)) = (change, self.last.tables.get(&id.0)) {
+                self.warn(&format!("{}.{}", table.id(), column.0), change);
+            }
+            next.columns.insert(id, column);
+        }
+        // Dropped columns stay known. A table has at most 1,600 column numbers.
+        for (id, column) in self.last.columns.drain().filter(|(id, _)| next.tables.contains_key(&id.0)) {
+            next.columns.entry(id).or_insert(column);
+        }
+        self.last = next;
+        Ok(())
+    }
+
+    fn warn(&self, subject: &str, change: &str) {
+        let remedy = "PostgreSQL streams no change for the existing rows; apply the same DDL to copies of the table";
+        self.settings.warn(subject, "DDL", format_args!("{change}. {remedy}"));
+    }
+}

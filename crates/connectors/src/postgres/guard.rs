@@ -1,0 +1,45 @@
+//! An event trigger that gives a replica identity to a published table that DDL has left without one.
+//!
+//! PostgreSQL would reject the next update of such a table. Only a trigger in the DDL's transaction acts early enough.
+
+use connect_api::Result;
+use md5::{Digest, Md5};
+
+use super::catalog::Catalog;
+use super::config::Settings;
+use super::wire::literal;
+use crate::hex::hex;
+
+pub(super) const KEY: &str = "replica.identity.guard";
+
+/// The name of the trigger, and of the schema with its function.
+pub(super) fn name(publication: &str) -> String {
+    format!("vltava_guard_{}", hex(&Md5::digest(publication)[..4]))
+}
+
+/// Creates or drops the trigger as configured. Call this before the publication is created.
+pub(super) async fn apply(catalog: &Catalog, settings: &Settings, is_new_publication: bool) -> Result<()> {
+    let name = name(settings.publication());
+    let is_superuser: bool = catalog.value("SELECT current_setting('is_superuser')::bool").await?;
+    let exists = !catalog.query("SELECT FROM pg_event_trigger WHERE evtname = $1", &[&name]).await?.is_empty();
+    let mode = settings.config.text(KEY);
+    let sql = match exists {
+        true if mode == "never" => format!("DROP SCHEMA {name} CASCADE"),
+        // The function runs as every user, so it must not go into an existing schema that someone else may own.
+        false if mode == "always" || mode == "auto" && is_new_publication && is_superuser => format!(
+            "CREATE SCHEMA {name};
+             CREATE FUNCTION {name}.keep_replica_identity() RETURNS event_trigger LANGUAGE plpgsql
+                 SET search_path = pg_catalog, pg_temp SET standard_conforming_strings = on SET jit = off AS {};
+             CREATE EVENT TRIGGER {name} ON ddl_command_end WHEN TAG IN
+                 ('CREATE TABLE', 'CREATE TABLE AS', 'SELECT INTO', 'CREATE SCHEMA', 'ALTER TABLE', 'DROP INDEX')
+                 EXECUTE FUNCTION {name}.keep_replica_identity()",
+            literal(&include_str!("guard.sql").replace(":publication", &literal(settings.publication()))),
+        ),
+        _ => return Ok(()),
+    };
+    match catalog.execute(&sql).await {
+        Ok(()) => tracing::info!(name, "{} the event trigger of `{KEY}`", if exists { "dropped" } else { "created" }),
+        Err(error) => settings.config.warnings().warn(KEY, format_args!("cannot change the event trigger: {error}")),
+    }
+    Ok(())
+}
