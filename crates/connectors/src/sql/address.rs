@@ -79,6 +79,30 @@ impl Address {
         Ok(Address { dialect, host: host.to_owned(), port: url.port(), database: decode(database), parameters })
     }
 
+    /// The `connection.*` keys and the URL's parameters that the driver does not read.
+    pub(super) fn ineffective(config: &Config) -> Vec<ConfigError> {
+        let Ok(address) = Address::parse(config) else { return Vec::new() };
+        let known = match address.dialect {
+            Dialect::Postgres => "user password ssl sslmode sslrootcert sslcert sslkey sslpassword currentSchema",
+            Dialect::MySql => "user password sslMode useSSL requireSSL verifyServerCertificate serverSslCert",
+            Dialect::Sqlite => "",
+        };
+        let is_read = |name: &str| known.split(' ').chain(["url", "username"]).any(|it| it.eq_ignore_ascii_case(name));
+        let known = if known.is_empty() { "none".to_owned() } else { known.replace(' ', ", ") };
+        let report = |name: &String| {
+            let key = config.properties().keys().find(|key| key.eq_ignore_ascii_case(&format!("connection.{name}")));
+            // An unescaped `&` makes a part of the URL's password look like a name.
+            let subject = if key.is_some() { "this key" } else { "a parameter of the URL" };
+            ConfigError::new(
+                key.map_or(URL_KEY, String::as_str),
+                format!("the driver ignores {subject}; it reads {known}"),
+            )
+        };
+        let mut found: Vec<_> = address.parameters.keys().filter(|name| !is_read(name)).map(report).collect();
+        found.dedup();
+        found
+    }
+
     pub(super) fn parameter(&self, lower_case_name: &str) -> Option<&str> {
         self.parameters.get(lower_case_name).map(String::as_str).filter(|value| !value.is_empty())
     }

@@ -39,7 +39,8 @@ pub(super) enum Kind {
     Interval,
     /// A bit string, with its length if that is fixed.
     Bits(Option<usize>),
-    Point,
+    /// One of PostgreSQL's geometric types.
+    Geometry,
     Hstore,
     Array(Box<Kind>),
     /// A column of SQLite without a declared type.

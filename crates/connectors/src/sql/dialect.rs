@@ -37,6 +37,11 @@ impl Dialect {
         table.schema.iter().chain([&table.name]).map(|part| self.quote(part)).collect::<Vec<_>>().join(".")
     }
 
+    /// Text that is equal for two names of one table. SQLite ignores case even in quoted names.
+    pub(super) fn table_identity(self, table: &TableName) -> String {
+        if self == Dialect::Sqlite { table.name.to_ascii_lowercase() } else { self.table(table) }
+    }
+
     /// Rejects a name from a record that the database would truncate or cannot store.
     pub(super) fn check_name(self, name: &str) -> Result<()> {
         let (length, limit) = match self {
@@ -141,7 +146,7 @@ impl Dialect {
             // MySQL's default collations would make one row of keys that differ in case.
             (Kind::Text | Kind::Any, _) if is_key => ["TEXT", "VARCHAR(256) COLLATE utf8mb4_bin", "TEXT"],
             (Kind::Text | Kind::Any, _) => ["TEXT", "LONGTEXT", "TEXT"],
-            (Kind::Json | Kind::Array(_) | Kind::Point | Kind::Hstore, _) => ["JSONB", "JSON", "TEXT"],
+            (Kind::Json | Kind::Array(_) | Kind::Geometry | Kind::Hstore, _) => ["JSONB", "JSON", "TEXT"],
             (Kind::Uuid, _) => ["UUID", "CHAR(36)", "TEXT"],
             (Kind::Bytes, _) if is_key => ["BYTEA", "VARBINARY(1024)", "BLOB"],
             (Kind::Bytes | Kind::Bits(_), _) => ["BYTEA", "LONGBLOB", "BLOB"],

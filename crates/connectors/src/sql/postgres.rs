@@ -103,7 +103,7 @@ impl Database for Postgres {
 
     async fn table(&mut self, name: &TableName) -> Result<Option<Vec<Column>>> {
         const CONSTRAINTS: &str = "SELECT attname::text, attnotnull, EXISTS (SELECT FROM pg_catalog.pg_index
-                WHERE indrelid = attrelid AND indisprimary AND attnum = ANY (indkey))
+                WHERE indrelid = attrelid AND indisprimary AND attnum = ANY ((indkey::int2[])[0:indnkeyatts - 1]))
             FROM pg_catalog.pg_attribute WHERE attrelid = to_regclass($1) AND attnum > 0";
         let table = Dialect::Postgres.table(name);
         let mut columns = match self.columns(&format!("SELECT * FROM {table}")).await {
@@ -145,7 +145,9 @@ fn kind(column_type: &Type, modifier: i32) -> Kind {
         (&Type::INTERVAL, _) => Kind::Interval,
         (&Type::BIT, _) => Kind::Bits(modifier.try_into().ok()),
         (&Type::VARBIT, _) => Kind::Bits(None),
-        (&Type::POINT, _) => Kind::Point,
+        (&Type::POINT | &Type::LINE | &Type::LSEG | &Type::BOX | &Type::PATH | &Type::POLYGON | &Type::CIRCLE, _) => {
+            Kind::Geometry
+        }
         _ if column_type.name() == "hstore" => Kind::Hstore,
         _ => Kind::Text,
     }

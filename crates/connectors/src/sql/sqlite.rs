@@ -141,8 +141,8 @@ fn cell(value: ValueRef<'_>) -> Value {
         ValueRef::Null => Value::Null,
         ValueRef::Integer(number) => number.into(),
         ValueRef::Real(number) => number.into(),
-        ValueRef::Text(text) => String::from_utf8_lossy(text).into_owned().into(),
-        ValueRef::Blob(bytes) => Bytes::copy_from_slice(bytes).into(),
+        ValueRef::Text(text) if let Ok(text) = std::str::from_utf8(text) => text.into(),
+        ValueRef::Text(bytes) | ValueRef::Blob(bytes) => Bytes::copy_from_slice(bytes).into(),
     }
 }
 

@@ -1,13 +1,15 @@
 //! Reads what a record asks of the database. A value is a struct, a map or Debezium's change event.
 
 use std::borrow::Cow;
+use std::collections::HashMap;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use connect_api::{Error, Record, Result, Schema, SinkRecord, Value};
+use connect_api::{ConfigError, Error, Record, Result, Schema, SinkRecord, Value};
 use md5::{Digest, Md5};
 
 use super::config::{Action, Deletes, KeyMode, Naming, Settings};
 use crate::sql::database::TableName;
+use crate::sql::dialect::Dialect;
 
 /// The placeholders of `table.name.format`.
 pub(super) const PLACEHOLDERS: [&str; 4] = ["${topic}", "${source.db}", "${source.schema}", "${source.table}"];
@@ -26,6 +28,8 @@ pub(super) struct Change<'a> {
     pub key_count: usize,
     /// Whether the fields come from a change event.
     pub is_event: bool,
+    /// Whether no field was left out for its TOAST placeholder.
+    pub is_complete: bool,
 }
 
 impl<'a> Change<'a> {
@@ -63,13 +67,13 @@ impl<'a> Change<'a> {
         {
             check_old_key(&record.record, &fields)?;
         }
-        let key_count = fields.len();
+        let (key_count, mut is_complete) = (fields.len(), true);
         if !matches!(action, Action::Delete | Action::Truncate) {
-            let is_complete = add_values(&mut fields, row, &record.record.topic, is_event, settings)?;
+            is_complete = add_values(&mut fields, row, &record.record.topic, operation, settings)?;
             action = if action == Action::Upsert && !is_complete { Action::Patch } else { action };
         }
         let table = settings.naming.table(&record.record.topic, value.get("source"))?;
-        Ok(Some(Change { table, action, fields, key_count, is_event }))
+        Ok(Some(Change { table, action, fields, key_count, is_event, is_complete }))
     }
 }
 
@@ -122,6 +126,10 @@ fn key_fields<'a>(record: &'a SinkRecord, row: &'a Value, settings: &'a Settings
         }
     };
     if !names.is_empty() {
+        if place == "key" && names.len() < fields.len() {
+            let message = "it names only a part of the record's key, so records with different keys can share a row";
+            settings.warnings.warn("pk.fields", message);
+        }
         let take = |name: &String| {
             let index = fields.iter().position(|field| field.name == name);
             let missing = || Error::data(format!("the {place} has no field `{name}`, which pk.fields names"));
@@ -184,7 +192,7 @@ fn add_values<'a>(
     fields: &mut Vec<Field<'a>>,
     row: &'a Value,
     topic: &str,
-    is_event: bool,
+    operation: Option<&str>,
     settings: &Settings,
 ) -> Result<bool> {
     let values = fields_of(row).ok_or_else(|| {
@@ -199,12 +207,20 @@ fn add_values<'a>(
         if !is_selected {
             continue;
         }
-        if settings.unavailable.matches(&field.value) {
+        // A snapshot has all values.
+        if operation != Some("r") && settings.unavailable.matches(&field.value) {
             is_complete = false;
             continue;
         }
         let default = field.schema.and_then(|schema| schema.default.as_ref());
-        if let Some(default) = default.filter(|_| field.value.is_null() && settings.uses_defaults && !is_event) {
+        if let Some(default) =
+            default.filter(|_| field.value.is_null() && settings.uses_defaults && operation.is_none())
+        {
+            let (name, remedy) = (field.name, "set this key to false to keep nulls");
+            let key = "replace.null.with.default";
+            settings
+                .warnings
+                .warn(key, format_args!("a null in the field `{name}` of {topic} became its default; {remedy}"));
             field.value = Cow::Borrowed(default);
         }
         fields.push(field);
@@ -253,9 +269,34 @@ impl Unavailable {
     }
 }
 
+pub(super) fn shared_table(first: &str, second: &str, table: &TableName) -> String {
+    format!(
+        "the topics {first} and {second} share the table {table}; check `table.name.format`, or name their tables in \
+         `topics.to.tables.mapping`"
+    )
+}
+
 impl Naming {
-    fn needs_source(&self) -> bool {
+    pub(super) fn needs_source(&self) -> bool {
         self.schema_format.iter().chain([&self.table_format]).any(|format| format.contains("${source."))
+    }
+
+    /// Whether the format means to give the topic a table of its own.
+    pub(super) fn separates(&self, topic: &str) -> bool {
+        !self.by_topic.contains_key(topic)
+            && self.schema_format.iter().chain([&self.table_format]).any(|format| format.contains("${topic}"))
+    }
+
+    /// Fails if two topics get the same table only because their names are adjusted.
+    pub(super) fn check_topics(&self, topics: &[&str], dialect: Dialect) -> Result<(), ConfigError> {
+        let mut owners = HashMap::new();
+        for topic in topics.iter().filter(|topic| self.separates(topic)) {
+            let Ok(table) = self.table(topic, None) else { continue };
+            if let Some(other) = owners.insert(dialect.table_identity(&table), topic).filter(|other| *other != topic) {
+                return Err(ConfigError::new("topics", shared_table(other, topic, &table)));
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn fold_case(&self, name: &str) -> String {

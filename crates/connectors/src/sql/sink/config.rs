@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use connect_api::KeyType::{Boolean, Int, List, String as Text};
-use connect_api::{Config, ConfigError, Key};
+use connect_api::{Config, ConfigError, Key, Warnings};
 use jiff::tz::TimeZone;
 
 use super::DEBEZIUM_CLASS;
@@ -64,9 +64,30 @@ pub(super) fn keys() -> Vec<Key> {
         Key::new("string.binary.format", Text, "The encoding of strings that are written to binary columns.")
             .one_of(&["base64", "base64-url-safe", "hex"]),
         Key::new("delete.full.row", Boolean, "Whether delete events have the whole old row (REPLICA IDENTITY FULL)."),
-        Key::new("batch.size", Int, "The most rows in one statement.").within(0..=i32::MAX.into()).default("3000"),
+        Key::new("batch.size", Int, "The most rows in one statement.")
+            .within(0..=i32::MAX.into())
+            .default("3000")
+            .default_under(DEBEZIUM_CLASS, "500"),
+        Key::new("quote.identifiers", Text, "Under Debezium's class name, `true` keeps the case of names."),
     ];
     [crate::sql::connection_keys(), own].concat()
+}
+
+/// The keys that are read without a definition.
+pub(super) fn other_keys() -> Vec<&'static str> {
+    UNSUPPORTED.iter().map(|(key, _)| *key).chain(["connection.*"]).collect()
+}
+
+pub(super) fn ineffective(config: &Config) -> Vec<ConfigError> {
+    let mut found = Address::ineffective(config);
+    if config.text("pk.mode") == "none" && config.get("pk.fields").is_some() {
+        found.push(ConfigError::new("pk.fields", "it needs a `pk.mode`"));
+    }
+    if config.text("connector.class") != DEBEZIUM_CLASS {
+        found
+            .push(ConfigError::new("quote.identifiers", "it needs Debezium's class name; use `quote.sql.identifiers`"));
+    }
+    found
 }
 
 pub(super) fn unsupported(config: &Config) -> Vec<ConfigError> {
@@ -145,6 +166,7 @@ pub(super) struct Settings {
     pub uses_defaults: bool,
     pub unavailable: Unavailable,
     pub max_rows: usize,
+    pub warnings: Warnings,
 }
 
 pub(super) struct Naming {
@@ -211,11 +233,16 @@ impl Settings {
             uses_defaults: config.flag("replace.null.with.default"),
             unavailable: Unavailable::new(config.text("unavailable.value.placeholder")),
             max_rows: config.count("batch.size").max(1),
+            warnings: config.warnings().clone(),
         };
         if settings.key_mode == KeyMode::Kafka && settings.key_fields.is_empty() {
             settings.key_fields = ["__connect_topic", "__connect_partition", "__connect_offset"].map(Into::into).into();
         }
         settings.check()?;
+        // Tasks see only their own topics. A transform may rename them.
+        if config.get("transforms").is_none() {
+            settings.naming.check_topics(&config.list("topics"), dialect)?;
+        }
         Ok(settings)
     }
 

@@ -1,5 +1,7 @@
 //! Chooses the type of a new column, and converts values to the type of their column.
 
+use std::borrow::Cow;
+use std::cell::Cell;
 use std::ops::RangeInclusive;
 
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE, Engine};
@@ -9,6 +11,8 @@ use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 
 use super::config::{BinaryFormat, DecimalFormat, Settings, TimeUnit};
+use super::literals;
+use crate::digits;
 use crate::hex::{hex, unhex};
 use crate::sql::database::Kind;
 use crate::sql::dialect::Dialect;
@@ -23,8 +27,10 @@ const MAX_DAYS: u64 = 10_000_000;
 const MAX_USUAL_MS: u64 = 10_000_000_000_000;
 /// A little more than the milliseconds of the year 9999.
 const MAX_MS: u64 = 260_000_000_000_000;
-/// Sources mark PostgreSQL's `infinity` with numbers near the limit of 64 bits.
-const INFINITE: u64 = 9_223_372_036_000_000_000;
+/// The Gregorian calendar repeats after 400 years.
+const CYCLE: i128 = 146_097 * DAY;
+/// The years 1 to 9998.
+const USUAL_YEARS: RangeInclusive<i128> = -719_160 * DAY..=2_932_000 * DAY;
 
 /// The column type for one of Avro's or Debezium's logical types, and the nanoseconds in a unit of its number.
 fn named_type(schema: &Schema) -> Option<(Kind, i128)> {
@@ -108,16 +114,58 @@ pub(super) struct Converter<'a> {
     pub settings: &'a Settings,
     /// Values without a schema follow Debezium's conventions.
     pub is_event: bool,
+    /// Set when a column cannot hold all digits of its value.
+    pub has_rounded: Cell<bool>,
 }
 
 impl Converter<'_> {
     /// The parameter for a column. Text that is not understood here goes to the database, which may reject it.
     pub(super) fn parameter(&self, schema: Option<&Schema>, value: &Value, kind: &Kind) -> Result<Value> {
+        let parameter = self.convert(schema, value, kind)?;
+        if self.rounds(value, &parameter, kind) {
+            self.has_rounded.set(true);
+        }
+        Ok(parameter)
+    }
+
+    /// Whether the database rounds a parameter, which it does without an error.
+    fn rounds(&self, value: &Value, parameter: &Value, kind: &Kind) -> bool {
+        let is_sqlite = self.settings.dialect == Dialect::Sqlite;
+        let text = || parameter.as_str().map_or_else(|| Cow::Owned(parameter.to_string()), Cow::Borrowed);
+        match (kind, value) {
+            (_, Value::Null) | (Kind::Float | Kind::Double, Value::Float32(_)) | (Kind::Double, Value::Float64(_)) => {
+                false
+            }
+            (Kind::Float, _) => !digits::fits::<f32>(&text()),
+            (Kind::Double, _) => !digits::fits::<f64>(&text()),
+            (Kind::Integer(_), _) if parameter.as_i64().is_some() => false,
+            // SQLite stores a number as a 64-bit integer or a double, and a time as text.
+            (Kind::Decimal(_) | Kind::Integer(_), _) if is_sqlite => {
+                text().parse::<i64>().is_err() && !digits::fits::<f64>(&text())
+            }
+            _ if is_sqlite => false,
+            (Kind::Decimal(Some((_, scale))), _) => digits::scale(&text()) > Some((*scale).into()),
+            (Kind::Integer(_), _) => digits::scale(&text()) > Some(0),
+            (Kind::Time(kept) | Kind::Timestamp { digits: kept, .. }, _) => {
+                digits::fraction(&text()) > usize::from(*kept)
+            }
+            (Kind::Date, Value::String(text)) => text.split_once(['T', ' ']).is_some_and(|(_, time)| {
+                time.contains(':') && (!time.starts_with("00:00:00") || digits::fraction(time) > 0)
+            }),
+            _ => false,
+        }
+    }
+
+    fn convert(&self, schema: Option<&Schema>, value: &Value, kind: &Kind) -> Result<Value> {
         let is_postgres = self.settings.dialect == Dialect::Postgres;
-        let is_temporal = matches!(kind, Kind::Date | Kind::Time(_) | Kind::Timestamp { .. });
-        let number = value.as_i64().or(if let Value::Timestamp(ms) = value { Some(*ms) } else { None });
-        if let Some(number) = number.filter(|number| is_temporal && is_postgres && number.unsigned_abs() > INFINITE) {
-            return Ok(if number > 0 { "infinity" } else { "-infinity" }.into());
+        if is_postgres && let Some(text) = literals::infinity(value, kind, self.is_event) {
+            return Ok(text.into());
+        }
+        if is_postgres
+            && matches!(kind, Kind::Date | Kind::Timestamp { .. })
+            && let Some(text) = value.as_str().and_then(literals::distant_date)
+        {
+            return Ok(text.into());
         }
         if let Some(temporal) = self.temporal(schema, value, kind)? {
             let formatted = self.format(temporal, value, kind);
@@ -125,6 +173,9 @@ impl Converter<'_> {
         }
         Ok(match (kind, value) {
             (_, Value::Null) => Value::Null,
+            (Kind::Json, Value::String(_)) if matches!(schema.and_then(named_type), Some((Kind::Json, _))) => {
+                value.clone()
+            }
             (Kind::Json, Value::String(text)) if json::parse(&text.clone().into_bytes()).is_ok() => value.clone(),
             (Kind::Json, _) => to_json(schema, value)?,
             (Kind::Array(item), Value::Array(items)) => self.array(schema, items, item)?.into(),
@@ -134,29 +185,27 @@ impl Converter<'_> {
             {
                 self.base64_decimal(text, kind)?.map_or_else(|| value.clone(), |decimal| decimal.to_string().into())
             }
-            (Kind::Decimal(_) | Kind::Double | Kind::Text, Value::Struct(_) | Value::Map(_))
-                if let Some(decimal) = variable_decimal(value) =>
-            {
-                decimal.to_string().into()
-            }
+            (
+                Kind::Decimal(_) | Kind::Integer(_) | Kind::Float | Kind::Double | Kind::Text,
+                Value::Struct(_) | Value::Map(_),
+            ) if let Some(decimal) = variable_decimal(value) => decimal.to_string().into(),
             (Kind::Bits(length), _) if let Some(bytes) = self.debezium_bits(schema, value) => match is_postgres {
                 true => bit_string(&bytes, *length).into(),
                 false => Value::Bytes(bytes.iter().rev().copied().collect()),
             },
-            (Kind::Point, _) if let (Some(x), Some(y)) = (value.get("x"), value.get("y")) => {
-                format!("({x},{y})").into()
-            }
+            (Kind::Geometry, _) if let Some(text) = literals::geometry(value) => text.into(),
             (Kind::Hstore, _) if let Some(text) = hstore(value) => text.into(),
             (Kind::Interval, _) if let Some(number) = value.as_i64() => {
                 let is_micros = self.is_event || schema.and_then(named_type).is_some();
                 let unit = if is_micros { MICRO } else { self.unit(number, kind)? };
-                format!("{} microseconds", i128::from(number) * unit / MICRO).into()
+                // Before version 15, PostgreSQL reads only 32 bits of microseconds.
+                self.clock(i128::from(number) * unit)
             }
             (Kind::Integer(_), Value::Float32(_) | Value::Float64(_) | Value::Decimal(_)) => {
                 let whole = value.to_string().parse::<Decimal>().and_then(|number| number.with_scale(0));
                 whole.map_err(|_| Error::data("the number is not an integer"))?.to_string().into()
             }
-            (Kind::Text, Value::Bytes(bytes)) => {
+            (Kind::Text | Kind::Array(_), Value::Bytes(bytes)) => {
                 std::str::from_utf8(bytes).map_err(|_| Error::data("the bytes for a text column are not UTF-8"))?.into()
             }
             (Kind::Text, Value::Boolean(_)) => value.to_string().into(),
@@ -301,20 +350,25 @@ impl Converter<'_> {
             EPOCH.checked_add(SignedDuration::new(seconds, nanos.rem_euclid(1000 * MILLI) as i32)).ok()
         };
         let (zone, has_zone) = (&self.settings.zone, matches!(kind, Kind::Timestamp { has_zone: true, .. }));
+        // A distant date is converted as the same day of a nearer cycle, which the calendar library supports.
+        let (Temporal::Instant(nanos) | Temporal::Civil(nanos) | Temporal::Date(nanos) | Temporal::Time(nanos)) =
+            temporal;
+        let is_distant = self.settings.dialect == Dialect::Postgres && !USUAL_YEARS.contains(&nanos);
+        let cycles = if is_distant { nanos / CYCLE - 2 * nanos.signum() } else { 0 };
+        let near = nanos - cycles * CYCLE;
         let time = match (temporal, kind) {
             // Confluent's sink stores milliseconds in SQLite's NUMERIC columns.
-            (
-                Temporal::Instant(nanos) | Temporal::Civil(nanos) | Temporal::Date(nanos) | Temporal::Time(nanos),
-                Kind::Integer(_) | Kind::Decimal(_),
-            ) => return value.as_i64().or((nanos / MILLI).try_into().ok()).map(Value::Int64),
-            (Temporal::Time(nanos), _) => return Some(clock_text(nanos).into()),
-            (Temporal::Instant(nanos), _) if !has_zone && *zone != TimeZone::UTC => {
-                zone.to_datetime(Timestamp::from_nanosecond(nanos).ok()?)
+            (_, Kind::Integer(_) | Kind::Decimal(_)) => {
+                return value.as_i64().or((nanos / MILLI).try_into().ok()).map(Value::Int64);
             }
-            (Temporal::Civil(nanos) | Temporal::Date(nanos), _) if has_zone && *zone != TimeZone::UTC => {
-                TimeZone::UTC.to_datetime(zone.to_timestamp(calendar(nanos)?).ok()?)
+            (Temporal::Time(nanos), _) => return Some(self.clock(nanos)),
+            (Temporal::Instant(_), _) if !has_zone && *zone != TimeZone::UTC => {
+                zone.to_datetime(Timestamp::from_nanosecond(near).ok()?)
             }
-            (Temporal::Instant(nanos) | Temporal::Civil(nanos) | Temporal::Date(nanos), _) => calendar(nanos)?,
+            (Temporal::Civil(_) | Temporal::Date(_), _) if has_zone && *zone != TimeZone::UTC => {
+                TimeZone::UTC.to_datetime(zone.to_timestamp(calendar(near)?).ok()?)
+            }
+            _ => calendar(near)?,
         };
         let pattern = match (kind, temporal) {
             (Kind::Time(_), _) => "%H:%M:%S%.f",
@@ -322,7 +376,22 @@ impl Converter<'_> {
             (Kind::Date, _) | (_, Temporal::Date(_)) => "%Y-%m-%d",
             _ => "%Y-%m-%d %H:%M:%S%.f",
         };
-        Some(time.strftime(pattern).to_string().into())
+        let is_clock = matches!(kind, Kind::Time(_));
+        if *kind == Kind::Date && time.time() != EPOCH.time() || is_clock && time.date() != EPOCH.date() {
+            self.has_rounded.set(true);
+        }
+        let text = time.strftime(pattern).to_string();
+        Some(match is_distant && !is_clock {
+            true => literals::with_year(i128::from(time.year()) + 400 * cycles, text.get(4..)?).into(),
+            false => text.into(),
+        })
+    }
+
+    fn clock(&self, nanos: i128) -> Value {
+        if nanos % MICRO != 0 {
+            self.has_rounded.set(true);
+        }
+        clock_text(nanos).into()
     }
 
     /// An array in PostgreSQL's syntax.

@@ -6,12 +6,15 @@
 mod change;
 mod config;
 mod convert;
+mod literals;
+mod moves;
 mod statement;
 mod tables;
 mod task;
 
 use connect_api::{
-    ConfigError, Connector, ConnectorContext, ConnectorType, Description, Result, Task, TaskContext, async_trait,
+    Config, ConfigError, Connector, ConnectorContext, ConnectorType, Description, Result, Task, TaskContext,
+    async_trait,
 };
 
 use self::config::Settings;
@@ -29,6 +32,7 @@ impl Connector for SqlSink {
     fn description(&self) -> Description {
         let aliases = ["sql-sink", "io.aiven.connect.jdbc.JdbcSinkConnector", DEBEZIUM_CLASS];
         Description::new("io.confluent.connect.jdbc.JdbcSinkConnector", &aliases, config::keys())
+            .also_reads(&config::other_keys())
     }
 
     fn connector_type(&self) -> ConnectorType {
@@ -38,6 +42,10 @@ impl Connector for SqlSink {
     async fn validate(&self, context: &ConnectorContext) -> Vec<ConfigError> {
         let errors = config::unsupported(&context.config);
         if errors.is_empty() { check(context).await.err().into_iter().collect() } else { errors }
+    }
+
+    fn ineffective_keys(&self, config: &Config) -> Vec<ConfigError> {
+        config::ineffective(config)
     }
 
     async fn start(&self, context: TaskContext) -> Result<Task> {

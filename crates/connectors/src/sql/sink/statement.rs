@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use connect_api::{Result, Value};
+use connect_api::{Error, Result, Value};
 
 use super::config::{Action, Settings};
 use crate::sql::database::{Column, Database, Row, TableName};
@@ -39,11 +39,40 @@ pub(super) struct Operation {
     pub columns: Vec<usize>,
     pub key_count: usize,
     pub parameters: Row,
+    /// Whether the record had no TOAST placeholder.
+    pub is_complete: bool,
+    pub old_row: OldRow,
+}
+
+/// The row with the values that an operation lacks.
+pub(super) enum OldRow {
+    SameKey,
+    /// The key was updated from this one.
+    Key(Row),
+    /// The key was updated, and the old row is deleted separately.
+    Unknown,
 }
 
 impl Operation {
-    fn names(&self) -> Vec<&str> {
+    pub(super) fn names(&self) -> Vec<&str> {
         self.columns.iter().map(|position| &*self.table.quoted_columns[*position]).collect()
+    }
+
+    /// Whether its key is only a part of the table's primary key, and so may match several rows.
+    fn has_partial_key(&self) -> bool {
+        let columns = &self.table.columns;
+        self.columns[..self.key_count].iter().all(|position| columns[*position].is_key)
+            && (1..columns.iter().filter(|column| column.is_key).count()).contains(&self.key_count)
+    }
+
+    fn check_matched(&self, rows: u64) -> Result<bool> {
+        if rows > 1 && self.has_partial_key() {
+            let remedy = "check pk.fields and the source's key";
+            return Err(Error::data(format!(
+                "the key is only a part of the primary key and matches {rows} rows; {remedy}"
+            )));
+        }
+        Ok(rows > 0)
     }
 
     fn can_join(&self, other: &Operation) -> bool {
@@ -67,6 +96,7 @@ pub(super) fn runs<'a>(mut operations: &'a [Operation], settings: &Settings) -> 
     while let Some(first) = operations.first() {
         let max_rows = match first.action {
             Action::Insert | Action::Upsert => settings.max_rows,
+            Action::Delete if first.has_partial_key() => 1,
             Action::Delete => settings.max_rows.min(MAX_DELETE_ROWS),
             Action::Update | Action::Patch | Action::Truncate => 1,
         };
@@ -87,28 +117,61 @@ pub(super) fn runs<'a>(mut operations: &'a [Operation], settings: &Settings) -> 
     runs
 }
 
-/// Applies one of the [`runs`], or a part of one.
-pub(super) async fn apply(database: &mut dyn Database, run: &[Operation], dialect: Dialect) -> Result<()> {
-    let Some(first) = run.first() else { return Ok(()) };
+/// Applies one of the [`runs`], or a part of one. Returns false if an update or a patch found no row.
+pub(super) async fn apply(database: &mut dyn Database, run: &[Operation], dialect: Dialect) -> Result<bool> {
+    let Some(first) = run.first() else { return Ok(true) };
     let parameters = || run.iter().flat_map(|operation| operation.parameters.iter().cloned()).collect();
-    let has_values = first.columns.len() > first.key_count;
     let outcome = async {
-        if matches!(first.action, Action::Update | Action::Patch) && has_values {
-            let mut values_then_keys = first.parameters.clone();
-            values_then_keys.rotate_left(first.key_count);
-            let matched = database.execute(&update(first, dialect), values_then_keys).await?;
-            if matched > 0 || first.action == Action::Update {
-                return Ok(0);
+        match first.action {
+            Action::Update | Action::Patch => return patch(database, first, dialect).await,
+            Action::Truncate => {
+                _ = database.execute(&format!("DELETE FROM {}", first.table.quoted_name), Row::new()).await?
+            }
+            Action::Delete => {
+                _ = first.check_matched(database.execute(&delete(first, run.len(), dialect), parameters()).await?)?
+            }
+            Action::Insert | Action::Upsert => {
+                _ = database.execute(&insert(first, run.len(), dialect), parameters()).await?
             }
         }
-        let sql = match first.action {
-            Action::Truncate => format!("DELETE FROM {}", first.table.quoted_name),
-            Action::Delete => delete(first, run.len(), dialect),
-            _ => insert(first, run.len(), dialect),
-        };
-        database.execute(&sql, parameters()).await
+        Ok(true)
     };
-    outcome.await.map(drop).map_err(|error| error.context(format_args!("table {}", first.table.quoted_name)))
+    outcome.await.map_err(|error| error.context(format_args!("table {}", first.table.quoted_name)))
+}
+
+async fn patch(database: &mut dyn Database, operation: &Operation, dialect: Dialect) -> Result<bool> {
+    let Operation { parameters, key_count, .. } = operation;
+    // A statement must set at least one column.
+    let skipped = if parameters.len() > *key_count { *key_count } else { 0 };
+    let in_place = [&parameters[skipped..], &parameters[..*key_count]].concat();
+    let mut is_found =
+        operation.check_matched(database.execute(&update(operation, skipped, dialect), in_place).await?)?;
+    match &operation.old_row {
+        OldRow::Key(old) => {
+            // After a restart, the row may have moved already. In a collation that ignores case, both keys can also
+            // name the same row, which must stay.
+            if is_found {
+                let mut sql =
+                    Sql { text: delete(operation, 1, dialect) + " AND NOT (", dialect, parameters: *key_count };
+                sql.list(&operation.names()[..*key_count], true, " AND ");
+                let keys = [old, &parameters[..*key_count]].concat();
+                operation.check_matched(database.execute(&(sql.text + ")"), keys).await?)?;
+            }
+            let moved = database.execute(&update(operation, 0, dialect), [&parameters[..], old].concat()).await?;
+            is_found |= operation.check_matched(moved)?;
+        }
+        OldRow::Unknown if !is_found && operation.action == Action::Patch => {
+            return Err(Error::data(
+                "a key update lacks an unchanged TOAST value, and its delete is skipped or in another partition; set \
+                 REPLICA IDENTITY FULL on the source table",
+            ));
+        }
+        _ => {}
+    }
+    if !is_found && operation.action == Action::Patch {
+        database.execute(&insert(operation, 1, dialect), parameters.clone()).await?;
+    }
+    Ok(is_found)
 }
 
 /// SQL with numbered placeholders.
@@ -152,9 +215,10 @@ fn insert(operation: &Operation, rows: usize, dialect: Dialect) -> String {
     sql.text
 }
 
-fn update(operation: &Operation, dialect: Dialect) -> String {
+/// Sets all columns after the first `skipped`.
+fn update(operation: &Operation, skipped: usize, dialect: Dialect) -> String {
     let names = operation.names();
-    let (keys, others) = names.split_at(operation.key_count);
+    let (keys, others) = (&names[..operation.key_count], &names[skipped..]);
     let mut sql = Sql::new(format!("UPDATE {} SET ", operation.table.quoted_name), dialect);
     sql.list(others, true, ", ");
     sql.text += " WHERE ";
@@ -167,7 +231,7 @@ fn delete(operation: &Operation, rows: usize, dialect: Dialect) -> String {
     let mut sql = Sql::new(format!("DELETE FROM {} WHERE ", operation.table.quoted_name), dialect);
     for row in 0..rows {
         sql.text += if row == 0 { "" } else { " OR " };
-        sql.list(&keys, true, " AND ");
+        sql.list(&keys[..operation.key_count], true, " AND ");
     }
     sql.text
 }

@@ -3,17 +3,46 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use connect_api::{Error, Result};
+use connect_api::{Error, Result, Text};
 
-use super::change::{Change, Field};
+use super::change::{Change, Field, shared_table};
 use super::config::{Action, Settings};
 use super::convert::{Converter, column_kind};
-use super::statement::{Operation, Table};
+use super::statement::{OldRow, Operation, Table};
 use crate::sql::database::{Column, Database, TableName, find_column};
+use crate::sql::dialect::Dialect;
 
 const MAX_CACHED_TABLES: usize = 10_000;
 /// The sink adds no column beyond this many, which all three databases allow.
 const MAX_COLUMNS: usize = 1000;
+
+/// The first topic that was written to each table.
+#[derive(Default)]
+pub(super) struct Owners {
+    topics: HashMap<String, Text>,
+    last_checked: Text,
+}
+
+impl Owners {
+    /// Rejects a second topic for a table that is named after its topic. A fixed name merges topics on purpose.
+    pub(super) fn check(&mut self, topic: &Text, table: &TableName, settings: &Settings) -> Result<()> {
+        if *topic == self.last_checked {
+            return Ok(());
+        }
+        if self.topics.len() >= MAX_CACHED_TABLES {
+            self.topics.clear();
+        }
+        let owner = &*self.topics.entry(settings.dialect.table_identity(table)).or_insert_with(|| topic.clone());
+        if owner != topic && settings.naming.separates(owner) && settings.naming.separates(topic) {
+            return Err(Error::data(shared_table(owner, topic, table)));
+        }
+        if owner != topic && settings.naming.needs_source() {
+            settings.warnings.warn(&format!("{table} (merged)"), shared_table(owner, topic, table));
+        }
+        self.last_checked = topic.clone();
+        Ok(())
+    }
+}
 
 /// The known tables.
 #[derive(Default)]
@@ -125,7 +154,7 @@ fn next_alteration(columns: Option<&[Column]>, change: &Change<'_>, settings: &S
 }
 
 fn bind(table: Arc<Table>, change: &Change<'_>, index: usize, settings: &Settings) -> Result<Option<Operation>> {
-    let converter = Converter { settings, is_event: change.is_event };
+    let converter = Converter { settings, is_event: change.is_event, has_rounded: false.into() };
     let (mut columns, mut parameters) = (Vec::new(), Vec::new());
     let mut is_bound = vec![false; table.columns.len()];
     for (expected, field) in change.fields.iter().enumerate() {
@@ -136,11 +165,32 @@ fn bind(table: Arc<Table>, change: &Change<'_>, index: usize, settings: &Setting
         }
         let parameter = converter.parameter(field.schema, &field.value, kind);
         parameters.push(parameter.map_err(|error| error.context(format_args!("column `{name}`")))?);
+        let warn = |kind, message| settings.warnings.warn(&format!("{}.{name} ({kind})", change.table), message);
+        if converter.has_rounded.take() {
+            warn("rounded", "a value was rounded to the column's type; use a type with more digits, or text");
+        }
+        // MySQL's upsert matches rows by the table's keys, whatever the record's key is.
+        if settings.dialect == Dialect::MySql && change.action == Action::Upsert && expected < change.key_count {
+            if !table.columns[position].is_key {
+                warn("key", "the table's primary key lacks this field of the record's key; check that they match");
+            } else if field.value.as_str().is_some_and(|text| text.ends_with(' ')) {
+                warn("key", "a key ends in a space, which only a NO PAD collation distinguishes");
+            }
+        }
         columns.push(position);
     }
     match change.action {
         Action::Insert if columns.is_empty() => Err(Error::data("the value has no fields")),
         Action::Update if columns.len() == change.key_count => Ok(None),
-        action => Ok(Some(Operation { index, table, action, columns, key_count: change.key_count, parameters })),
+        action => Ok(Some(Operation {
+            index,
+            table,
+            action,
+            columns,
+            key_count: change.key_count,
+            parameters,
+            is_complete: change.is_complete,
+            old_row: OldRow::SameKey,
+        })),
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use connect_api::KeyType::{Boolean, Int, List, Long, String as Text};
-use connect_api::{Config, ConfigError, Key, Pattern};
+use connect_api::{Config, ConfigError, Key, Pattern, Warnings};
 use jiff::tz::TimeZone;
 
 use super::tables::TableFilter;
@@ -55,12 +55,29 @@ pub(super) fn keys() -> Vec<Key> {
         ]),
         Key::new("numeric.precision.mapping", Boolean, "The older form of numeric.mapping=precision_only."),
         Key::new("poll.interval.ms", Int, "The time between queries.").within(0..=i32::MAX.into()).default("5000"),
-        Key::new("batch.max.rows", Int, "The most rows in a batch.").within(1..=i32::MAX.into()).default("1000"),
+        Key::new("batch.max.rows", Int, "The most rows in a batch.")
+            .within(1..=i32::MAX.into())
+            .default("1000")
+            .default_under("io.aiven.connect.jdbc.JdbcSourceConnector", "100"),
         Key::new("table.poll.interval.ms", Long, "The time between searches for new tables.")
             .within(1..=i32::MAX.into())
             .default("60000"),
     ];
     [crate::sql::connection_keys(), own].concat()
+}
+
+/// The keys that are read without a definition.
+pub(super) fn other_keys() -> Vec<&'static str> {
+    UNSUPPORTED.iter().map(|(key, _)| *key).chain(["connection.*", super::TABLES_KEY]).collect()
+}
+
+pub(super) fn ineffective(config: &Config) -> Vec<ConfigError> {
+    let mut found = Address::ineffective(config);
+    for mode in ["incrementing", "timestamp"].into_iter().filter(|mode| !config.text("mode").contains(mode)) {
+        let own = keys().into_iter().filter(|key| key.name.starts_with(mode) && config.get(&key.name).is_some());
+        found.extend(own.map(|key| ConfigError::new(key.name, format!("it needs a `mode` with `{mode}`"))));
+    }
+    found
 }
 
 pub(super) fn unsupported(config: &Config) -> Vec<ConfigError> {
@@ -116,6 +133,7 @@ pub(super) struct Settings {
     pub delay: Duration,
     pub poll_interval: Duration,
     pub max_rows: usize,
+    pub warnings: Warnings,
 }
 
 impl Settings {
@@ -152,6 +170,7 @@ impl Settings {
             delay: config.millis("timestamp.delay.interval.ms"),
             poll_interval: config.millis("poll.interval.ms"),
             max_rows: config.count("batch.max.rows"),
+            warnings: config.warnings().clone(),
         })
     }
 }

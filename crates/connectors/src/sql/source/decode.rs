@@ -5,6 +5,7 @@ use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone};
 
 use super::config::{NumericMapping, Settings};
+use crate::digits;
 use crate::sql::database::{Column, Kind, Row};
 use crate::sql::dialect::Dialect;
 
@@ -19,6 +20,8 @@ pub(super) struct Decoder {
     /// The columns that it was made for.
     pub columns: Vec<Column>,
     kinds: Vec<Kind>,
+    /// For each column, whether a changed value has been reported.
+    has_warned: Vec<bool>,
     schema: Schema,
 }
 
@@ -32,15 +35,27 @@ impl Decoder {
             Field::new(&*column.name, schema(kind).with_optional(column.nullable || has_zero))
         };
         let schema = Schema::structure(columns.iter().zip(&kinds).map(field));
-        Decoder { columns: columns.to_vec(), kinds, schema: schema.with(|parts| parts.name = name.map(Into::into)) }
+        Decoder {
+            columns: columns.to_vec(),
+            has_warned: vec![false; kinds.len()],
+            kinds,
+            schema: schema.with(|parts| parts.name = name.map(Into::into)),
+        }
     }
 
-    pub(super) fn decode(&self, mut row: Row, zone: &TimeZone) -> Result<Data> {
+    pub(super) fn decode(&mut self, mut row: Row, settings: &Settings) -> Result<Data> {
         if row.len() != self.columns.len() {
             return Err(Error::retriable("the columns changed while the query started"));
         }
-        for ((cell, kind), column) in row.iter_mut().zip(&self.kinds).zip(&self.columns) {
-            *cell = convert(cell, kind, zone).ok_or_else(|| {
+        for (((cell, kind), column), has_warned) in
+            row.iter_mut().zip(&self.kinds).zip(&self.columns).zip(&mut self.has_warned)
+        {
+            if !*has_warned && let Some(change) = change(cell, &column.kind, kind) {
+                *has_warned = true;
+                let subject = format!("{}.{} (changed)", self.schema.name.as_deref().unwrap_or("query"), column.name);
+                settings.warnings.warn(&subject, format_args!("{change}; cast the column to text in a `query`"));
+            }
+            *cell = convert(cell, kind, &settings.zone).ok_or_else(|| {
                 let name = &column.name;
                 Error::failed(format!(
                     "a value in the column `{name}` does not fit its type; cast it to text in a query"
@@ -93,6 +108,30 @@ fn schema(kind: &Kind) -> Schema {
         Kind::Double => Type::Float64,
         Kind::Bytes => Type::Bytes,
         _ => Type::String,
+    })
+}
+
+/// How [`convert`] changes the value of a column with the type `declared`.
+fn change(cell: &Value, declared: &Kind, kind: &Kind) -> Option<&'static str> {
+    Some(match (kind, cell) {
+        (Kind::Date | Kind::Timestamp { .. }, Value::String(text)) if text.starts_with("0000-00-00") => {
+            "a zero date became null"
+        }
+        (Kind::Time(_) | Kind::Timestamp { .. }, Value::String(text)) if digits::fraction(text) > 3 => {
+            "a time lost its microseconds, because Connect's types have milliseconds"
+        }
+        (Kind::Date, _) if epoch_ms(cell, true, &TimeZone::UTC)? % DAY_MS != 0 => "a date lost its time of day",
+        (Kind::Double, Value::String(_) | Value::Int64(_))
+            if declared != kind && !digits::fits::<f64>(&cell.to_string()) =>
+        {
+            "a number was rounded to a double (see `numeric.mapping`)"
+        }
+        (Kind::Decimal(limits), Value::Float64(_)) if digits::scale(&cell.to_string())? > scale(*limits).into() => {
+            "a number was rounded to the declared scale"
+        }
+        (Kind::Boolean, Value::Int64(..0 | 2..)) => "a number other than 1 became true",
+        (Kind::Text | Kind::Any, Value::Bytes(_)) => "bytes in a text column became base64",
+        _ => return None,
     })
 }
 

@@ -28,6 +28,7 @@ impl Connector for SqlSource {
     fn description(&self) -> Description {
         let aliases = ["sql-source", "io.aiven.connect.jdbc.JdbcSourceConnector"];
         Description::new("io.confluent.connect.jdbc.JdbcSourceConnector", &aliases, config::keys())
+            .also_reads(&config::other_keys())
     }
 
     fn connector_type(&self) -> ConnectorType {
@@ -45,6 +46,7 @@ impl Connector for SqlSource {
             return Ok(vec![Properties::new()]);
         }
         let tables = tables::list(&mut *connect(context, Access::Read).await?, &settings).await?;
+        tables::check_topics(&tables, &settings)?;
         let count = max_tasks.min(tables.len()).max(1);
         let task = |first| {
             let own: Vec<_> =
@@ -70,6 +72,10 @@ impl Connector for SqlSource {
         Position::parse(offset).map(drop)
     }
 
+    fn ineffective_keys(&self, config: &Config) -> Vec<ConfigError> {
+        config::ineffective(config)
+    }
+
     async fn start(&self, context: TaskContext) -> Result<Task> {
         let settings = Settings::new(&context.connector.config)?;
         let tables = match settings.query {
@@ -92,7 +98,9 @@ async fn check(context: &ConnectorContext) -> Result<(), ConfigError> {
         let columns = query::columns_of_query(&mut *database, &settings).await;
         return Query::new(None, columns.map_err(|error| ConfigError::new("query", error))?, &settings).map(drop);
     }
-    for table in tables::list(&mut *database, &settings).await.map_err(connection_error)? {
+    let tables = tables::list(&mut *database, &settings).await.map_err(connection_error)?;
+    tables::check_topics(&tables, &settings)?;
+    for table in tables {
         if let Some(columns) = database.table(&table).await.map_err(connection_error)? {
             Query::new(Some(&table), columns, &settings)?;
         }

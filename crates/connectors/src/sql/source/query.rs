@@ -103,7 +103,12 @@ impl Query {
             (None, None) => order.first().map_or("1 = 1".to_owned(), |column| format!("{column} IS NOT NULL")),
         };
         let aliased_time = time.map(|time| format!("{time} AS vltava_position"));
-        let selected: Vec<String> = self.columns.iter().map(quote).chain(aliased_time).collect();
+        // MySQL prints a FLOAT with only six digits.
+        let exact = |column: &Column| match (settings.dialect, &column.kind) {
+            (Dialect::MySql, Kind::Float) => format!("{0} * 1e0 AS {0}", quote(column)),
+            _ => quote(column),
+        };
+        let selected: Vec<String> = self.columns.iter().map(exact).chain(aliased_time).collect();
         let order = if order.is_empty() { String::new() } else { format!("ORDER BY {}", order.join(", ")) };
         format!("SELECT {} FROM {} WHERE {condition} {order} {}", selected.join(", "), self.from, settings.suffix)
     }

@@ -1,5 +1,7 @@
 //! Finds the tables that a source reads.
 
+use std::collections::HashMap;
+
 use connect_api::{Config, ConfigError, Pattern, Result};
 
 use super::config::Settings;
@@ -76,4 +78,27 @@ pub(super) async fn list(database: &mut dyn Database, settings: &Settings) -> Re
     let mut tables: Vec<TableName> = accepted.collect();
     tables.sort();
     Ok(tables)
+}
+
+/// The topic of a table, or of the query.
+pub(super) fn topic(table: Option<&TableName>, settings: &Settings) -> String {
+    let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
+    let suffix = table.map(|table| table.name.replace(|letter| !is_legal(letter), "_"));
+    format!("{}{}", settings.topic_prefix, suffix.unwrap_or_default())
+}
+
+/// Fails if two tables have the same topic.
+pub(super) fn check_topics(tables: &[TableName], settings: &Settings) -> Result<(), ConfigError> {
+    let mut owners = HashMap::new();
+    for table in tables {
+        let topic = topic(Some(table), settings);
+        if let Some(other) = owners.insert(topic.clone(), table) {
+            let message = format!(
+                "the tables {other} and {table} would share the topic {topic}; select one as SCHEMA.NAME, and read the \
+                 other with another connector and `topic.prefix`"
+            );
+            return Err(ConfigError::new("table.whitelist", message));
+        }
+    }
+    Ok(())
 }

@@ -55,8 +55,13 @@ pub(super) async fn start(
 ) -> Result<SqlSourceTask> {
     let names: Vec<String> = tables.iter().flatten().map(ToString::to_string).collect();
     if settings.query.is_none() {
+        if names.is_empty() {
+            settings.warnings.warn("table.whitelist", "no table matches; check the lists and `table.types`");
+        }
         context.host.set_detail("tables", names.into());
     }
+    // A task configuration from an older version has not been checked.
+    super::tables::check_topics(&Vec::from_iter(tables.iter().flatten().cloned()), &settings)?;
     let mut streams = Vec::new();
     for table in tables {
         streams.push(Stream::open(table, &context, &settings).await?);
@@ -90,7 +95,10 @@ async fn read_until_error(
     let mut database = connect(context, Access::Read).await?;
     loop {
         for stream in streams.iter_mut() {
-            let outcome = stream.read(&mut *database, settings, batches).await;
+            let outcome = stream.read(&mut *database, settings, batches).await.map_err(|error| match error.kind {
+                ErrorKind::Data | ErrorKind::Failed if stream.would_repeat => Error::fatal(error),
+                _ => error,
+            });
             outcome.map_err(|error| match &stream.table {
                 Some(table) => error.context(format_args!("cannot read {table}")),
                 None => error.context("cannot run the query"),
@@ -107,6 +115,8 @@ struct Stream {
     partition: SourcePartition,
     /// The offset of the last batch.
     position: Position,
+    /// Whether the last batch of the running query left the offset unchanged, so that a restart sends it again.
+    would_repeat: bool,
     decoder: Option<Decoder>,
 }
 
@@ -134,10 +144,8 @@ impl Stream {
             Some(offset) => Position::parse(&offset)?,
             None => initial_position(context)?,
         };
-        let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
-        let suffix = table.as_ref().map(|table| table.name.replace(|letter| !is_legal(letter), "_"));
-        let topic = format!("{}{}", settings.topic_prefix, suffix.unwrap_or_default()).into();
-        Ok(Stream { table, topic, partition: partitions.swap_remove(0), position, decoder: None })
+        let topic = super::tables::topic(table.as_ref(), settings).into();
+        Ok(Stream { table, topic, partition: partitions.swap_remove(0), position, would_repeat: false, decoder: None })
     }
 
     /// Sends the rows that are new. A table that was dropped has none.
@@ -159,6 +167,7 @@ impl Stream {
             tokio::try_join!(database.select(&sql, sender), self.receive(rows, &query, settings, batches))?;
         // Only now is it known that the last timestamp has no more rows.
         self.send(last, position, batches).await?;
+        self.would_repeat = false;
         database.execute("ROLLBACK", Vec::new()).await.map(drop)
     }
 
@@ -179,13 +188,14 @@ impl Stream {
                 (complete, last) = (last, position);
             }
             if records.len() >= settings.max_rows || bytes >= MAX_BATCH_BYTES {
+                self.would_repeat = complete == self.position;
                 self.send(std::mem::take(&mut records), complete, batches).await?;
                 bytes = 0;
             }
             bytes += row.iter().map(cell_bytes).sum::<usize>();
             let name = self.table.as_ref().map(|table| &*table.name);
             let decoder = self.decoder.get_or_insert_with(|| Decoder::new(name, &query.columns, &row, settings));
-            records.push(Record::new(self.topic.clone(), decoder.decode(row, &settings.zone)?));
+            records.push(Record::new(self.topic.clone(), decoder.decode(row, settings)?));
         }
         Ok((records, last))
     }

@@ -8,17 +8,17 @@ use connect_api::{Data, ErrorKind, SinkRecord, SinkTask};
 use super::Database;
 use crate::sinks::{self, plain, record, records, rejected, typed};
 
-const UPSERT: [(&str, &str); 4] =
+pub(super) const UPSERT: [(&str, &str); 4] =
     [("insert.mode", "upsert"), ("pk.mode", "record_key"), ("pk.fields", "id"), ("delete.enabled", "true")];
 
-async fn start(database: &Database, own: &[(&str, &str)]) -> (Arc<TestHost>, Box<dyn SinkTask>) {
+pub(super) async fn start(database: &Database, own: &[(&str, &str)]) -> (Arc<TestHost>, Box<dyn SinkTask>) {
     let host = Arc::default();
     let task = database.start(&host, "sql-sink", own).await.unwrap();
     (host, sinks::sink(task))
 }
 
 /// Records of the topic `t`, from keys and values in JSON.
-fn keyed(pairs: &[(&str, &str)]) -> Vec<SinkRecord> {
+pub(super) fn keyed(pairs: &[(&str, &str)]) -> Vec<SinkRecord> {
     (0..).zip(pairs).map(|(offset, (key, value))| record("t", offset, plain(key), plain(value))).collect()
 }
 
