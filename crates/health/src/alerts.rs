@@ -44,7 +44,10 @@ fn finding(id: NodeId, alert: &Alert) -> Finding {
             "truncated-unconfirmed",
             format!("broker {id} truncated records that may have been committed"),
         )
-        .cause("a leader did not have them; after a clean election, none was acknowledged with acks=all")
+        .cause(
+            "they followed a corrupt batch at the start, or a leader did not have them; a clean election drops none \
+             that was acknowledged with acks=all",
+        )
         .remedy(recover),
         "stray-log" => Finding::warning("stray-log", format!("broker {id} has set logs aside"))
             .cause("they were corrupt or outdated and are fetched again, or their topic is unknown")

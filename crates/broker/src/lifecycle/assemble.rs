@@ -168,8 +168,6 @@ fn broker(node: &Node, peers: &Peers, background: &Group) -> Broker {
     // The level of the feature follows when the metadata log is read.
     let transactions =
         TransactionCoordinators::new(transaction_options(settings, 0), markers.clone(), clock.clone(), commit_timeout);
-    let max_copy_bytes = settings.get_long("vltava.log.truncated.max.bytes") as u64;
-    node.directories.with_metadata().for_each(|directory| directory.limit_copies(max_copy_bytes));
     let logs = LogManager {
         node: node.id,
         settings: settings.clone(),

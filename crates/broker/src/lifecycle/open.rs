@@ -101,6 +101,7 @@ fn load(
     let threads = settings.get_int("num.recovery.threads.per.data.dir").max(1) as usize;
     let online: Vec<_> = all.iter().filter(|directory| directory.failure().is_none()).cloned().collect();
     let mut found = Vec::with_capacity(online.len());
+    online.iter().for_each(|it| it.limit_copies(settings.get_long("vltava.log.truncated.max.bytes") as u64));
     for (directory, loaded) in online.iter().zip(load_all(&online, &options_of, threads)) {
         match loaded {
             Ok(loaded) => found.push((directory.clone(), loaded)),

@@ -2,6 +2,7 @@
 //! with segment files and a note. The note is written last, and its name gives the reason.
 
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use types::{NO_EPOCH, Offset, TopicPartition, Uuid, canary};
 use super::LogDirectory;
 use crate::error::StorageError;
 use crate::format::partition_metadata;
-use crate::log::Log;
+use crate::log::{CopySource, Log};
 use crate::names::{self, DirectoryName};
 use crate::segment::{Headers, Step};
 
@@ -92,19 +93,44 @@ impl LogDirectory {
     /// Copies the batches from this offset on durably, as far as the size limit allows. Returns the copy's directory and
     /// the number of bytes that did not fit. After an error the log must not be truncated.
     pub fn keep_copy(&self, log: &Log, from: Offset, reason: Truncation) -> Result<(PathBuf, u64), StorageError> {
+        let source = CopySource {
+            partition: log.partition(),
+            topic_id: log.topic_id(),
+            epoch: log.latest_epoch().unwrap_or(NO_EPOCH),
+            offsets: from..log.log_end_offset(),
+            high_watermark: log.high_watermark(),
+            each_slice: &|visit| log.each_slice_from(from, visit),
+        };
+        self.write_copy(source, reason)
+    }
+
+    /// Copies the intact batches that recovery is about to truncate, because they follow a corrupt one.
+    pub(super) fn keep_discarded(&self, source: CopySource<'_>) -> Result<(), StorageError> {
+        let (partition, offset) = (source.partition, source.offsets.start);
+        let (copy, omitted_bytes) = self.write_copy(source, Truncation::Unconfirmed)?;
+        tracing::error!(
+            %partition, offset, copy = %copy.display(), omitted_bytes,
+            "truncating intact batches that follow a torn or corrupt one; read the copy with `vltava log dump`, then \
+             delete it"
+        );
+        Ok(())
+    }
+
+    fn write_copy(&self, source: CopySource<'_>, reason: Truncation) -> Result<(PathBuf, u64), StorageError> {
+        let CopySource { partition, topic_id, epoch, offsets: Range { start: from, end }, high_watermark, each_slice } =
+            source;
         self.health.check()?;
         let mut budget = self.copies.lock();
         let mut left = self.copy_allowance(&mut budget, reason)?;
-        let (end, high_watermark) = (log.log_end_offset(), log.high_watermark());
         // A retry gets the same name. At the limit, all notes of a partition share one directory.
-        let identity = format!("{} {from} {}", log.topic_id(), log.latest_epoch().unwrap_or(NO_EPOCH));
+        let identity = format!("{topic_id} {from} {epoch}");
         let id = u128::from(crc_fast::crc32_iscsi(identity.as_bytes())) << 96 | (reason as u128) << 64 | end as u128;
         let id = if left == 0 { Uuid::ZERO } else { Uuid::from_bytes(id.to_be_bytes()) };
-        let path = self.path.join(names::stray_directory(log.partition(), id));
+        let path = self.path.join(names::stray_directory(partition, id));
         let failed = |error| self.failed("write", &path, error);
         self.disk.create_dir_all(&path).map_err(failed)?;
         let (mut kept, mut omitted) = (0, 0);
-        log.each_slice_from(from, |base_offset, slice| {
+        each_slice(&mut |base_offset, slice| {
             let name = names::file_name(base_offset, names::LOG);
             let copied = self.copy_slice(&slice, left, &path.join(name)).map_err(failed)?;
             (kept, omitted) = (kept + copied, omitted + u64::from(slice.length).saturating_sub(copied));
@@ -117,7 +143,7 @@ impl LogDirectory {
              kept.bytes={kept}\nomitted.bytes={omitted}\n",
             self.clock.now_ms()
         );
-        let identity = partition_metadata::encode(log.topic_id());
+        let identity = partition_metadata::encode(topic_id);
         self.disk.write_durably(&path.join(names::PARTITION_METADATA), &identity).map_err(failed)?;
         self.disk.write_durably(&path.join(reason.note()), note.as_bytes()).map_err(failed)?;
         self.disk.sync_dir(&self.path).map_err(failed)?;

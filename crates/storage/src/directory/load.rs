@@ -359,7 +359,7 @@ impl LogDirectory {
     ) -> Result<Summary, StorageError> {
         let path = self.path.join(names::partition_directory(partition));
         let home = Arc::new(Home::new(self.disk.clone(), partition.clone(), path, self.health.clone()));
-        crate::log::load(&home, options, hints)
+        crate::log::load(&home, options, hints, &|source| self.keep_discarded(source))
     }
 
     fn partitions(&self) -> Result<Vec<TopicPartition>, DirectoryError> {

@@ -122,6 +122,7 @@ impl LogDirectory {
         let short = first_short_log(loaded, committed).or_else(|| first_short_log(loaded, &file.logs.ends));
         let doubt = match short {
             Some(partition) => Some(format!("{partition} is shorter than before")),
+            None if self.health.run.has_discarded_batches() => Some("a log may be corrupt".to_owned()),
             // A power failure tears unacknowledged writes. A killed process seldom does.
             None if file.is_same_boot => self.health.run.has_torn_log().then(|| "a log ends inside a batch".to_owned()),
             None => (!is_synced).then(|| "the machine has restarted".to_owned()),

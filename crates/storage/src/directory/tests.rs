@@ -328,3 +328,26 @@ fn truncation_lowers_the_recovery_point_of_a_log_that_restarted_at_a_higher_offs
     directory.lower_recovery_points(&logs).unwrap();
     assert!(stored().contains("t 0 40\n"), "{}", stored());
 }
+
+#[test]
+fn recovery_keeps_a_copy_of_the_batches_behind_a_corrupt_one() {
+    for corrupt in 0..5 {
+        let disk = formatted();
+        let directory = open(&disk, "c", 1).unwrap();
+        directory.load(&|_| Arc::default(), 1).unwrap();
+        let log = directory.create_log(TopicPartition::new("t", 0), Uuid::ZERO, Arc::default());
+        (0..5).for_each(|_| append(&log, 1));
+        drop((log, directory));
+        let segment = Path::new("/d/t-0/00000000000000000000.log");
+        let mut bytes = disk.read(segment).unwrap();
+        let end = bytes.len() / 5 * (corrupt + 1);
+        bytes[end - 2] ^= 1;
+        disk.write_durably(segment, &bytes).unwrap();
+
+        let directory = open(&disk, "c", 1).unwrap();
+        directory.limit_copies(1 << 20);
+        assert_eq!(directory.load(&|_| Arc::default(), 1).unwrap().logs[0].log_end_offset(), corrupt as i64);
+        let read = |stray: Stray| disk.read(&stray.path.join(format!("{:020}.log", corrupt + 1))).unwrap();
+        assert_eq!(directory.strays().unwrap().into_iter().flat_map(read).collect::<Vec<_>>(), bytes[end..]);
+    }
+}

@@ -13,6 +13,7 @@ mod admission;
 mod append;
 mod bookmarks;
 mod compaction;
+mod discarded;
 mod group;
 mod headroom;
 mod index_check;
@@ -58,6 +59,7 @@ pub use timestamps::OffsetAndTimestamp;
 pub use truncate::Truncated;
 pub use verify::{Gaps, Verified};
 
+pub(crate) use discarded::CopySource;
 pub(crate) use recovery::{Changes, Hints, load};
 pub(crate) use relocate::Relocation;
 

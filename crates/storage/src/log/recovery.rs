@@ -6,7 +6,7 @@
 //!    took one. Segments before that are left alone, apart from indexes that are missing or invalid.
 //! 2. Every batch from there on is read: format, length, CRC, and offsets that never fall. The first one that is not as
 //!    it should be ends the log, and so do a tail of zeros and a gap that a loss of power left between two segments (`seams`); later
-//!    segments are removed.
+//!    segments are removed. Intact batches behind a corrupt one are copied first (`discarded`).
 //! 3. That end is never before the recovery point, because everything before it was synced: damage there is reported, the
 //!    partition stays out of use, and another replica can repair it. Nothing is cut off. The exception is a last segment that
 //!    was replaced after a clean stop: a copy taken from a running node may end in an incomplete batch.
@@ -21,6 +21,7 @@ use batch::{BatchView, Header};
 use runtime::Entry;
 use types::{CLUSTER_METADATA, LeaderEpoch, NO_EPOCH, Offset, Uuid, canary};
 
+use super::discarded::{CopySource, Keep, intact_batches};
 use super::index_check::repair_indexes;
 use super::leader_epochs::{read_epochs, with_earlier_epochs};
 use super::replay::{apply, newest_snapshot, snapshot_offsets};
@@ -33,7 +34,6 @@ use crate::error::StorageError;
 use crate::format::logs_checkpoint::Summary;
 use crate::format::txn_index::AbortedTransaction;
 use crate::format::{padding, partition_metadata};
-use crate::inspect::{BatchFile, Found};
 use crate::names;
 use crate::options::LogOptions;
 use crate::producers::{Applied, Producers};
@@ -66,7 +66,12 @@ pub(crate) enum Changes {
 }
 
 /// Brings the directory into order.
-pub(crate) fn load(home: &Arc<Home>, options: &LogOptions, mut hints: Hints) -> Result<Summary, StorageError> {
+pub(crate) fn load(
+    home: &Arc<Home>,
+    options: &LogOptions,
+    mut hints: Hints,
+    keep: Keep<'_>,
+) -> Result<Summary, StorageError> {
     let topic_id = read_topic_id(home)?;
     let files = swap::tidy(home)?;
     let (segments, seams) = find_segments(home, &files);
@@ -87,6 +92,7 @@ pub(crate) fn load(home: &Arc<Home>, options: &LogOptions, mut hints: Hints) -> 
     let mut recovery = Recovery {
         home,
         options,
+        keep,
         hints,
         synced,
         epochs,
@@ -152,6 +158,7 @@ fn find_segments(home: &Arc<Home>, files: &[Entry]) -> (Vec<Arc<Segment>>, Seams
 struct Recovery<'a> {
     home: &'a Arc<Home>,
     options: &'a LogOptions,
+    keep: Keep<'a>,
     hints: Hints,
     /// The recovery point in the checkpoint file. Above the one in `hints` if the last segment was replaced.
     synced: Offset,
@@ -364,7 +371,7 @@ impl Recovery<'_> {
         }
         if was_complete
             || is_below(self.hints.recovery_point)
-            || (is_below(self.synced) && self.has_batch_from(&segment, position)?)
+            || (is_below(self.synced) && intact_batches(self.home, &segment, position)?.is_some())
         {
             return Err(segment.damaged(position, reason));
         }
@@ -372,6 +379,10 @@ impl Recovery<'_> {
         tracing::warn!(%partition, segment = segment.base_offset, position, reason, log_end = self.end, "truncating an incomplete or corrupt batch at the end of the log");
         if *partition.topic != *CLUSTER_METADATA {
             self.home.health().run.note_torn_log();
+            // A segment that merely ends early was not flushed, and neither were the later ones.
+            if position < segment.size() {
+                self.keep_intact_batches(index, position)?;
+            }
         }
         // The latest first: whenever this is interrupted, what is left is a log.
         for later in self.segments.drain(index + 1..).rev() {
@@ -387,19 +398,21 @@ impl Recovery<'_> {
         segment.sync()
     }
 
-    /// Returns true if an intact batch follows this position: the bytes there are then corrupt, not an incomplete end.
-    fn has_batch_from(&self, segment: &Segment, position: u64) -> Result<bool, StorageError> {
-        let failed = |error| segment.failed("read", error);
-        let mut file = BatchFile::open(&self.home.disk, &self.home.file(&segment.name(names::LOG))).map_err(failed)?;
-        file.seek(position);
-        while let Some(found) = file.next_found().map_err(failed)? {
-            if let Found::Batch { bytes, .. } = found
-                && BatchView::parse_stored(&bytes).is_ok_and(|batch| batch.crc_is_valid())
-            {
-                return Ok(true);
-            }
+    fn keep_intact_batches(&self, index: usize, mut position: u64) -> Result<(), StorageError> {
+        let mut found = Vec::new();
+        for segment in &self.segments[index..] {
+            found.extend(intact_batches(self.home, segment, std::mem::take(&mut position))?);
         }
-        Ok(false)
+        let Some((last, _)) = found.last() else { return Ok(()) };
+        self.home.health().run.note_discarded_batches();
+        (self.keep)(CopySource {
+            partition: &self.home.partition,
+            topic_id: read_topic_id(self.home)?,
+            epoch: self.epoch,
+            offsets: self.end..last.end,
+            high_watermark: -1,
+            each_slice: &|visit| found.iter().try_for_each(|(offsets, slice)| visit(offsets.start, slice.clone())),
+        })
     }
 
     /// Writes what was rebuilt, and says what the directory holds.

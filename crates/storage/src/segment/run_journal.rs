@@ -16,6 +16,7 @@ const MAX_APPENDED_BYTES: u64 = 1 << 20;
 pub(crate) struct RunJournal {
     open: Mutex<Option<OpenJournal>>,
     has_torn_log: AtomicBool,
+    has_discarded_batches: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -73,6 +74,15 @@ impl RunJournal {
     /// Recovery has truncated an incomplete batch of a topic's log.
     pub(crate) fn note_torn_log(&self) {
         self.has_torn_log.store(true, Ordering::Relaxed);
+    }
+
+    /// Intact batches followed it, so it may have been complete once.
+    pub(crate) fn note_discarded_batches(&self) {
+        self.has_discarded_batches.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_discarded_batches(&self) -> bool {
+        self.has_discarded_batches.load(Ordering::Relaxed)
     }
 
     pub(crate) fn has_torn_log(&self) -> bool {

@@ -1,0 +1,54 @@
+//! Finds the intact batches behind a corrupt one. Above the recovery point, corruption cannot be told from a torn
+//! write, so recovery truncates the log there. Those batches may have been acknowledged, and are copied first.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use batch::BatchView;
+use runtime::FileSlice;
+use types::{LeaderEpoch, Offset, TopicPartition, Uuid};
+
+use crate::error::StorageError;
+use crate::inspect::{BatchFile, Found};
+use crate::names;
+use crate::segment::{Home, Segment};
+
+/// Takes a part of a segment, with its first offset.
+type Visit<'v> = &'v mut dyn FnMut(Offset, FileSlice) -> Result<(), StorageError>;
+/// Stores a copy durably.
+pub(crate) type Keep<'k> = &'k dyn Fn(CopySource<'_>) -> Result<(), StorageError>;
+
+/// Records that are about to be truncated.
+pub(crate) struct CopySource<'s> {
+    pub partition: &'s TopicPartition,
+    pub topic_id: Uuid,
+    pub epoch: LeaderEpoch,
+    pub offsets: Range<Offset>,
+    /// -1 if it is unknown.
+    pub high_watermark: Offset,
+    pub each_slice: &'s dyn Fn(Visit<'_>) -> Result<(), StorageError>,
+}
+
+/// The offsets and the bytes from the first intact batch at or after `position` to the last one.
+pub(super) fn intact_batches(
+    home: &Home,
+    segment: &Arc<Segment>,
+    position: u64,
+) -> Result<Option<(Range<Offset>, FileSlice)>, StorageError> {
+    let failed = |error| segment.failed("read", error);
+    let mut file = BatchFile::open(&home.disk, &home.file(&segment.name(names::LOG))).map_err(failed)?;
+    file.seek(position);
+    let (mut first, mut end) = (None, (0, 0));
+    while let Some(found) = file.next_found().map_err(failed)? {
+        if let Found::Batch { bytes, position, .. } = found
+            && let Ok(batch) = BatchView::parse_stored(&bytes)
+            && batch.crc_is_valid()
+        {
+            first.get_or_insert((batch.base_offset(), position));
+            end = (batch.next_offset(), position + bytes.len() as u64);
+        }
+    }
+    let Some((offset, position)) = first else { return Ok(None) };
+    let slice = FileSlice { file: segment.file()?, position, length: (end.1 - position) as u32, bytes: None };
+    Ok(Some((offset..end.0, slice)))
+}
