@@ -1,6 +1,7 @@
 //! The node's log directories and the logs in them.
 
 pub(crate) mod leaderless;
+mod replaced;
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::path::Path;
@@ -14,6 +15,7 @@ use storage::{Log, LogDirectories, LogDirectory, LogOptions, Removal, StorageErr
 use types::{CLUSTER_METADATA, LeaderEpoch, NO_EPOCH, NodeId, Offset, TimestampMs, TopicPartition, Uuid};
 
 use self::leaderless::LogReports;
+use self::replaced::ReplacedLogs;
 use crate::partition::Partition;
 use crate::tasks;
 
@@ -38,6 +40,7 @@ pub(crate) struct Directories {
     /// The metadata has said which of the loaded logs are in use.
     are_claimed: AtomicBool,
     pub(crate) log_reports: LogReports,
+    pub(crate) replaced: ReplacedLogs,
 }
 
 /// Where the log of a replica should be.
@@ -131,6 +134,7 @@ impl Directories {
             .flatten()
             .collect();
         Directories {
+            replaced: ReplacedLogs::read(all.all()),
             all,
             metadata,
             damaged,
@@ -187,7 +191,8 @@ impl Directories {
     /// Takes a corrupt log out of use and keeps its files under another name.
     pub(crate) fn set_aside(&self, partition: &Partition) {
         let (name, index) = (partition.log().partition(), partition.directory());
-        match partition.log().set_aside() {
+        let listed = self.replaced.add(&self.all.all()[index], name, Some(partition.log_end()));
+        match listed.and_then(|()| partition.log().set_aside()) {
             Ok(kept) => {
                 log_replaced(name, &kept);
                 self.forget(index, std::slice::from_ref(name));
@@ -221,6 +226,7 @@ impl Directories {
         self.check_segments(name, place)?;
         if place.is_new {
             self.incomplete_ends.lock().remove(name);
+            self.replaced.remove(name);
         }
         if self.is_damaged(&name.topic, name.partition) {
             if !place.is_new && !place.can_be_fetched {
@@ -280,6 +286,9 @@ impl Directories {
     fn make_way_for(&self, name: &TopicPartition, place: Place) -> Result<(), StorageError> {
         let index = self.damaged.lock().get(name).copied();
         if let Some(directory) = index.and_then(|index| self.at(index)) {
+            if !place.is_new {
+                self.replaced.add(directory, name, self.incomplete_end(&name.topic, name.partition).map(|it| it.1))?;
+            }
             let kept = directory.set_aside(name)?;
             if place.is_new {
                 tracing::warn!(partition = %name, kept = %kept.display(), "set aside a corrupt log of an earlier topic with the same name");
@@ -310,8 +319,8 @@ impl Directories {
                 Some(reason) => Err(reason),
                 None if place.assigned.is_reserved() || place.can_be_fetched => choose(),
                 None => Err(format!(
-                    "no directory in log.dirs has the id {}; restore that directory and restart, or delete the topic \
-                     if the directory is lost",
+                    "no directory in log.dirs has the id {}; restore that directory and restart; if it is lost, elect \
+                     another replica or delete the topic",
                     place.assigned
                 )
                 .into()),
@@ -324,6 +333,7 @@ impl Directories {
         let mut gone: BTreeMap<usize, Vec<TopicPartition>> = BTreeMap::new();
         for partition in partitions {
             self.remove(partition.log());
+            self.replaced.remove(partition.log().partition());
             gone.entry(partition.directory()).or_default().push(partition.log().partition().clone());
         }
         gone.iter().for_each(|(&index, names)| self.forget(index, names));

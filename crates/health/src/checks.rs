@@ -169,9 +169,10 @@ fn explain_absence(snapshot: &Snapshot, damage: Damage, absent: &BTreeSet<NodeId
 fn explain_waiting_election(running: &[NodeId], down: &[NodeId]) -> (String, String) {
     let (awaited, remedy) = match down {
         [] => (
-            "a replica that is corrupt, lacks segments or is on a failed disk".to_owned(),
-            "read the brokers' logs, repair the replica, and restart its broker; to accept removed segments, delete \
-             vltava-missing-segments in its log directory first"
+            "a replica that is corrupt, lacks segments, is on a failed or replaced disk, or diverges from the others"
+                .to_owned(),
+            "read the brokers' logs, repair the replica or mount its old disk, and restart its broker; to accept \
+             removed segments, delete vltava-missing-segments in its log directory first"
                 .to_owned(),
         ),
         _ => (named("broker", down), format!("start {}", named("broker", down))),

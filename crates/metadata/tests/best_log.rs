@@ -57,14 +57,34 @@ fn replicas_that_failed_together_stay_eligible_only_until_a_leader_can_commit() 
 }
 
 #[test]
-fn a_later_epoch_wins_unless_it_replaces_committed_records() {
-    for (completeness, high_watermark, leader) in [(Intact, 10, 2), (Doubtful, 11, 2), (Doubtful, 10, 1)] {
+fn a_later_epoch_does_not_replace_records_that_may_be_committed() {
+    for (completeness, high_watermark, leader) in [(Intact, 10, 2), (Doubtful, 11, 2), (Doubtful, 10, -1)] {
         let mut cluster = after_outage();
         report(&mut cluster, 1, Doubtful, [1, 10, 10, 12], &[]);
         report(&mut cluster, 3, Doubtful, [0, 0, 5, 5], &[]);
         report(&mut cluster, 2, completeness, [0, 0, high_watermark, 11], &[]);
         assert_eq!(cluster.partition("t", 0).leader, leader, "{completeness:?} {high_watermark}");
     }
+}
+
+#[test]
+fn a_later_epoch_wins_if_it_is_the_last_or_committed_or_continues_the_other_logs() {
+    for log in [[2, 10, 10, 12], [1, 10, 11, 12], [1, 11, 10, 12]] {
+        let mut cluster = after_outage();
+        report(&mut cluster, 1, Doubtful, log, &[]);
+        report(&mut cluster, 3, Doubtful, [0, 0, 5, 5], &[]);
+        report(&mut cluster, 2, Doubtful, [0, 0, 10, 11], &[]);
+        assert_eq!(cluster.partition("t", 0).leader, 1, "{log:?}");
+    }
+}
+
+#[test]
+fn one_intact_log_of_three_waits_for_a_second_one() {
+    let mut cluster = after_outage();
+    report(&mut cluster, 3, Intact, [0, 0, 5, 5], &[]);
+    assert_eq!(cluster.partition("t", 0).leader, -1);
+    report(&mut cluster, 2, Doubtful, [0, 0, 5, 9], &[]);
+    assert_eq!(cluster.partition("t", 0).leader, 2);
 }
 
 #[test]

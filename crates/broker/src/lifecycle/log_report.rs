@@ -51,7 +51,9 @@ fn describe(node: &Node, image: &ClusterImage, key: Key, completeness: Completen
         if let Some((last_epoch, end_offset)) = directories.incomplete_end(&topic.name, number) {
             return Some(ReportedLog { last_epoch, end_offset, ..without_log(Completeness::Unreadable) });
         }
-        let may_exist = directories.is_damaged(&topic.name, number) || directories.iter().any(|it| it.is_offline());
+        let may_exist = directories.is_damaged(&topic.name, number)
+            || directories.replaced.may_exceed(&topic.name, number, 0)
+            || directories.iter().any(|it| it.is_offline());
         return Some(without_log(if may_exist { Completeness::Unreadable } else { Completeness::Doubtful }));
     };
     if directories.at(replica.directory())?.failure().is_some() {
@@ -64,6 +66,9 @@ fn describe(node: &Node, image: &ClusterImage, key: Key, completeness: Completen
         && !is_electable(registration, node.id)
     {
         return Some(ReportedLog { last_epoch, end_offset, ..without_log(Completeness::Unreadable) });
+    }
+    if directories.replaced.may_exceed(&topic.name, number, position.fetch_offset) {
+        return Some(without_log(Completeness::Unreadable));
     }
     // The start matters only if the epoch has no committed record, and looking it up can read a file.
     let last_epoch_start = match replica.high_watermark() < position.fetch_offset {

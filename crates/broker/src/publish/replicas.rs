@@ -16,7 +16,7 @@ use types::{CONSUMER_OFFSETS, LeaderEpoch, NO_NODE, NodeId, TRANSACTION_STATE, T
 
 use super::topic_config::TopicConfig;
 use crate::coordinator::{GroupCoordinators, TransactionCoordinators, group_options, transaction_options};
-use crate::directories::{Directories, Place};
+use crate::directories::{Directories, Place, is_electable};
 use crate::fetchers::Fetchers;
 use crate::live_config::LiveConfig;
 use crate::moves;
@@ -217,6 +217,9 @@ impl ReplicaPublisher {
 
     fn change_role(&self, partition: &Arc<Partition>, registration: &PartitionImage) {
         partition.set_placement(self.node, Some(registration));
+        if is_electable(registration, self.node) {
+            self.directories.replaced.remove(partition.log().partition());
+        }
         if registration.leader != self.node {
             return self.follow(partition, registration.leader, registration.leader_epoch);
         }

@@ -115,6 +115,13 @@ impl World {
         self.wait_for("R15: a broker does not start", WAIT_MS, |world| world.machine(broker).is_serving());
     }
 
+    /// Requests an unclean election for every partition without a leader.
+    pub(super) fn force_elections(&mut self) {
+        let mut client = self.client("admin");
+        let request = ElectLeadersRequest { election_type: 1, topic_partitions: None, ..Default::default() };
+        self.complete(async move { while client.ask(2, &request).await.is_err() {} });
+    }
+
     fn await_leader(&mut self, broker: NodeId) {
         self.wait_for("P11: no election", WAIT_MS, |world| world.replica(broker).is_some_and(|it| it.is_leader()));
     }

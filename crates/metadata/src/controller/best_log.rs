@@ -7,8 +7,11 @@
 //! | An eligible replica reports | The election waits for |
 //! |---|---|
 //! | [`Completeness::Complete`] | no other replica |
-//! | [`Completeness::Intact`] | the replicas on unfenced brokers |
+//! | [`Completeness::Intact`] | the replicas on unfenced brokers, and a second one if writes need two of three |
 //! | neither | every replica that could hold more |
+//!
+//! Without a complete or intact replica, an operator must decide in two cases: the disks that could commit by themselves
+//! were replaced, or two logs diverge and either may be the committed one.
 //!
 //! A broker that reports says so in its registration. Kafka's rules apply to a partition with a replica on any other.
 
@@ -109,6 +112,8 @@ struct Known<'c> {
     covered: &'c [(NodeId, i64)],
     is_eligible: bool,
     is_last_leader: bool,
+    /// The broker no longer has the directory of this replica. Its disk may only be unmounted.
+    lacks_directory: bool,
 }
 
 impl Known<'_> {
@@ -128,6 +133,15 @@ impl Known<'_> {
         own.last_epoch > theirs.last_epoch && theirs.last_epoch != NO_EPOCH && (lacks_committed || is_overruled)
     }
 
+    /// Does `other` have records of an earlier epoch where this log has a later one that may be uncommitted?
+    fn is_disputed_by(&self, other: &Known<'_>) -> bool {
+        let (own, theirs) = (&self.log, &other.log);
+        // Only a leader between that epoch and the current one can have committed the other records.
+        (theirs.last_epoch.saturating_add(1)..own.leader_epoch - 1).contains(&own.last_epoch)
+            && theirs.last_epoch != NO_EPOCH
+            && (own.high_watermark..theirs.end_offset).contains(&own.last_epoch_start)
+    }
+
     fn has_committed_records(&self) -> bool {
         self.is_eligible && matches!(self.log.completeness, Completeness::Intact | Completeness::Complete)
     }
@@ -141,11 +155,18 @@ pub(super) struct Comparison<'c> {
     unknown: Vec<&'c Broker>,
     /// An unfenced broker has not reported yet.
     is_report_due: bool,
+    min_in_sync: usize,
 }
 
 impl<'c> Comparison<'c> {
-    pub fn new(candidates: &'c Candidates<'c>, reports: &'c Reports, key: (Uuid, i32)) -> Comparison<'c> {
-        let mut comparison = Comparison { candidates, known: Vec::new(), unknown: Vec::new(), is_report_due: false };
+    pub fn new(
+        candidates: &'c Candidates<'c>,
+        reports: &'c Reports,
+        key: (Uuid, i32),
+        min_in_sync: usize,
+    ) -> Comparison<'c> {
+        let mut comparison =
+            Comparison { candidates, known: Vec::new(), unknown: Vec::new(), is_report_due: false, min_in_sync };
         let partition = candidates.partition;
         let mut unreadable = Vec::new();
         for broker in candidates.replicas.iter().filter_map(|id| candidates.image.broker(*id)) {
@@ -158,7 +179,17 @@ impl<'c> Comparison<'c> {
                 Some((log, covered)) if log.completeness != Completeness::Unreadable => {
                     let is_eligible = comparison.is_eligible(broker.id);
                     let is_last_leader = partition.last_known_elr == [broker.id] || partition.isr == [broker.id];
-                    comparison.known.push(Known { id: broker.id, log, covered, is_eligible, is_last_leader });
+                    let is_absent = |id| id != Uuid::DIRECTORY_LOST && !broker.has_online_directory(id);
+                    let lacks_directory =
+                        log.end_offset == 0 && partition.directory_of(broker.id).is_some_and(is_absent);
+                    comparison.known.push(Known {
+                        id: broker.id,
+                        log,
+                        covered,
+                        is_eligible,
+                        is_last_leader,
+                        lacks_directory,
+                    });
                 }
                 Some((log, _)) if log.end_offset > 0 => unreadable.push((broker, (log.last_epoch, log.end_offset))),
                 reported => {
@@ -183,7 +214,9 @@ impl<'c> Comparison<'c> {
         let accepts_loss = election == Election::Forced || election == Election::Unclean && !self.is_report_due;
         let winner = self
             .best(&|it| can_lead(it) && is_complete(it))
-            .or_else(|| self.best(&|_| true).filter(|best| can_lead(best) && !self.must_wait()))
+            .or_else(|| {
+                self.best(&|_| true).filter(|best| can_lead(best) && !self.must_wait() && !self.needs_operator(best))
+            })
             .or_else(|| self.best(&can_lead).filter(|_| accepts_loss));
         winner.map_or(Elected { leader: NO_NODE, unclean: false }, |it| Elected {
             leader: it.id,
@@ -202,8 +235,23 @@ impl<'c> Comparison<'c> {
         // A snapshot of a disk can pass for intact. Against an unreadable log, that takes a second replica.
         let trusted = self.known.iter().filter(|it| it.log.completeness != Completeness::Doubtful).count();
         let has_unreadable = self.unknown.iter().any(|broker| broker.is_active());
-        let is_known = self.known.iter().any(Known::has_committed_records) && (trusted > 1 || !has_unreadable);
+        // Such a replica could not accept writes alone, so it waits for a second log to be compared with.
+        let is_alone = self.known.len() == 1 && self.min_in_sync > 1 && self.candidates.replicas.len() > 2;
+        let is_known =
+            self.known.iter().any(Known::has_committed_records) && (trusted > 1 || !has_unreadable) && !is_alone;
         self.is_report_due || !is_known && !self.unknown.iter().all(is_covered)
+    }
+
+    /// Could electing `best` lose committed records although all replicas have reported?
+    fn needs_operator(&self, best: &Known<'_>) -> bool {
+        let replaced = || self.known.iter().filter(|it| it.lacks_directory);
+        let lacks_all_copies = replaced().count() >= self.min_in_sync && replaced().any(|it| it.is_last_leader);
+        let confirms = |it: &Known<'_>| {
+            it.log.last_epoch == best.log.last_epoch
+                && (it.is_last_leader || it.log.high_watermark > best.log.last_epoch_start)
+        };
+        let is_disputed = self.known.iter().any(|it| best.is_disputed_by(it)) && !self.known.iter().any(confirms);
+        (lacks_all_copies || is_disputed) && !self.known.iter().any(Known::has_committed_records)
     }
 
     /// Among equal logs, the first replica of the assignment wins.

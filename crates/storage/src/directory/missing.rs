@@ -1,5 +1,6 @@
 //! Logs that lost a closed segment while no process ran. Their end offsets do not show the loss, and as leaders they
 //! would hide records that other replicas have. `vltava-missing-segments` lists them until they are replaced.
+//! `vltava-replaced-logs` then lists them, and corrupt logs, until the new copy is complete.
 
 use types::{CLUSTER_METADATA, Offset, TopicPartition};
 
@@ -19,6 +20,19 @@ impl LogDirectory {
     /// Uses such a log as it is from now on.
     pub fn accept_missing_segments(&self, partition: &TopicPartition) -> Result<(), StorageError> {
         self.remove_lines(names::MISSING_SEGMENTS, std::slice::from_ref(partition))
+    }
+
+    /// The logs that were set aside and are being fetched again, each with its end offset.
+    pub fn replaced_logs(&self) -> Result<Offsets, StorageError> {
+        self.read_offsets(names::REPLACED_LOGS)
+    }
+
+    /// Adds a log to that list, or with `None` removes it.
+    pub fn set_replaced(&self, partition: &TopicPartition, end: Option<Offset>) -> Result<(), StorageError> {
+        self.edit(names::REPLACED_LOGS, |ends| match end {
+            Some(end) => ends.insert(partition.clone(), end) != Some(end),
+            None => ends.remove(partition).is_some(),
+        })
     }
 
     /// Keeps the checkpointed offsets of a loaded log that stays out of use.

@@ -5,6 +5,7 @@ use types::Offset;
 use super::plan::{DiskFault, End, Victim};
 use super::records::{self, Held};
 use super::{Disaster, TOPICS};
+use crate::node::Node;
 use crate::simulation::clients::reader::{self, What};
 use crate::simulation::history::violated;
 use crate::simulation::scenarios::WAIT_MS;
@@ -13,6 +14,10 @@ use crate::simulation::world::World;
 
 fn union(copies: &[Held]) -> Held {
     copies.iter().flatten().copied().collect()
+}
+
+fn is_unreadable(node: &Node, topic: &str) -> bool {
+    node.directories.is_damaged(topic, 0) || node.directories.replaced.may_exceed(topic, 0, 0)
 }
 
 impl Disaster {
@@ -100,8 +105,7 @@ impl Disaster {
         // A log that the run has made unreadable could hold more than the others, so the election may wait for it.
         for node in self.world.nodes().filter(|node| corrupt.contains(&node.id)) {
             let is_offline = |topic| node.cluster.image().partition(topic, 0).is_some_and(|it| !it.has_leader());
-            self.scattered
-                .extend(TOPICS.into_iter().filter(|&topic| node.directories.is_damaged(topic, 0) && is_offline(topic)));
+            self.scattered.extend(TOPICS.into_iter().filter(|&topic| is_unreadable(node, topic) && is_offline(topic)));
         }
         let (written, scattered) = (self.written.clone(), self.scattered.clone());
         let unrepaired = |world: &World| {
@@ -138,11 +142,11 @@ impl Disaster {
         }
     }
 
-    /// All nodes run, so the only reason that `cluster health` can give is a replica that is reported as corrupt.
+    /// All nodes run, so the only reasons that `cluster health` can give are a corrupt replica and a replaced disk.
     fn is_reported(&self, topic: &str) -> bool {
         self.world.nodes().any(|node| {
             let is_corrupt = node.all_partitions().iter().any(|it| it.topic_name() == topic && it.is_damaged());
-            is_corrupt || node.directories.is_damaged(topic, 0)
+            is_corrupt || is_unreadable(node, topic) || self.awaits_old_disks
         })
     }
 }

@@ -56,6 +56,7 @@ struct Disaster {
     backups: BTreeMap<NodeId, Backup>,
     /// Topics that can stay offline: no single disk is known to hold all required records.
     scattered: BTreeSet<&'static str>,
+    awaits_old_disks: bool,
 }
 
 impl Disaster {
@@ -72,13 +73,14 @@ impl Disaster {
         });
         world.settle();
         let (written, backups, scattered) = Default::default();
-        let mut disaster = Disaster { world, random, written, backups, scattered };
+        let mut disaster = Disaster { world, random, written, backups, scattered, awaits_old_disks: false };
         disaster.work(8, 400);
         plan.victims.iter().for_each(|victim| disaster.back_up(victim));
         disaster.work(6, 2_400);
         plan.preludes.iter().for_each(|&(id, prelude, ms)| disaster.prelude(id, prelude, ms));
         disaster.outage(&plan.victims);
         disaster.bring_back(&plan.victims);
+        disaster.give_up_old_disks(&plan.victims);
         disaster.check_recovery();
     }
 
@@ -236,6 +238,24 @@ impl Disaster {
         self.world.shape.nodes().for_each(|id| self.start_if_down(id));
         let all_serve = |world: &World| world.shape.nodes().all(|id| world.machine(id).is_serving());
         self.world.wait_for("R15: a node does not serve", WAIT_MS, all_serve);
+    }
+
+    /// An election waits for the operator if the replaced disks could commit by themselves.
+    fn give_up_old_disks(&mut self, victims: &[Victim]) {
+        let is_new = |it: &&Victim| matches!(it.disk, Some(DiskFault::Replace | DiskFault::Misformat { .. }));
+        let new_disks = victims.iter().filter(is_new).filter(|it| self.world.shape.brokers.contains(&it.id)).count();
+        if new_disks < self.world.shape.min_in_sync {
+            return;
+        }
+        self.world.run_for(10_000);
+        if self.world.invariants.corrupt_brokers().is_empty() {
+            return self.world.force_elections();
+        }
+        // A forced election would also pass over a corrupt log.
+        let image = Arc::clone(&self.world.nodes().next().unwrap().cluster.image());
+        self.awaits_old_disks = true;
+        self.scattered
+            .extend(TOPICS.into_iter().filter(|it| image.partition(it, 0).is_some_and(|it| !it.has_leader())));
     }
 
     fn start_if_down(&mut self, id: NodeId) {

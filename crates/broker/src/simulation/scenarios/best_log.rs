@@ -4,6 +4,7 @@ use runtime::Open;
 
 use super::*;
 use crate::simulation::clients::operator;
+use crate::simulation::damage::Backup;
 
 const ALL: [NodeId; 3] = [A, B, C];
 
@@ -79,10 +80,12 @@ fn run_outages(seed: u64) {
             world.run_for([0, 200, 8_000][below(3)]);
         }
     }
+    let mut new_disks = 0;
     for broker in &shuffled(&random)[1..] {
         let loss = [Loss::None, Loss::Power, Loss::Tail, Loss::Segment, Loss::Partition, Loss::Disk][below(6)];
         println!("seed {seed}: broker {broker} loses {loss:?}");
         inflict(&mut world, *broker, loss);
+        new_disks += usize::from(loss == Loss::Disk);
     }
     for broker in shuffled(&random) {
         world.restart(broker);
@@ -97,6 +100,10 @@ fn run_outages(seed: u64) {
             world.restart(again);
         }
         world.run_for([0, 15_000][below(2)]);
+    }
+    if new_disks >= world.shape.min_in_sync {
+        world.run_for(15_000);
+        world.force_elections();
     }
     world.settle();
     assert_all_records(&mut world);
@@ -236,4 +243,42 @@ fn wiped_replica_does_not_confirm_a_killed_one_against_a_corrupt_log() {
     assert!(world.machine(C).node().unwrap().directories.is_damaged(TOPIC, 0));
     world.run_for(20_000);
     assert!(!world.registration().has_leader(), "P1: the corrupt log could hold more");
+}
+
+#[test]
+fn formatting_the_unmounted_disk_of_the_last_isr_member_elects_no_lagging_replica() {
+    let mut world = cluster(&shape(1), &[A, B], &[]);
+    world.write(A, "one");
+    world.stop(B);
+    ["two", "three"].into_iter().for_each(|value| world.write(A, value));
+    world.stop(A);
+    let unmounted = Backup::of(&world.machine(A).simulated.disk(), Path::new(LOG_DIR));
+    inflict(&mut world, A, Loss::Disk);
+    [A, B].into_iter().for_each(|broker| world.restart(broker));
+    world.run_for(20_000);
+    assert!(!world.registration().has_leader(), "P1: the old disk holds more");
+    world.stop(A);
+    unmounted.restore(&world.machine(A).simulated.disk(), Path::new(LOG_DIR), &[]);
+    world.forget_disk(A);
+    world.restart(A);
+    world.settle();
+    assert_all_records(&mut world);
+}
+
+#[test]
+fn corrupt_log_that_was_set_aside_still_counts_after_a_restart() {
+    let mut world = cluster(&shape(1), &[A, B], &[]);
+    ["one", "two", "three"].into_iter().for_each(|value| world.write(A, value));
+    world.machine(B).maintain();
+    world.kill(B);
+    inflict(&mut world, B, Loss::Tail);
+    world.network.cut(B, A, Duration::from_millis(FOREVER_MS));
+    world.restart(B);
+    world.wait_for("P11: the corrupt log is not replaced", WAIT_MS, |world| world.replica(B).is_some());
+    kill_all(&mut world);
+    inflict(&mut world, A, Loss::Partition);
+    world.network.heal();
+    ALL.into_iter().for_each(|broker| world.restart(broker));
+    world.run_for(20_000);
+    assert!(!world.registration().has_leader(), "P1: only the corrupt log has records");
 }
