@@ -324,23 +324,23 @@ impl Log {
     /// First offset that counts.
     #[inline]
     pub fn log_start_offset(&self) -> Offset {
-        self.state.peek(|state| state.log_start)
+        self.state.log_start.load(Ordering::SeqCst)
     }
 
     /// Offset of the next record.
     #[inline]
     pub fn log_end_offset(&self) -> Offset {
-        self.state.peek(|state| state.end.offset)
+        self.state.end.load(Ordering::SeqCst)
     }
 
     /// Offset up to which all in-sync replicas have the log.
     pub fn high_watermark(&self) -> Offset {
-        self.state.peek(|state| state.high_watermark.offset)
+        self.state.high_watermark.load(Ordering::SeqCst)
     }
 
     /// Offset below which every transaction is decided and replicated.
     pub fn last_stable_offset(&self) -> Offset {
-        self.state.peek(|state| state.last_stable.offset)
+        self.state.last_stable.load(Ordering::SeqCst)
     }
 
     /// Bytes of all segments.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
@@ -12,25 +13,45 @@ use crate::segment::Segment;
 /// The state that readers get now. Its lock is held while a few marks move, never across a write. An `ArcSwap` would visit a slot of every
 /// thread of the process at each append.
 #[derive(Debug)]
-pub(crate) struct Published(RwLock<Arc<LogState>>);
+pub(crate) struct Published {
+    state: RwLock<Arc<LogState>>,
+    /// Copies of the state's offsets, for reading without the lock.
+    pub(super) end: AtomicI64,
+    pub(super) high_watermark: AtomicI64,
+    pub(super) last_stable: AtomicI64,
+    pub(super) log_start: AtomicI64,
+}
 
 impl Published {
     pub(crate) fn new(state: LogState) -> Published {
-        Published(RwLock::new(Arc::new(state)))
+        Published {
+            end: state.end.offset.into(),
+            high_watermark: state.high_watermark.offset.into(),
+            last_stable: state.last_stable.offset.into(),
+            log_start: state.log_start.into(),
+            state: RwLock::new(Arc::new(state)),
+        }
     }
 
     pub(crate) fn load(&self) -> Arc<LogState> {
-        self.0.read().clone()
+        self.state.read().clone()
     }
 
     /// A look that is over at once.
     pub(crate) fn peek<T>(&self, look: impl FnOnce(&LogState) -> T) -> T {
-        look(&self.0.read())
+        look(&self.state.read())
     }
 
     /// Changes it in its place, or a copy where a reader still holds it.
     pub(crate) fn change<T>(&self, change: impl FnOnce(&mut LogState) -> T) -> T {
-        change(Arc::make_mut(&mut self.0.write()))
+        let mut state = self.state.write();
+        let result = change(Arc::make_mut(&mut state));
+        // The highest first: a reader that sees one offset rise also sees those that must not be below it.
+        self.end.store(state.end.offset, Ordering::Release);
+        self.high_watermark.store(state.high_watermark.offset, Ordering::Release);
+        self.last_stable.store(state.last_stable.offset, Ordering::Release);
+        self.log_start.store(state.log_start, Ordering::Release);
+        result
     }
 }
 
