@@ -101,6 +101,8 @@ pub(crate) struct Broker {
     pub(crate) scrubber: Arc<Scrubber>,
     pub(crate) moves: Arc<Moves>,
     pub(crate) fetch_sessions: FetchSessions,
+    /// `fetch.max.bytes`.
+    pub(crate) max_fetch_bytes: i32,
     pub(crate) producer_ids: ProducerIds,
     /// A controlled shutdown is moving the leaderships away, and Produce requests wait for that.
     pub(crate) handing_over: Watched<bool>,

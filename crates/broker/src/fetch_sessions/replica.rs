@@ -4,16 +4,17 @@
 //! send. A moved high watermark goes out with the next response and causes one of its own only if
 //! consumers may read from followers.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
+use foldhash::HashMap;
 use types::{NO_OFFSET, Offset};
 
 use super::{PartitionRef, Wanted};
 use crate::partition::{ChangedSlots, Partition, ReadError, Subscription};
 
 /// About what one partition of a session takes in memory.
-const SLOT_BYTES: usize = 300;
+const SLOT_BYTES: usize = 400;
 
 /// One partition of a session.
 #[derive(Debug)]
@@ -26,7 +27,7 @@ pub(crate) struct Slot {
     pub(crate) checked: Option<Result<bool, ReadError>>,
     /// The high watermark and the log start offset of the last response.
     pub(crate) sent: (Offset, Offset),
-    is_active: bool,
+    pub(crate) is_active: bool,
 }
 
 /// A follower's fetch session.
@@ -36,8 +37,8 @@ pub(crate) struct ReplicaSession {
     pub(crate) id: i32,
     pub(crate) next_epoch: i32,
     pub(crate) changed: Arc<ChangedSlots>,
-    numbers: BTreeMap<PartitionRef, u64>,
-    slots: BTreeMap<u64, Slot>,
+    numbers: HashMap<PartitionRef, u64>,
+    slots: HashMap<u64, Slot>,
     /// The active slots, in the order in which they are read.
     active: VecDeque<u64>,
     next_number: u64,
@@ -59,7 +60,7 @@ impl ReplicaSession {
     /// Applies the partitions of a request. Returns the forgotten ones for which this broker had reported no error.
     pub(crate) fn update(
         &mut self,
-        named: Vec<(PartitionRef, Wanted)>,
+        named: impl Iterator<Item = (PartitionRef, Wanted)>,
         forgotten: impl Iterator<Item = PartitionRef>,
     ) -> Vec<Arc<Partition>> {
         let removed = forgotten.filter_map(|key| self.slots.remove(&self.numbers.remove(&key)?));
@@ -77,6 +78,8 @@ impl ReplicaSession {
             slot.wanted = wanted;
             self.activate(number);
         }
+        self.slots.shrink_to(2 * self.slots.len());
+        self.numbers.shrink_to(2 * self.numbers.len());
         self.take_changes();
         self.active.retain(|number| self.slots.contains_key(number));
         self.each_active(|slot| slot.checked = None);
@@ -108,11 +111,10 @@ impl ReplicaSession {
         }
     }
 
-    /// After a response: settled slots become inactive, and slots that sent records move behind the others, so that no
-    /// partition starves when the responses are full.
-    pub(crate) fn responded(&mut self, settled: &BTreeSet<u64>, sent_records: &BTreeSet<u64>) {
-        self.each_active(|slot| slot.is_active = !settled.contains(&slot.number));
-        self.active.retain(|number| !settled.contains(number) && !sent_records.contains(number));
-        self.active.extend(sent_records);
+    /// Follows a response, which has made the settled slots and those with records inactive. The latter return behind
+    /// the others, so that no partition starves when the responses are full.
+    pub(crate) fn responded(&mut self, sent_records: Vec<u64>) {
+        self.active.retain(|number| self.slots.get(number).is_some_and(|slot| slot.is_active));
+        sent_records.into_iter().for_each(|number| self.activate(number));
     }
 }

@@ -213,6 +213,7 @@ fn broker(node: &Node, peers: &Peers, background: &Group) -> Broker {
         scrubber: Arc::new(Scrubber::new(logs.clone(), brokers(), background.clone())),
         compaction: Arc::new(Compaction::new(logs, moves.clone(), brokers())),
         moves,
+        max_fetch_bytes: settings.get_int("fetch.max.bytes"),
         fetch_sessions: FetchSessions::new(
             settings.get_int("max.incremental.fetch.session.cache.slots").max(0) as usize,
             settings.get_int("vltava.max.fetch.session.partitions") as usize,

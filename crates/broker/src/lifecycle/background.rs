@@ -140,6 +140,8 @@ fn retain(node: &Node) {
         // Whoever read an old segment has opened its file, and nobody else closes it.
         log.release_files();
     }
+    // Fetches report the new log start offsets.
+    node.all_partitions().iter().for_each(|partition| partition.waiters().wake());
 }
 
 /// Where logs are refused for want of descriptors, closes the files that can be, and some idle logs; says so where there are none.

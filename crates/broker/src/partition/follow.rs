@@ -33,7 +33,7 @@ impl Partition {
         let (leader_start, high_watermark) = (fetched.log_start_offset, fetched.high_watermark);
         let tag = fetched.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == PURGED_OFFSET_TAG);
         let purged = tag.and_then(|(_, bytes)| bytes.first_chunk().copied()).map_or(0, Offset::from_be_bytes);
-        let (committed, space) = (self.high_watermark(), self.check_free_space(directory));
+        let (before, space) = ((self.high_watermark(), self.log_start()), self.check_free_space(directory));
         let appended = self.as_follower(epoch, || {
             self.checkpoint_truncation()?;
             if !records.is_empty() && space.is_ok() {
@@ -56,7 +56,7 @@ impl Partition {
             self.log.advance_high_watermark(high_watermark);
             self.log.advance_log_start(leader_start.min(self.high_watermark()))
         });
-        if self.high_watermark() != committed {
+        if (self.high_watermark(), self.log_start()) != before {
             self.context.activity.high_watermarks.raise();
             self.waiters.wake();
         }

@@ -36,7 +36,7 @@ pub(crate) use replica_fetches::{ChangedSlots, Subscription};
 pub(crate) use role::{Replicas, Term};
 pub(crate) use sync_turns::SyncTurns;
 pub(crate) use truncation::PURGED_OFFSET_TAG;
-pub(crate) use waiters::{Precedence, Waiter, Waiters};
+pub(crate) use waiters::{Precedence, Waiter, Waiters, Watch};
 
 use std::fmt;
 use std::sync::Arc;

@@ -163,11 +163,16 @@ impl Partition {
 
     /// Writes what is queued, whoever queued it; the high watermark may move, and those who wait for that go first.
     pub(crate) fn write_queued(&self, readers: &Precedence) {
+        self.write_log();
+        self.log_has_grown(readers);
+    }
+
+    /// The write alone; [`Partition::log_has_grown`] must follow.
+    pub(crate) fn write_log(&self) {
         // A large batch was written when it was queued: no second thread is woken for nothing.
         if !(self.log.is_slow() && self.log.is_written()) {
             self.with_patience(|| self.log.write_queued());
         }
-        self.log_has_grown(readers);
     }
 
     /// Does something that writes to the log, or waits for somebody who does. Linux stops whoever writes when too many pages wait for

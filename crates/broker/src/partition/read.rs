@@ -3,9 +3,11 @@
 use std::sync::atomic::Ordering;
 
 use runtime::FileSlice;
+use storage::{ReadResult, StorageError};
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NodeId, Offset};
 
 use super::{Partition, ReadError};
+use crate::tasks;
 
 /// What a reader wants to see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,7 +59,7 @@ impl Partition {
             Isolation::Uncommitted => storage::Isolation::HighWatermark,
             Isolation::Committed => storage::Isolation::LastStable,
         };
-        let read = self.log.read(request.offset, request.max_bytes, request.at_least_one, isolation);
+        let read = self.read_log(request.offset, request.max_bytes, request.at_least_one, isolation);
         let read = read.inspect_err(|error| self.note_damage(error))?;
         let committed = request.isolation == Isolation::Committed;
         let end = if committed { read.last_stable_offset } else { read.high_watermark };
@@ -80,7 +82,7 @@ impl Partition {
         max_bytes: u32,
         at_least_one: bool,
     ) -> Result<Read, ReadError> {
-        let read = self.log.read(offset, max_bytes, at_least_one, storage::Isolation::LogEnd);
+        let read = self.read_log(offset, max_bytes, at_least_one, storage::Isolation::LogEnd);
         // Checked after the read, so that the offsets are those of this epoch.
         self.check_leader(epoch)?;
         let read = read.inspect_err(|error| self.note_damage(error))?;
@@ -93,6 +95,20 @@ impl Partition {
             aborted: None,
             preferred_replica: None,
         })
+    }
+
+    /// Records from before the last checkpoint may have left the page cache. While they are searched for, the worker's
+    /// other tasks continue on another thread.
+    fn read_log(
+        &self,
+        offset: Offset,
+        max_bytes: u32,
+        at_least_one: bool,
+        isolation: storage::Isolation,
+    ) -> Result<ReadResult, StorageError> {
+        let read = || self.log.read(offset, max_bytes, at_least_one, isolation);
+        let is_old = offset < self.log.recovery_point().min(self.log.last_stable_offset());
+        if is_old && (at_least_one || max_bytes > 0) { tasks::block_in_place(read) } else { read() }
     }
 
     /// Is a segment known to be corrupt?

@@ -132,13 +132,14 @@ impl Partition {
         if leader.needs_lag_check() {
             self.context.activity.lag.raise();
         }
+        // Under the lock, so that no fetch takes the partition for unchanged after a producer was acknowledged.
+        if committed.is_some() || is_new_isr {
+            self.waiters.wake();
+        }
         drop(role);
         if committed.is_some() {
             self.context.activity.high_watermarks.raise();
             self.replica_fetches.mark_high_watermark();
-        }
-        if committed.is_some() || is_new_isr {
-            self.waiters.wake();
         }
         if is_new_isr {
             self.isr_changed();
@@ -156,12 +157,16 @@ impl Partition {
     }
 
     /// The leader's log has grown, so followers can fetch and the high watermark may move.
-    pub(super) fn log_has_grown(&self, readers: &Precedence) {
+    pub(crate) fn log_has_grown(&self, readers: &Precedence) {
         self.log.record_end();
         let has_moved = match &mut *self.role.lock() {
             Role::Leader(_, leader) => {
                 leader.local_end(self.log.log_end_offset(), || self.context.clock.monotonic());
-                self.log.advance_high_watermark(leader.high_watermark())
+                let has_moved = self.log.advance_high_watermark(leader.high_watermark());
+                if has_moved {
+                    self.waiters.wake_first(readers);
+                }
+                has_moved
             }
             Role::Follower { .. } => return,
         };
@@ -169,7 +174,6 @@ impl Partition {
         self.context.activity.lag.raise();
         if has_moved {
             self.context.activity.high_watermarks.raise();
-            self.waiters.wake_first(readers);
         }
     }
 

@@ -109,6 +109,7 @@ impl Partition {
         *pending.lock() = Some(directory.clone());
         is_pending.store(true, Ordering::Relaxed);
         self.context.activity.high_watermarks.raise();
+        self.waiters.wake();
     }
 
     pub(crate) fn has_pending_truncation(&self) -> bool {

@@ -5,11 +5,16 @@
 //! Whoever changes the partition may let those go first whom that wakes: a record that reaches its reader is worth more than one
 //! that is acknowledged. [`Precedence`] is how he learns that they have looked.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+
+use super::Partition;
+
+/// Tells a waiter which of its watched partitions has changed.
+type WatchKey = (u32, i32);
 
 /// Waits for any of the partitions it has entered.
 #[derive(Clone, Debug, Default)]
@@ -20,6 +25,7 @@ pub(crate) struct Waiter(Arc<Bell>);
 struct Bell {
     notify: Notify,
     sleep: Mutex<Sleep>,
+    changed: Mutex<Vec<WatchKey>>,
 }
 
 #[derive(Debug, Default)]
@@ -35,6 +41,11 @@ enum Sleep {
 }
 
 impl Waiter {
+    /// The keys of the watches that have ended with a change since the last call.
+    pub(crate) fn take_changed(&self) -> Vec<WatchKey> {
+        std::mem::take(&mut self.0.changed.lock())
+    }
+
     /// Returns when one of the partitions has changed since the last return.
     pub(crate) async fn changed(&self) {
         /// Awake again: those who let it go first go on.
@@ -100,7 +111,7 @@ impl Drop for Preceding {
 #[derive(Debug, Default)]
 pub(crate) struct Waiters {
     count: AtomicUsize,
-    list: Mutex<Vec<Arc<Bell>>>,
+    list: Mutex<Vec<(Arc<Bell>, Option<WatchKey>)>>,
 }
 
 /// Keeps a waiter entered; leaves when dropped.
@@ -110,12 +121,54 @@ pub(crate) struct Entered<'p> {
     bell: Arc<Bell>,
 }
 
+/// Reports the next change of a partition to a waiter, once.
+#[derive(Debug)]
+pub(crate) struct Watch {
+    partition: Weak<Partition>,
+    bell: Arc<Bell>,
+    key: WatchKey,
+}
+
+impl Partition {
+    /// Watches the high watermark, the log start offset and the role.
+    pub(crate) fn watch(self: &Arc<Partition>, waiter: &Waiter, key: WatchKey) -> Watch {
+        self.waiters.add(waiter, Some(key));
+        Watch { partition: Arc::downgrade(self), bell: waiter.0.clone(), key }
+    }
+}
+
+impl Watch {
+    pub(crate) fn is_of(&self, partition: &Arc<Partition>) -> bool {
+        self.partition.as_ptr() == Arc::as_ptr(partition)
+    }
+}
+
+impl Drop for Watch {
+    fn drop(&mut self) {
+        if let Some(partition) = self.partition.upgrade() {
+            partition.waiters.remove(&self.bell, Some(self.key));
+        }
+    }
+}
+
 impl Waiters {
     pub(crate) fn enter(&self, waiter: &Waiter) -> Entered<'_> {
-        let mut list = self.list.lock();
-        list.push(waiter.0.clone());
-        self.count.store(list.len(), Ordering::SeqCst);
+        self.add(waiter, None);
         Entered { waiters: self, bell: waiter.0.clone() }
+    }
+
+    fn add(&self, waiter: &Waiter, key: Option<WatchKey>) {
+        let mut list = self.list.lock();
+        list.push((waiter.0.clone(), key));
+        self.count.store(list.len(), Ordering::SeqCst);
+    }
+
+    fn remove(&self, bell: &Arc<Bell>, key: Option<WatchKey>) {
+        let mut list = self.list.lock();
+        if let Some(index) = list.iter().position(|it| Arc::ptr_eq(&it.0, bell) && it.1 == key) {
+            list.swap_remove(index);
+            self.count.store(list.len(), Ordering::SeqCst);
+        }
     }
 
     /// Something has changed.
@@ -138,20 +191,20 @@ impl Waiters {
         if self.count.load(Ordering::SeqCst) == 0 {
             return;
         }
-        for bell in &*self.list.lock() {
+        let mut list = self.list.lock();
+        list.retain(|(bell, key)| {
+            key.iter().for_each(|key| bell.changed.lock().push(*key));
             before(bell);
             bell.notify.notify_one();
-        }
+            key.is_none()
+        });
+        self.count.store(list.len(), Ordering::SeqCst);
     }
 }
 
 impl Drop for Entered<'_> {
     fn drop(&mut self) {
-        let mut list = self.waiters.list.lock();
-        if let Some(index) = list.iter().position(|bell| Arc::ptr_eq(bell, &self.bell)) {
-            list.swap_remove(index);
-        }
-        self.waiters.count.store(list.len(), Ordering::SeqCst);
+        self.waiters.remove(&self.bell, None);
     }
 }
 

@@ -17,6 +17,7 @@ use super::peer::PeerState;
 use super::rejected_batches::RejectedBatches;
 use crate::activity::{ClientUsage, Connected, Registration, shortened};
 use crate::authentication::{Authentication, Door};
+use crate::fetch_sessions::SharedConsumer;
 use crate::metrics::{Introduced, Software};
 use crate::node::Node;
 use crate::partition::{Partition, Precedence};
@@ -48,6 +49,7 @@ pub(crate) struct Session {
     /// The client may be in a wait that only a disconnect ends.
     may_hang: AtomicBool,
     peer: PeerState,
+    consumer: Mutex<Option<SharedConsumer>>,
     rejected_batches: RejectedBatches,
     usage: ClientUsage,
     _registration: Registration,
@@ -84,6 +86,7 @@ impl Session {
             was_throttled: AtomicBool::new(false),
             may_hang: AtomicBool::new(false),
             peer: PeerState::default(),
+            consumer: Mutex::default(),
             rejected_batches: RejectedBatches::default(),
         })
     }
@@ -109,6 +112,11 @@ impl Session {
     /// What its user may do, as far as requests have wanted it.
     pub(crate) fn decisions(&self) -> &Mutex<DecisionCache> {
         &self.decisions
+    }
+
+    /// The partitions of the last Fetch that had no session.
+    pub(crate) fn consumer(&self) -> &Mutex<Option<SharedConsumer>> {
+        &self.consumer
     }
 
     pub(crate) fn peer(&self) -> &PeerState {
@@ -196,7 +204,9 @@ impl Session {
             seen.reserve(queued.len());
             queued.retain(|partition| seen.insert(Arc::as_ptr(partition)));
         }
-        queued.iter().for_each(|partition| partition.write_queued(&self.readers));
+        // Followers and consumers wake up after all writes, and so get them in one response.
+        queued.iter().for_each(|partition| partition.write_log());
+        queued.iter().for_each(|partition| partition.log_has_grown(&self.readers));
     }
 
     /// Returns when what this request queued is written. The connection does that, and polls again, once it has started all

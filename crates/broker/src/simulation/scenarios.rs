@@ -3,6 +3,7 @@
 
 mod best_log;
 mod detection;
+mod fetch_state;
 
 use std::path::Path;
 use std::sync::Arc;

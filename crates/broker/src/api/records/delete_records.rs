@@ -96,6 +96,7 @@ fn settle(node: &Node, changed: &[Arc<Partition>]) -> Vec<TopicPartition> {
     }
     for partition in changed {
         node.directories.retain(partition.log(), node.clock.now_ms());
+        partition.waiters().wake();
     }
     failed
 }

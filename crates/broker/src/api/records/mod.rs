@@ -1,5 +1,6 @@
 //! Records: writing, reading, offsets, producers.
 
+mod consumer_fetch;
 pub(crate) mod delete_records;
 pub(crate) mod describe_producers;
 pub(crate) mod fetch;

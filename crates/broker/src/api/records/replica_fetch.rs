@@ -7,7 +7,6 @@
 //! client quota applies. The leader throttle delays the records of throttled replicas for followers outside the ISR.
 //! Authorization: ClusterAction on the cluster, checked by `fetch.rs`.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +17,7 @@ use wire::{FetchRequest, FetchResponse};
 
 use super::fetch::{self, Found, Slices};
 use super::leader_hints;
-use crate::fetch_sessions::{ReplicaSession, Slot, TopicRef};
+use crate::fetch_sessions::{ReplicaSession, Slot, TopicRef, Wanted, has_long_name};
 use crate::node::Node;
 use crate::partition::{ChangedSlots, PURGED_OFFSET_TAG, Partition, ReadError};
 use crate::peers::SOFTWARE_NAME;
@@ -52,7 +51,7 @@ pub(super) async fn handle(context: Context, request: FetchRequest) -> Outcome<F
         offset: 0,
         log_start: 0,
     };
-    let max_bytes = request.max_bytes.min(node.settings.get_int("fetch.max.bytes")).max(0) as u32;
+    let max_bytes = request.max_bytes.min(node.broker().max_fetch_bytes).max(0) as u32;
     let min_bytes = request.min_bytes.max(0) as usize;
     let (max_wait, is_full) = (tasks::millis(request.max_wait_ms).min(fetch::LONGEST_WAIT), request.session_epoch <= 0);
     drop(request);
@@ -113,13 +112,15 @@ fn open_session(context: &Context, request: &FetchRequest) -> Result<(ReplicaSes
         _ => return Err(ErrorCode::FetchSessionIdNotFound),
     };
     session.next_epoch = request.session_epoch.checked_add(1).unwrap_or(1);
-    let uses_ids = context.version() >= 13;
     let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| {
-        let name = if uses_ids { TopicRef::Id(topic.topic_id) } else { TopicRef::Name(topic.topic.clone()) };
+        let name = TopicRef::of(context.version(), topic.topic_id, &topic.topic);
         topic.partitions.iter().map(move |&number| (name.clone(), number))
     });
-    let named = fetch::wanted(request, uses_ids);
-    if named.iter().any(|(key, _)| crate::fetch_sessions::is_too_long(key)) {
+    let named = request.topics.iter().flat_map(|topic| {
+        let name = TopicRef::of(context.version(), topic.topic_id, &topic.topic);
+        topic.partitions.iter().map(move |it| ((name.clone(), it.partition), Wanted::of(it)))
+    });
+    if has_long_name(request) {
         return Err(ErrorCode::InvalidRequest);
     }
     let withdrawn = session.update(named, forgotten);
@@ -228,7 +229,7 @@ fn respond(
 ) -> Outcome<FetchResponse> {
     let node = &*context.node;
     let (mut slices, mut results, mut partitions) = (Slices::of(node), results.into_iter(), Vec::new());
-    let (mut settled, mut sent_records) = (BTreeSet::new(), BTreeSet::new());
+    let mut sent_records = Vec::new();
     session.each_active(|slot| {
         let Some(found) = results.next() else { return };
         let mut is_news = true;
@@ -238,9 +239,10 @@ fn respond(
             let has_all =
                 slot.subscription.as_ref().is_some_and(|it| it.partition.log_end() == slot.wanted.fetch_offset);
             if read.slice.is_some() {
-                sent_records.insert(slot.number);
+                sent_records.push(slot.number);
+                slot.is_active = false;
             } else if has_all && read.high_watermark == slot.wanted.fetch_offset && slot.checked == Some(Ok(true)) {
-                settled.insert(slot.number);
+                slot.is_active = false;
             }
         }
         if let Some(subscription) = slot.subscription.as_ref().filter(|_| found.length() > 0) {
@@ -250,14 +252,14 @@ fn respond(
             // Read after the records: compaction raises it before it replaces a segment.
             let sending = slot.subscription.as_ref().filter(|_| found.length() > 0);
             let purged = sending.and_then(|it| it.partition.purged_above(slot.wanted.fetch_offset));
-            let mut response = fetch::partition_answer(slot.key.1, found, &mut slices).0;
+            let mut response = fetch::partition_answer(slot.key.1, found, &mut slices);
             if let Some(offset) = purged {
                 response.unknown_tags.push(PURGED_OFFSET_TAG, offset.to_be_bytes().to_vec().into());
             }
             partitions.push((slot.key.clone(), response));
         }
     });
-    session.responded(&settled, &sent_records);
+    session.responded(sent_records);
     let mut response =
         FetchResponse { session_id: session.id, responses: fetch::by_topic(partitions), ..Default::default() };
     leader_hints::add_to_fetch(context, &mut response);
