@@ -22,8 +22,6 @@ const ACL_REFRESH: &str = "http.authorization.refresh.ms";
 const DEFAULT_LOGIN_CACHE: Duration = Duration::from_secs(30);
 const DEFAULT_ACL_REFRESH: Duration = Duration::from_secs(2);
 const PEER_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Shorter than the idle timeout of the peer's server, so that the peer does not close a connection as it is reused.
-const PEER_IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Whether [`HttpSettings`] reads this key. A service uses it to report unknown keys.
 pub fn is_http_key(key: &str) -> bool {
@@ -109,24 +107,9 @@ impl HttpSettings {
     /// Creates the client with which the service calls its peers. It uses the stores of the service's listeners, and
     /// follows neither proxies nor redirects. Set a timeout on each request.
     pub fn peer_client(&self) -> Result<reqwest::Client, ConfigError> {
-        let failed =
-            |error: &dyn std::fmt::Display| ConfigError(format!("cannot create the client for peers: {error}"));
-        let tls = match self.server.tls {
-            Some(_) => {
-                let system_roots = || Some(rustls_native_certs::load_native_certs().certs).filter(|it| !it.is_empty());
-                Arc::unwrap_or_clone(vltava_http::peer_tls(&self.tls_keys, system_roots)?)
-            }
-            // reqwest needs TLS settings even for plain HTTP. These trust no server.
-            None => {
-                let provider = Arc::new(tls::rustls::crypto::aws_lc_rs::default_provider());
-                let builder = tls::rustls::ClientConfig::builder_with_provider(provider);
-                let builder = builder.with_safe_default_protocol_versions().map_err(|error| failed(&error))?;
-                builder.with_root_certificates(tls::rustls::RootCertStore::empty()).with_no_client_auth()
-            }
-        };
-        let builder = reqwest::Client::builder().tls_backend_preconfigured(tls).no_proxy();
-        let builder = builder.redirect(reqwest::redirect::Policy::none()).connect_timeout(PEER_CONNECT_TIMEOUT);
-        builder.pool_idle_timeout(PEER_IDLE_TIMEOUT).build().map_err(|error| failed(&error))
+        let tls = self.server.tls.as_ref().map(|_| vltava_http::peer_tls(&self.tls_keys, http_client::system_roots));
+        let builder = http_client::Builder::new(tls.transpose()?).connect_timeout(PEER_CONNECT_TIMEOUT);
+        builder.build().map_err(|error| ConfigError(format!("cannot create the client for peers: {error}")))
     }
 }
 

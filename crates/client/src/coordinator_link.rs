@@ -1,12 +1,13 @@
 //! Requests to a group's coordinator, for programs that implement a group protocol of their own.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 use types::ErrorCode;
 use wire::Request;
 
-use crate::cluster::{Cluster, CoordinatorKind, Purpose};
+use crate::cluster::{Cluster, CoordinatorKind, NoCoordinator, Purpose};
 use crate::config::{AdminConfig, ClientConfig, ConfigError};
 use crate::connection::{Connection, RequestError, ServerKind};
 
@@ -34,8 +35,8 @@ pub enum CoordinatorError {
 /// not read responses: call [`forget`](CoordinatorLink::forget) after `NOT_COORDINATOR` or `COORDINATOR_NOT_AVAILABLE`.
 #[derive(Clone, Debug)]
 pub struct CoordinatorLink {
-    cluster: Cluster,
-    group: String,
+    pub(crate) cluster: Cluster,
+    pub(crate) group: Arc<str>,
 }
 
 impl CoordinatorLink {
@@ -44,12 +45,12 @@ impl CoordinatorLink {
         let config = AdminConfig::new(config);
         config.check()?;
         let cluster = Cluster::new(&config.client, &config.client.bootstrap_servers, ServerKind::Broker, false);
-        Ok(CoordinatorLink { cluster, group: group.into() })
+        Ok(CoordinatorLink { cluster, group: Arc::from(group.into()) })
     }
 
     /// The highest version of `R`, up to `at_most`, that the coordinator supports.
     pub async fn version<R: Request>(&self, at_most: i16) -> Result<i16, CoordinatorError> {
-        Ok(self.connection().await?.version::<R>(at_most)?)
+        Ok(self.connection(Purpose::Coordination).await?.version::<R>(at_most)?)
     }
 
     /// Sends a request in the highest common version up to `at_most`, and waits up to `timeout` for the response.
@@ -59,7 +60,17 @@ impl CoordinatorLink {
         at_most: i16,
         timeout: Duration,
     ) -> Result<R::Response, CoordinatorError> {
-        let connection = self.connection().await?;
+        self.send_on(Purpose::Coordination, request, at_most, timeout).await
+    }
+
+    pub(crate) async fn send_on<R: Request>(
+        &self,
+        purpose: Purpose,
+        request: &R,
+        at_most: i16,
+        timeout: Duration,
+    ) -> Result<R::Response, CoordinatorError> {
+        let connection = self.connection(purpose).await?;
         let version = connection.version::<R>(at_most)?;
         Ok(connection.ask_version(version, request, timeout).await.inspect_err(|_| self.forget())?)
     }
@@ -70,16 +81,21 @@ impl CoordinatorLink {
         self.cluster.refresh();
     }
 
-    async fn connection(&self) -> Result<Connection, CoordinatorError> {
-        let deadline = Instant::now() + self.cluster.config().request_timeout;
-        let node = match self.cluster.coordinator(CoordinatorKind::Group, &self.group, deadline).await {
-            Ok(node) => node,
-            Err(Ok(error)) => return Err(error.into()),
-            Err(Err((code, message))) => {
-                return Err(CoordinatorError::NotFound { group: self.group.clone(), code, message });
-            }
-        };
-        let broker = self.cluster.broker(node, Purpose::Coordination).inspect_err(|_| self.forget())?;
-        Ok(self.cluster.connect(&broker, deadline).await.inspect_err(|_| self.forget())?)
+    pub(crate) fn request_timeout(&self) -> Duration {
+        self.cluster.config().request_timeout
+    }
+
+    async fn connection(&self, purpose: Purpose) -> Result<Connection, CoordinatorError> {
+        self.connect(purpose).await.map_err(|error| match error {
+            Ok(error) => error.into(),
+            Err((code, message)) => CoordinatorError::NotFound { group: self.group.to_string(), code, message },
+        })
+    }
+
+    pub(crate) async fn connect(&self, purpose: Purpose) -> Result<Connection, NoCoordinator> {
+        let deadline = Instant::now() + self.request_timeout();
+        let node = self.cluster.coordinator(CoordinatorKind::Group, &self.group, deadline).await?;
+        let broker = self.cluster.broker(node, purpose).inspect_err(|_| self.forget()).map_err(Ok)?;
+        self.cluster.connect(&broker, deadline).await.inspect_err(|_| self.forget()).map_err(Ok)
     }
 }

@@ -85,20 +85,24 @@
 //! | How is a broker found, and found again? | `cluster/` |
 //! | What happens to a record between `send` and the broker? | `producer/`, its table in `mod.rs` |
 //! | How does a consumer read, and share with others? | `consumer/`, its tables in `mod.rs` |
+//! | How does a member of a classic group join, and handle errors? | `classic_member.rs` |
 //! | How does a call of the admin find its brokers? | `admin/rounds.rs` |
 
 mod admin;
+mod classic_member;
 mod cluster;
 pub mod config;
 mod connection;
 mod consumer;
 mod coordinator_link;
+mod fetch_records;
 mod group;
 mod isolation;
 mod producer;
 mod together;
 
 pub use admin::*;
+pub use classic_member::{ClassicMember, MemberError};
 pub use cluster::Node;
 pub use config::{
     Acks, AdminConfig, AssignmentStrategy, ClientConfig, CompressionType, ConfigError, ConsumerConfig, GroupProtocol,
@@ -107,6 +111,7 @@ pub use config::{
 pub use connection::{ConnectError, ConnectFailure, Features, RequestError, raw};
 pub use consumer::*;
 pub use coordinator_link::{CoordinatorError, CoordinatorLink};
+pub use fetch_records::FetchedRecords;
 pub use group::{CommittedOffset, ConsumerGroupMetadata};
 pub use isolation::IsolationLevel;
 pub use producer::*;

@@ -4,6 +4,7 @@ use std::fmt;
 
 use crate::key::{Key, Scope};
 use crate::nearest::nearest;
+use crate::secrets::MASK;
 
 /// Why a configuration is refused: which key, what value, what would be right.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -83,13 +84,13 @@ impl ConfigError {
         | ConfigError::Conflict { value, .. }
         | ConfigError::Unsupported { value, .. } = &mut self
         {
-            HIDDEN.clone_into(value);
+            MASK.clone_into(value);
         }
         self
     }
 
     pub(crate) fn invalid(key: &Key, value: &str, allowed: impl Into<String>) -> ConfigError {
-        let value = if key.is_sensitive() { HIDDEN } else { value };
+        let value = if key.is_sensitive() { MASK } else { value };
         ConfigError::Invalid { key: key.name.to_owned(), value: value.to_owned(), allowed: allowed.into() }
     }
 
@@ -111,9 +112,6 @@ impl ConfigError {
         ConfigError::Unknown { key: key.to_owned(), nearest: nearest(scope, key) }
     }
 }
-
-/// Stands for the value of a password.
-pub(crate) const HIDDEN: &str = "[hidden]";
 
 /// What an operator should know, though the node starts.
 #[derive(Clone, Debug, PartialEq, Eq)]

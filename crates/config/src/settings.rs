@@ -11,13 +11,14 @@ use types::NodeId;
 
 use crate::advice;
 use crate::checks;
-use crate::error::{ConfigError, HIDDEN, Warning};
+use crate::error::{ConfigError, Warning};
 use crate::key::{Acted, DefaultValue, Key, Scope, Synonym};
 use crate::listeners::{self, ListenerTexts, Listeners, host_port};
 use crate::memory;
 use crate::nearest::nearest;
 use crate::providers::is_setting_of_a_provider;
 use crate::quorum_voters::Voter;
+use crate::secrets::{MASK, Masker};
 use crate::table::{find, keys};
 use crate::valid::address_counts;
 use crate::value::{Value, parse};
@@ -340,7 +341,7 @@ impl fmt::Debug for Settings {
         let shown = |(name, value): (&String, &String)| {
             let key = base_key(name);
             let hidden = key.is_none_or(Key::is_sensitive);
-            (name.clone(), if hidden { HIDDEN.to_owned() } else { value.clone() })
+            (name.clone(), if hidden { MASK.to_owned() } else { Masker::default().mask(name, value) })
         };
         f.debug_map().entries(self.explicit.iter().map(shown)).finish()
     }
@@ -354,12 +355,6 @@ pub(crate) fn base_key(name: &str) -> Option<&'static Key> {
     }
     let (_, rest) = name.strip_prefix("listener.name.")?.split_once('.')?;
     find(Scope::Broker, rest).or_else(|| find(Scope::Broker, rest.split_once('.')?.1))
-}
-
-/// Must the value of a key not be shown, whatever it is set for? What a key without a row holds nobody knows, so it is hidden.
-pub fn is_sensitive(name: &str) -> bool {
-    let of_resource = find(Scope::Topic, name).or_else(|| find(Scope::Group, name));
-    of_resource.or_else(|| base_key(name)).is_none_or(Key::is_sensitive)
 }
 
 /// Checks a setting of the file by itself: a value that is not allowed becomes an error here only for listener-prefixed
@@ -415,6 +410,7 @@ fn initial(key: &Key, explicit: &BTreeMap<String, String>) -> Result<Value, Conf
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::is_sensitive;
     use crate::key::Kind;
 
     fn settings(changes: &[(&str, &str)]) -> Result<(Settings, Vec<Warning>), Vec<ConfigError>> {

@@ -85,8 +85,7 @@ async fn identity(tls: TlsFiles<'_>, files: &dyn FileAccess) -> Result<Option<Id
 }
 
 async fn system_roots(mode_key: &str) -> Result<Roots, ConfigError> {
-    let found = tokio::task::spawn_blocking(|| rustls_native_certs::load_native_certs().certs).await;
-    found.ok().filter(|roots| !roots.is_empty()).ok_or_else(|| {
+    tokio::task::spawn_blocking(http_client::system_roots).await.ok().flatten().ok_or_else(|| {
         ConfigError::new(mode_key, "the system trust store is empty; configure a file with the CA's certificate")
     })
 }

@@ -4,7 +4,6 @@
 //! configured origin.
 
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
@@ -13,9 +12,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::Uri;
 use reqwest::header::{ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, LOCATION};
-use reqwest::{Client, Response, Url, redirect};
+use reqwest::{Response, Url};
 use runtime::Disk;
-use tls::rustls::{ClientConfig, RootCertStore, crypto};
+use tls::rustls::ClientConfig;
 use tls::{Choice, ClientKeys};
 use tokio::time::timeout;
 
@@ -27,8 +26,6 @@ const MAX_RESPONSE_BYTES: usize = 1 << 20;
 const MAX_REDIRECTS: usize = 5;
 /// Characters of a provider's error code, or of its description, that are shown.
 const MAX_ERROR_CHARS: usize = 200;
-/// Some web application firewalls reject requests without this header.
-const USER_AGENT: &str = concat!("vltava/", env!("CARGO_PKG_VERSION"));
 
 /// How long a provider may take.
 #[derive(Clone, Copy, Debug)]
@@ -49,9 +46,9 @@ impl Default for EndpointTimes {
 pub struct Endpoint {
     uri: Uri,
     url: Url,
-    tls: Arc<ClientConfig>,
+    tls: Option<Arc<ClientConfig>>,
     /// The same without a client certificate, for other origins.
-    anonymous_tls: Arc<ClientConfig>,
+    anonymous_tls: Option<Arc<ClientConfig>>,
     proxies: Proxies,
     times: EndpointTimes,
 }
@@ -124,11 +121,12 @@ impl Endpoint {
         let url = Url::parse(&uri.to_string()).map_err(|error| format!("{uri} is not a valid URL: {error}"))?;
         let tls_with = |has_identity: bool| match tls_config(options, disk, has_identity) {
             // An http URL needs TLS only after a redirect, so it also works on a machine without a trust store.
-            Err(_) if url.scheme() == "http" => tls_without_trust(),
-            config => config,
+            Err(_) if url.scheme() == "http" => Ok(None),
+            config => config.map(Some),
         };
         let tls = tls_with(true)?;
-        let anonymous_tls = if tls.client_auth_cert_resolver.has_certs() { tls_with(false)? } else { tls.clone() };
+        let has_identity = tls.as_ref().is_some_and(|tls| tls.client_auth_cert_resolver.has_certs());
+        let anonymous_tls = if has_identity { tls_with(false)? } else { tls.clone() };
         Ok(Endpoint { uri: uri.clone(), url, tls, anonymous_tls, proxies: Proxies::of(options)?, times })
     }
 
@@ -150,7 +148,7 @@ impl Endpoint {
     async fn follow_redirects(&self, form: Option<&Form<'_>>) -> Result<Bytes, EndpointError> {
         let (mut url, mut redirects) = (self.url.clone(), 0);
         loop {
-            let response = self.send(&url, form).await.map_err(|error| self.unreachable(error))?;
+            let response = self.send(&url, form).await.map_err(|error| self.unreachable(&url, &error))?;
             let Some(next) = redirect_target(&url, &response) else { return body_of(response).await };
             let reason = if url.scheme() == "https" && next.scheme() != "https" {
                 "a redirect from https must lead to https"
@@ -167,18 +165,10 @@ impl Endpoint {
         }
     }
 
-    async fn send(&self, url: &Url, form: Option<&Form<'_>>) -> reqwest::Result<Response> {
+    async fn send(&self, url: &Url, form: Option<&Form<'_>>) -> Result<Response, http_client::Error> {
         let tls = if url.origin() == self.url.origin() { &self.tls } else { &self.anonymous_tls };
-        let builder = Client::builder()
-            .tls_backend_preconfigured(ClientConfig::clone(tls))
-            .redirect(redirect::Policy::none())
-            .user_agent(USER_AGENT)
-            .connect_timeout(self.times.connect);
-        // Both calls also turn off the proxy variables of the environment, which Kafka ignores too.
-        let client = match self.proxies.for_url(url) {
-            Some(proxy) => builder.proxy(proxy.clone()).build()?,
-            None => builder.no_proxy().build()?,
-        };
+        let builder = http_client::Builder::new(tls.clone()).proxy(self.proxies.for_url(url).cloned());
+        let client = builder.connect_timeout(self.times.connect).build()?;
         let request = match form {
             None => client.get(url.clone()),
             Some(form) => client
@@ -187,15 +177,17 @@ impl Endpoint {
                 .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
                 .body(form.body.clone()),
         };
-        request.header(ACCEPT, "application/json").header(CACHE_CONTROL, "no-cache").send().await
+        Ok(request.header(ACCEPT, "application/json").header(CACHE_CONTROL, "no-cache").send().await?)
     }
 
-    fn unreachable(&self, error: reqwest::Error) -> EndpointError {
-        if error.is_timeout() {
-            return EndpointError::Silent(self.times.connect);
+    fn unreachable(&self, url: &Url, error: &http_client::Error) -> EndpointError {
+        match error {
+            http_client::Error::Request(cause) if cause.is_timeout() => EndpointError::Silent(self.times.connect),
+            _ if self.proxies.for_url(url).is_some() => {
+                EndpointError::Unreachable(format!("{error} (through the proxy)"))
+            }
+            _ => EndpointError::Unreachable(error.to_string()),
         }
-        let is_proxied = error.url().is_some_and(|url| self.proxies.for_url(url).is_some());
-        EndpointError::Unreachable(root_cause(error) + if is_proxied { " (through the proxy)" } else { "" })
     }
 }
 
@@ -211,15 +203,7 @@ fn tls_config(
             disk.read_bounded(Path::new(path), tls::store::MAX_STORE_BYTES).map_err(|error| error.to_string())
         },
     };
-    let of_system = || Some(rustls_native_certs::load_native_certs().certs).filter(|roots| !roots.is_empty());
-    keys.client_config(Choice::all(), of_system)
-}
-
-/// Settings that reject every server certificate.
-fn tls_without_trust() -> Result<Arc<ClientConfig>, String> {
-    let builder = ClientConfig::builder_with_provider(Arc::new(crypto::aws_lc_rs::default_provider()));
-    let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
-    Ok(Arc::new(builder.with_root_certificates(RootCertStore::empty()).with_no_client_auth()))
+    keys.client_config(Choice::all(), http_client::system_roots)
 }
 
 fn redirect_target(url: &Url, response: &Response) -> Option<Url> {
@@ -229,27 +213,12 @@ fn redirect_target(url: &Url, response: &Response) -> Option<Url> {
 }
 
 async fn body_of(mut response: Response) -> Result<Bytes, EndpointError> {
-    let mut body = Vec::new();
-    while let Some(chunk) = response.chunk().await.map_err(|error| EndpointError::Unreadable(root_cause(error)))? {
-        if body.len() + chunk.len() > MAX_RESPONSE_BYTES {
-            return Err(EndpointError::Unreadable(format!("it has more than {MAX_RESPONSE_BYTES} bytes")));
-        }
-        body.extend_from_slice(&chunk);
-    }
+    let body = http_client::read_body(&mut response, MAX_RESPONSE_BYTES).await;
+    let body = body.map_err(|error| EndpointError::Unreadable(error.to_string()))?;
     match response.status() {
         status if status.is_success() => Ok(body.into()),
         status => Err(EndpointError::Refused { status: status.as_u16(), reason: reason(&body) }),
     }
-}
-
-/// The outer errors of reqwest say only that the request failed.
-fn root_cause(error: reqwest::Error) -> String {
-    let error = error.without_url();
-    let mut cause: &dyn Error = &error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    cause.to_string()
 }
 
 /// The error code and description of RFC 6749 §5.2.

@@ -7,11 +7,10 @@ mod acls;
 mod activity;
 mod client_quotas;
 mod cluster;
-mod collect;
+pub(crate) mod collect;
 mod configs;
 mod epochs;
 mod error;
-mod fetch;
 mod group_offsets;
 mod groups;
 mod hanging;
@@ -22,7 +21,7 @@ mod quorum;
 mod raft_voters;
 mod reassignments;
 mod records;
-mod rounds;
+pub(crate) mod rounds;
 mod scram;
 mod streams_groups;
 mod timestamps;
@@ -43,7 +42,6 @@ pub use configs::{
 };
 pub(crate) use epochs::EpochEnd;
 pub use error::AdminError;
-pub use fetch::FetchedRecords;
 pub use groups::{GroupDescription, GroupFilter, GroupKind, GroupListing, GroupMember};
 pub use hanging::{AbortTransaction, OpenTransaction};
 pub use lag::{OffsetTarget, PartitionLag, PlannedOffset};
@@ -144,7 +142,7 @@ impl Admin {
         self.cluster().bootstrap_failure()
     }
 
-    fn cluster(&self) -> &Cluster {
+    pub(crate) fn cluster(&self) -> &Cluster {
         &self.shared.cluster
     }
 

@@ -28,11 +28,11 @@ const MISSING_TOPIC_ROUNDS: u32 = 4;
 const KEEP_METADATA: Duration = Duration::from_mins(1);
 
 /// A refusal, or success.
-pub(super) type Answer<V> = Result<V, (ErrorCode, Option<String>)>;
+pub(crate) type Answer<V> = Result<V, (ErrorCode, Option<String>)>;
 
 /// How one call behaves.
 #[derive(Clone, Copy)]
-pub(super) struct Call {
+pub(crate) struct Call {
     /// For messages: the method's name.
     pub(super) name: &'static str,
     /// The newest version of the request that is used.
@@ -44,11 +44,11 @@ pub(super) struct Call {
 }
 
 impl Call {
-    pub(super) const fn new(name: &'static str, retries: fn(ErrorCode) -> bool) -> Call {
+    pub(crate) const fn new(name: &'static str, retries: fn(ErrorCode) -> bool) -> Call {
         Call { name, at_most: i16::MAX, keys_per_request: usize::MAX, retries }
     }
 
-    pub(super) const fn at_most(mut self, version: i16) -> Call {
+    pub(crate) const fn at_most(mut self, version: i16) -> Call {
         self.at_most = version;
         self
     }
@@ -71,13 +71,13 @@ pub(super) fn coordinator_moves(code: ErrorCode) -> bool {
 }
 
 /// Everything that may go away by itself.
-pub(super) fn whatever_passes(code: ErrorCode) -> bool {
+pub(crate) fn whatever_passes(code: ErrorCode) -> bool {
     code.is_retriable()
 }
 
 /// Who answers for a key.
 #[derive(Clone, Copy)]
-pub(super) enum Route<K> {
+pub(crate) enum Route<K> {
     /// Any broker.
     Any,
     /// The controller; a broker passes the request on.
@@ -91,11 +91,11 @@ pub(super) enum Route<K> {
 }
 
 /// Where a key belongs, or why that is not known.
-pub(super) type Place = Result<Broker, Trouble>;
+pub(crate) type Place = Result<Broker, Trouble>;
 
 /// A failure, and whether it may pass.
 #[derive(Clone, Debug)]
-pub(super) enum Trouble {
+pub(crate) enum Trouble {
     Passing(AdminError),
     Lasting(AdminError),
 }
@@ -143,7 +143,7 @@ type Failures<E> = Vec<(usize, E)>;
 impl Admin {
     /// Carries a call out for all keys. `build` gets the keys of one broker and the version; `read` gives an answer for each of
     /// them.
-    pub(super) async fn rounds<K, V, R>(
+    pub(crate) async fn rounds<K, V, R>(
         &self,
         call: Call,
         route: Route<K>,
@@ -428,7 +428,7 @@ fn with_failures<K: Clone + Ord, V>(mut done: Each<K, V>, keys: &[K], failures: 
 }
 
 /// Partitions by their topics.
-pub(super) fn by_topic<'a>(keys: impl IntoIterator<Item = &'a TopicPartition>) -> BTreeMap<Str, Vec<i32>> {
+pub(crate) fn by_topic<'a>(keys: impl IntoIterator<Item = &'a TopicPartition>) -> BTreeMap<Str, Vec<i32>> {
     let mut topics: BTreeMap<Str, Vec<i32>> = BTreeMap::new();
     for key in keys {
         topics.entry(Str::from(&key.topic)).or_default().push(key.partition);
@@ -437,7 +437,7 @@ pub(super) fn by_topic<'a>(keys: impl IntoIterator<Item = &'a TopicPartition>) -
 }
 
 /// Success with this value, or the refusal that code and message say.
-pub(super) fn answer<V>(code: i16, message: Option<&Str>, value: V) -> Answer<V> {
+pub(crate) fn answer<V>(code: i16, message: Option<&Str>, value: V) -> Answer<V> {
     match refusal_of(code, message) {
         None => Ok(value),
         Some(refusal) => Err(refusal),
@@ -445,7 +445,7 @@ pub(super) fn answer<V>(code: i16, message: Option<&Str>, value: V) -> Answer<V>
 }
 
 /// A partition's key from an answer.
-pub(super) fn key(topic: &Str, partition: i32) -> TopicPartition {
+pub(crate) fn key(topic: &Str, partition: i32) -> TopicPartition {
     TopicPartition::new(topic.as_str(), partition)
 }
 

@@ -47,6 +47,8 @@ pub(crate) enum Purpose {
     Data,
     /// Group membership: a join waits for the others.
     Coordination,
+    /// Heartbeats that must not wait behind a join.
+    Heartbeat,
     /// A consumer's fetches, which the broker delays until it has records.
     Fetch,
     /// Shows whether the node responds at all while the other connections wait.

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use super::setting::{Secret, Setting};
-use super::{ConfigError, settings};
-use crate::connection::Security;
+use super::{ConfigError, Security, settings};
 
 /// What to do when no known broker can be reached any more (KIP-899).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]

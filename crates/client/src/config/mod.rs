@@ -8,7 +8,9 @@ mod admin;
 mod client;
 mod consumer;
 mod librdkafka;
+mod login;
 mod producer;
+mod security;
 mod setting;
 
 pub use admin::AdminConfig;
@@ -16,7 +18,9 @@ pub(crate) use client::without_scheme;
 pub use client::{ClientConfig, RecoveryStrategy, SecurityProtocol};
 pub use consumer::{AssignmentStrategy, ConsumerConfig, GroupProtocol, OffsetReset};
 pub use librdkafka::with_java_names;
+pub(crate) use login::{Credential, Login};
 pub use producer::{Acks, CompressionType, Partitioner, ProducerConfig};
+pub(crate) use security::Security;
 pub use setting::Secret;
 use setting::Setting;
 

@@ -11,7 +11,7 @@ use wire::frame::{LENGTH_SIZE, decode_response, frame_length, request_frame};
 use wire::{Request, SaslAuthenticateRequest, SaslHandshakeRequest};
 
 use super::error::ConnectFailure;
-use super::login::Exchange;
+use super::exchange::Exchange;
 use super::versions::Versions;
 
 /// A longer answer is none.

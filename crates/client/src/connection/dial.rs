@@ -12,21 +12,21 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use tls::rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsConnector;
 
 use super::authenticate::{Newcomer, authenticate};
 use super::error::{ConnectError, ConnectFailure, rounded};
+use super::exchange::Exchange;
 use super::handshake::{SOFTWARE_NAME, handshake};
-use super::login::{Exchange, Login};
 use super::raw::{RawConnection, Stream};
 use super::renewal::Renewal;
-use super::security::{Security, server_name};
 use super::silence::{FailoverCheck, LATE_AFTER, REPLACED};
 use super::versions::Versions;
 use super::{Connection, Peer};
-use crate::config::ClientConfig;
+use crate::config::{ClientConfig, Login, Security};
 
 /// What a connection is for: which server must be at the other end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -211,4 +211,11 @@ pub(super) fn tls_failure(error: &io::Error) -> ConnectFailure {
         None if error.kind() == io::ErrorKind::UnexpectedEof => ConnectFailure::ClosedAtOnce,
         None => ConnectFailure::Unreachable(error.to_string()),
     }
+}
+
+/// The name that a server's certificate must have: the host of `host:port`.
+fn server_name(address: &str) -> Result<ServerName<'static>, ConnectFailure> {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+    ServerName::try_from(host.to_owned())
+        .map_err(|_| ConnectFailure::UnknownHost("the host name is not a valid TLS server name".to_owned()))
 }

@@ -20,10 +20,9 @@ use wire::frame::{decode_response, request_frame};
 
 use super::authenticate::{Ask, authenticate};
 use super::error::ConnectFailure;
-use super::login::Login;
 use super::task::Command;
 use super::{Reply, RequestError, Versions};
-use crate::config::ClientConfig;
+use crate::config::{ClientConfig, Login};
 
 /// The part of a session's lifetime after which it is renewed.
 const USED_LIFETIME: f64 = 0.85;

@@ -14,26 +14,21 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use types::{ErrorCode, TopicPartition};
-use wire::leave_group_request::Member as LeavingMember;
-use wire::{HeartbeatRequest, LeaveGroupRequest};
 
 use super::assignor::PartitionCounts;
-use super::membership::{Membership, Notice, Order};
+use super::membership::{LEAVE_TIMEOUT, Membership, Notice, Order};
+use crate::classic_member::{ClassicMember, MemberError};
 use crate::cluster::Purpose;
 use crate::connection::RequestError;
-use crate::group::ConsumerGroupMetadata;
-
-/// The first version of LeaveGroup that names members in a list.
-const MEMBERS_SINCE: i16 = 3;
 
 /// The task.
-pub(super) struct ClassicMember {
+pub(super) struct ClassicTask {
     pub(super) membership: Membership,
+    pub(super) member: ClassicMember,
     /// What this member had last, and since which generation: for the assignors' words.
     pub(super) last: (Vec<TopicPartition>, i32),
 }
@@ -44,9 +39,13 @@ enum Stay {
     Left,
 }
 
-impl ClassicMember {
-    pub(super) fn new(membership: Membership) -> ClassicMember {
-        ClassicMember { membership, last: (Vec::new(), -1) }
+impl ClassicTask {
+    pub(super) fn new(membership: Membership) -> ClassicTask {
+        let config = &membership.config;
+        let mut member = membership.link().classic_member("consumer", config.session_timeout, config.max_poll_interval);
+        // Commits read the identity. The task sends no heartbeat during a join, so one connection is enough.
+        (member.identity, member.heartbeats) = (membership.shared.member.clone(), Purpose::Coordination);
+        ClassicTask { membership, member, last: (Vec::new(), -1) }
     }
 
     /// Runs until the consumer is dropped.
@@ -115,30 +114,29 @@ impl ClassicMember {
                 return Some(Stay::Left);
             }
             next = Instant::now() + self.membership.config.heartbeat_interval;
-            let code = tokio::select! {
+            let result = tokio::select! {
                 order = orders.recv() => return order.map(Stay::Ordered),
-                code = self.heartbeat() => code,
+                result = self.member.heartbeat() => result,
             };
-            match code {
-                Ok(ErrorCode::None) => {}
-                Ok(ErrorCode::RebalanceInProgress) => {
+            match result {
+                Ok(()) => {}
+                Err(MemberError::Rebalance) => {
                     if !std::mem::replace(&mut told, true) {
                         self.membership.tell(Notice::Rebalance);
                     }
                 }
-                Ok(code @ (ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration)) => {
-                    self.forget_membership(code == ErrorCode::UnknownMemberId);
+                Err(MemberError::Lost(code)) => {
+                    self.forget_membership(false);
                     self.membership.tell(Notice::Lost(code.to_string()));
                     return Some(Stay::Left);
                 }
-                Ok(code @ (ErrorCode::FencedInstanceId | ErrorCode::GroupAuthorizationFailed)) => {
+                Err(MemberError::Rejected(code)) => {
                     self.forget_membership(true);
                     self.membership.tell(Notice::Failed(self.membership.refused(code, None)));
                     return Some(Stay::Left);
                 }
                 // The coordinator has moved, loads, or cannot be reached: it is found again and asked soon.
-                Ok(_) | Err(_) => {
-                    self.membership.forget_coordinator();
+                Err(MemberError::Retriable(_) | MemberError::Failed(_)) => {
                     next = Instant::now()
                         + self.membership.cluster.retry_pause(1).min(self.membership.config.heartbeat_interval);
                 }
@@ -146,54 +144,20 @@ impl ClassicMember {
         }
     }
 
-    async fn heartbeat(&self) -> Result<ErrorCode, String> {
-        let deadline = Instant::now() + self.membership.cluster.config().request_timeout;
-        let connection =
-            self.membership.coordinator(Purpose::Coordination, deadline).await.map_err(|error| match error {
-                Ok(error) => error.to_string(),
-                Err((code, _)) => code.to_string(),
-            })?;
-        let member = self.membership.member();
-        let request = HeartbeatRequest {
-            group_id: (&self.membership.group).into(),
-            generation_id: member.generation_id,
-            member_id: (&member.member_id).into(),
-            group_instance_id: member.group_instance_id.as_ref().map(Into::into),
-            ..HeartbeatRequest::default()
-        };
-        let timeout = self.membership.config.session_timeout.min(self.membership.cluster.config().request_timeout);
-        let answer = connection.ask_within(&request, timeout).await.map_err(|error| error.to_string())?;
-        Ok(ErrorCode::from_code(answer.error_code))
-    }
-
     /// Is no member any more; `id_too`: the coordinator does not know the id either.
     pub(super) fn forget_membership(&mut self, id_too: bool) {
-        let mut member = self.membership.shared.member.lock();
-        member.generation_id = -1;
-        if id_too {
-            member.member_id.clear();
-        }
+        self.member.reset(id_too);
         *self.membership.shared.divided.lock() = None;
         self.last.0.clear();
     }
 
     /// Leaves the group, if it is a member that others should not wait for. A static one keeps its place (KIP-345).
     async fn leave(&mut self, reason: &str) {
-        let member = self.membership.member();
-        if member.member_id.is_empty() || member.group_instance_id.is_some() {
-            self.forget_membership(false);
-            return;
+        let is_dynamic = self.membership.config.group_instance_id.is_none();
+        if is_dynamic {
+            let _ = tokio::time::timeout(LEAVE_TIMEOUT, self.member.leave(reason)).await;
         }
-        // A join that waits for others would keep it back on its own connection.
-        let request = |version| leave_request(&member, version, reason);
-        self.membership.take_leave(Purpose::Data, request).await;
-        self.forget_membership(true);
-    }
-
-    /// How long a join may take: the others have `max.poll.interval.ms` to take part.
-    pub(super) fn join_patience(&self) -> Duration {
-        let with_others = self.membership.config.max_poll_interval + Duration::from_secs(5);
-        with_others.max(self.membership.cluster.config().request_timeout)
+        self.forget_membership(is_dynamic);
     }
 
     /// The partition counts of topics, as fresh as need be for those that are not known.
@@ -212,18 +176,4 @@ impl ClassicMember {
         }
         Ok(counts)
     }
-}
-
-fn leave_request(member: &ConsumerGroupMetadata, version: i16, reason: &str) -> LeaveGroupRequest {
-    let group_id = (&member.group_id).into();
-    if version < MEMBERS_SINCE {
-        return LeaveGroupRequest { group_id, member_id: (&member.member_id).into(), ..LeaveGroupRequest::default() };
-    }
-    let leaving = LeavingMember {
-        member_id: (&member.member_id).into(),
-        group_instance_id: None,
-        reason: Some(reason.into()),
-        ..LeavingMember::default()
-    };
-    LeaveGroupRequest { group_id, members: vec![leaving], ..LeaveGroupRequest::default() }
 }

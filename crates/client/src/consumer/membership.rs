@@ -12,18 +12,17 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use types::{ErrorCode, TopicPartition};
-use wire::Request;
 
 use super::Event;
 use super::assignor::PartitionCounts;
 use super::error::{CommitError, ConsumerError};
-use crate::cluster::{Cluster, CoordinatorKind, NoCoordinator, Purpose};
+use crate::cluster::{Cluster, CoordinatorKind};
 use crate::config::ConsumerConfig;
-use crate::connection::Connection;
+use crate::coordinator_link::CoordinatorLink;
 use crate::group::ConsumerGroupMetadata;
 
 /// How long leaving may take: the session ends by itself afterwards.
-const LEAVE_PATIENCE: Duration = Duration::from_secs(5);
+pub(super) const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What the consumer asks of the task.
 #[derive(Debug)]
@@ -136,14 +135,8 @@ impl Membership {
         self.shared.idle() > self.config.max_poll_interval
     }
 
-    pub(super) async fn coordinator(&self, purpose: Purpose, deadline: Instant) -> Result<Connection, NoCoordinator> {
-        let node = self.cluster.coordinator(CoordinatorKind::Group, &self.group, deadline).await?;
-        let broker = self.cluster.broker(node, purpose).map_err(Ok)?;
-        let connected = self.cluster.connect(&broker, deadline).await;
-        if connected.is_err() {
-            self.forget_coordinator();
-        }
-        connected.map_err(Ok)
+    pub(super) fn link(&self) -> CoordinatorLink {
+        CoordinatorLink { cluster: self.cluster.clone(), group: self.group.clone() }
     }
 
     pub(super) fn forget_coordinator(&self) {
@@ -152,15 +145,5 @@ impl Membership {
 
     pub(super) fn refused(&self, code: ErrorCode, message: Option<String>) -> ConsumerError {
         ConsumerError::Group { group: (*self.group).to_owned(), code, message }
-    }
-
-    /// Says goodbye with the request that is made for the coordinator's version. Where nobody hears it, the session ends by itself.
-    pub(super) async fn take_leave<R: Request>(&self, purpose: Purpose, request: impl FnOnce(i16) -> R) {
-        let asked = async {
-            let connection = self.coordinator(purpose, Instant::now() + LEAVE_PATIENCE).await.ok()?;
-            let version = connection.version::<R>(i16::MAX).ok()?;
-            connection.ask_version(version, &request(version), LEAVE_PATIENCE).await.ok()
-        };
-        let _ = tokio::time::timeout(LEAVE_PATIENCE, asked).await;
     }
 }

@@ -70,7 +70,7 @@ use crate::cluster::{Cluster, Interest};
 use crate::config::{AdminConfig, ConfigError, ConsumerConfig, GroupProtocol};
 use crate::connection::{ConnectError, Connection, Outcome, ServerKind};
 use crate::group::ConsumerGroupMetadata;
-use classic::ClassicMember;
+use classic::ClassicTask;
 use commit::{Committer, Offsets};
 use commits::Commits;
 use fetcher::{Fetcher, Readings};
@@ -391,7 +391,7 @@ impl Group {
             events: events.clone(),
         };
         let task = match protocol {
-            GroupProtocol::Classic => tokio::spawn(ClassicMember::new(membership).run(received)),
+            GroupProtocol::Classic => tokio::spawn(ClassicTask::new(membership).run(received)),
             GroupProtocol::Consumer => tokio::spawn(Reconciler::new(membership).run(received)),
         };
         let (commits, task) = (Commits::start(committer.clone()), task.abort_handle());

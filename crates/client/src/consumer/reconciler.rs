@@ -24,7 +24,7 @@ use wire::consumer_group_heartbeat_request::TopicPartition as Owned;
 use wire::consumer_group_heartbeat_response::Assignment;
 use wire::{ApiVersionsRequest, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
-use super::membership::{Membership, Notice, Order, Wish};
+use super::membership::{LEAVE_TIMEOUT, Membership, Notice, Order, Wish};
 use crate::cluster::{CoordinatorKind, NoCoordinator, Purpose};
 use crate::connection::{Reply, api_versions_request};
 use crate::group::ConsumerGroupMetadata;
@@ -300,12 +300,13 @@ impl Reconciler {
             return;
         }
         let is_static = member.group_instance_id.is_some();
-        let request = |_: i16| ConsumerGroupHeartbeatRequest {
+        let request = ConsumerGroupHeartbeatRequest {
             member_epoch: if is_static { GOES_AWAY } else { LEAVES },
             ..heartbeat_of(&member)
         };
         // Behind the heartbeat that may be under way: it would join again otherwise.
-        self.membership.take_leave(Purpose::Coordination, request).await;
+        let _ =
+            tokio::time::timeout(LEAVE_TIMEOUT, self.membership.link().send(&request, i16::MAX, LEAVE_TIMEOUT)).await;
     }
 
     /// Is no member any more, and holds nothing. Its id stays its own.
@@ -335,7 +336,7 @@ async fn ask(
     known: Option<&Statement>,
 ) -> Result<ConsumerGroupHeartbeatResponse, NoCoordinator> {
     let timeout = membership.cluster.config().request_timeout;
-    let connection = membership.coordinator(Purpose::Coordination, Instant::now() + timeout).await?;
+    let connection = membership.link().connect(Purpose::Coordination).await?;
     let version = connection.version::<ConsumerGroupHeartbeatRequest>(i16::MAX).map_err(Ok)?;
     let member = {
         let mut member = membership.shared.member.lock();

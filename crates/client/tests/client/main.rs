@@ -3,6 +3,7 @@
 
 mod admin;
 mod bearer;
+mod classic_member;
 mod connections;
 mod consumer;
 mod consumer_protocol;

@@ -5,7 +5,6 @@
 //! When the session has expired, the worker aborts all its jobs, because other workers now run them.
 
 mod assignor;
-mod coordinator;
 mod protocol;
 
 use std::convert::Infallible;
@@ -16,21 +15,34 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use vltava_client::ErrorCode;
+use vltava_client::{ClassicMember, CoordinatorLink, ErrorCode, MemberError};
 use wire::JoinGroupResponse;
 
 use crate::herder::{Health, Herder, Leader};
 use assignor::Assignor;
-use coordinator::{Coordinator, GroupError};
 use protocol::{Assignment, Metadata};
 
-/// The wait after a failed attempt to join.
+const PROTOCOL_TYPE: &str = "connect";
+const PROTOCOL: &str = "sessioned";
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The wait after a failed join or heartbeat.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// Why a rebalance has failed.
+#[derive(Debug, thiserror::Error)]
+enum GroupError {
+    #[error(transparent)]
+    Member(#[from] MemberError),
+    #[error("a member sent malformed data; only workers may use this `group.id`")]
+    Malformed,
+    #[error(transparent)]
+    Store(#[from] connect_api::Error),
+}
 
 /// A member of the group.
 pub(crate) struct Member {
     herder: Arc<Herder>,
-    coordinator: Coordinator,
+    group: ClassicMember,
     assignor: Mutex<Assignor>,
     /// The generation that this member is in, and the last time at which the coordinator confirmed its session.
     session: watch::Sender<Option<(i32, Instant)>>,
@@ -40,8 +52,13 @@ pub(crate) struct Member {
 
 impl Member {
     pub(crate) fn new(herder: Arc<Herder>) -> Result<Member, vltava_client::ConfigError> {
+        let link = CoordinatorLink::new(herder.config.client.clone(), herder.config.group())?;
         Ok(Member {
-            coordinator: Coordinator::new(&herder.config)?,
+            group: link.classic_member(
+                PROTOCOL_TYPE,
+                herder.config.session_timeout(),
+                herder.config.rebalance_timeout(),
+            ),
             assignor: Mutex::new(Assignor::new(herder.config.max_rebalance_delay())),
             session: watch::Sender::new(None),
             ended: watch::Sender::new(None),
@@ -73,7 +90,7 @@ impl Member {
             () = self.herder.jobs.stop(&jobs) => {}
             _ = self.send_heartbeats() => self.herder.jobs.abort_all().await,
         }
-        self.coordinator.leave().await;
+        let _ = timeout(LEAVE_TIMEOUT, self.group.leave("the worker is stopping")).await;
     }
 
     /// Forgets what only an uninterrupted leader may rely on.
@@ -86,19 +103,22 @@ impl Member {
     async fn send_heartbeats(&self) -> String {
         let config = &self.herder.config;
         let mut problem = "the coordinator does not respond".to_owned();
+        let mut delay = config.heartbeat_interval();
         loop {
             let elapsed = self.session.borrow().map_or(Duration::ZERO, |(_, confirmed)| confirmed.elapsed());
-            sleep(config.heartbeat_interval().min(config.session_timeout().saturating_sub(elapsed))).await;
+            sleep(delay.min(config.session_timeout().saturating_sub(elapsed))).await;
+            delay = config.heartbeat_interval();
             let Some((generation, confirmed)) = *self.session.borrow() else { continue };
             let (sent, expiry) = (Instant::now(), confirmed + config.session_timeout());
-            match timeout_at(expiry, self.coordinator.heartbeat(generation)).await {
+            match timeout_at(expiry, self.group.heartbeat()).await {
                 Ok(Ok(())) => self.confirm(sent),
-                Ok(Err(GroupError::Code(ErrorCode::RebalanceInProgress | ErrorCode::IllegalGeneration))) => {
+                // The generation also ends while the response to this worker's own JoinGroup is under way.
+                Ok(Err(MemberError::Rebalance | MemberError::Lost(ErrorCode::IllegalGeneration))) => {
                     self.ended.send_replace(Some(generation));
                     self.confirm(sent);
                 }
-                Ok(Err(error @ GroupError::Code(ErrorCode::UnknownMemberId))) => return error.to_string(),
-                Ok(Err(error)) => problem = error.to_string(),
+                Ok(Err(error @ MemberError::Lost(_))) => return error.to_string(),
+                Ok(Err(error)) => (problem, delay) = (error.to_string(), delay.min(RETRY_DELAY)),
                 Err(_) => {}
             }
             if self.session.borrow().is_some_and(|(_, confirmed)| confirmed.elapsed() >= config.session_timeout()) {
@@ -117,10 +137,8 @@ impl Member {
             self.herder.leader.send_replace(Leader::Unknown);
             match self.rebalance().await {
                 Ok((generation, assignment)) => self.stay(generation, &assignment).await,
-                Err(GroupError::Code(
-                    ErrorCode::MemberIdRequired | ErrorCode::RebalanceInProgress | ErrorCode::IllegalGeneration,
-                )) => {}
-                Err(error @ GroupError::Code(ErrorCode::UnknownMemberId)) => return error.to_string(),
+                Err(GroupError::Member(MemberError::Rebalance | MemberError::Lost(ErrorCode::IllegalGeneration))) => {}
+                Err(error @ GroupError::Member(MemberError::Lost(_))) => return error.to_string(),
                 Err(error) => {
                     let reason = format!("cannot join the group `{}`: {error}", self.herder.config.group());
                     self.herder.health.send_if_modified(|health| health.report(reason));
@@ -134,7 +152,7 @@ impl Member {
         let herder = &self.herder;
         let config_offset = herder.configs.read(|state| state.offset);
         let metadata = Metadata { url: herder.url.clone(), config_offset, owned: herder.jobs.owned() };
-        let joined = self.coordinator.join(metadata.encode()).await?;
+        let joined = self.group.join(vec![(PROTOCOL, metadata.encode())]).await?;
         let (generation, is_leader) = (joined.generation_id, joined.leader == joined.member_id);
         let previous = self.session.send_replace(Some((generation, Instant::now())));
         self.ended.send_replace(None);
@@ -142,7 +160,7 @@ impl Member {
             self.resign();
         }
         let assignments = if is_leader { self.assign(&joined).await? } else { Vec::new() };
-        let bytes = self.coordinator.sync(&joined, assignments).await?;
+        let bytes = self.group.sync(&joined, assignments).await?;
         let assignment = Assignment::decode(&bytes).ok_or(GroupError::Malformed)?;
         if herder.configs.read(|state| state.offset) < assignment.config_offset {
             herder.configs.refresh().await?;

@@ -19,6 +19,7 @@ use crate::stores::config_state::SessionKey;
 const SIGNATURE_HEADER: &str = "x-connect-authorization";
 /// Apache's limit on the time of a REST request.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(90);
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// The path of a connector in the REST API.
 pub(crate) fn connector_path(name: &str) -> String {
@@ -129,18 +130,17 @@ impl Peers {
         headers: HeaderMap,
         body: Bytes,
     ) -> ApiResult<(StatusCode, HeaderMap, Bytes)> {
-        let failed = |error: reqwest::Error| {
-            let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
-            let cause = causes.last().map(ToString::to_string).unwrap_or_default();
-            let status = if error.is_connect() { StatusCode::CONFLICT } else { StatusCode::INTERNAL_SERVER_ERROR };
+        let failed = |cause: http_client::Error| {
+            let is_unsent = matches!(&cause, http_client::Error::Request(error) if error.is_connect());
+            let status = if is_unsent { StatusCode::CONFLICT } else { StatusCode::INTERNAL_SERVER_ERROR };
             let remedy =
                 "Try again after the next rebalance, or check the leader's `listeners` and `rest.advertised.*`";
             ApiError::new(status, format!("Cannot reach the leader at {leader}: {cause}. {remedy}"))
         };
         let url = format!("{}{path_and_query}", leader.trim_end_matches('/'));
         let request = self.client()?.request(method, url).timeout(REQUEST_TIMEOUT).headers(headers).body(body);
-        let response = request.send().await.map_err(failed)?;
-        let (status, headers) = (response.status(), response.headers().clone());
-        Ok((status, headers, response.bytes().await.map_err(failed)?))
+        let mut response = request.send().await.map_err(|error| failed(error.into()))?;
+        let body = http_client::read_body(&mut response, MAX_RESPONSE_BYTES).await.map_err(failed)?;
+        Ok((response.status(), response.headers().clone(), body.into()))
     }
 }

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use connect_api::{Bytes, Config, ConfigError, ConnectorContext, Error, Record, Result, Value};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
-use reqwest::{Client, Method, Response, StatusCode, Url, redirect};
+use reqwest::{Client, Method, Response, StatusCode, Url};
 use tokio::sync::Mutex;
 
 use crate::net::{self, ConfiguredFile, TlsFiles, Verify};
@@ -172,17 +172,9 @@ async fn client(context: &ConnectorContext, uses_tls: bool) -> Result<Client, Co
         private_key: file("https.ssl.keystore.location"),
         key_password: config.get("https.ssl.keystore.password"),
     };
-    // The client needs TLS settings even if it never uses them, and the system may have no trust store then.
-    let tls =
-        net::client_config(URL, if uses_tls { Verify::Full } else { Verify::Nothing }, files, &*context.files).await?;
-    let builder = Client::builder().tls_backend_preconfigured(rustls::ClientConfig::clone(&tls));
+    let tls = if uses_tls { Some(net::client_config(URL, Verify::Full, files, &*context.files).await?) } else { None };
     let timeout = Duration::from_secs(config.count("http.timeout") as u64);
-    builder
-        .no_proxy()
-        .redirect(redirect::Policy::none())
-        .timeout(timeout)
-        .build()
-        .map_err(|error| ConfigError::new(URL, error))
+    http_client::Builder::new(tls).timeout(timeout).build().map_err(|error| ConfigError::new(URL, error))
 }
 
 fn headers(config: &Config) -> Result<HeaderMap, ConfigError> {
@@ -223,19 +215,10 @@ fn retry_after(response: &Response) -> Option<Duration> {
     Some(Duration::from_secs(seconds).min(MAX_RETRY_AFTER))
 }
 
-async fn read(mut response: Response) -> Vec<u8> {
-    let mut body = Vec::new();
-    while body.len() < MAX_RESPONSE_BYTES
-        && let Ok(Some(chunk)) = response.chunk().await
-    {
-        body.extend_from_slice(&chunk);
-    }
-    body
+async fn read(response: Response) -> Vec<u8> {
+    http_client::read_prefix(response, MAX_RESPONSE_BYTES).await
 }
 
-/// The innermost cause. The URL is left out, because it may contain a secret.
 fn describe(error: reqwest::Error) -> String {
-    let error = error.without_url();
-    let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
-    format!("the request has failed: {}", causes.last().map(ToString::to_string).unwrap_or_default())
+    format!("the request has failed: {}", http_client::Error::from(error))
 }

@@ -143,7 +143,7 @@ async fn submit(context: &Context, worker: &Connect, existing: Option<&str>, sto
     let definitions = Report::definitions(worker, &config).await?;
     let masker = definitions.masker();
     match drafts.find(form.get("draft")) {
-        Some(typed) => masker.unmask(&mut config, &typed),
+        Some(typed) => _ = masker.unmask(&mut config, &typed),
         None => reject_masks(&mut form, &config),
     }
     let typed_secrets = masker.secrets_of(&config);

@@ -3,91 +3,37 @@
 //! Vltava's worker masks the secrets that it has stored. The console masks too, for those that the user has just typed
 //! and for Apache Kafka's worker. A form shows the mask, and a mask that comes back unchanged stands for the secret.
 
-use std::collections::{BTreeSet, VecDeque};
-use std::sync::LazyLock;
+use std::collections::VecDeque;
 
+pub(crate) use config::secrets::MASK;
 use parking_lot::Mutex;
-use regex::Regex;
 use serde_json::Value;
 
 use super::{Config, text};
 
-/// The worker uses the same text.
-pub(super) const MASK: &str = "[hidden]";
 /// The rejected forms of a session whose secrets are kept. A further one replaces the oldest.
 const MAX_DRAFTS: usize = 4;
 const MAX_DRAFT_BYTES: usize = 64 << 10;
 
-/// The endings of the names of secrets, for keys without a definition and for parameters of URLs.
-const SECRET_NAME: &str = "(?:password|passwd|pwd|passphrase|secret|token|credentials(?:.?json)?|authorization|\
-                           (?:api|access|account|secret|private|customer|keystore).?key|key.?pem|jaas.?config|user.?info)";
-
-struct Patterns {
-    key: Regex,
-    placeholder: Regex,
-    /// The first group of each is what precedes a secret in a URL, and the second is the secret.
-    url_password: Regex,
-    url_parameter: Regex,
-}
-
-static PATTERNS: LazyLock<Patterns> = LazyLock::new(|| {
-    let regex = |pattern: &str| Regex::new(pattern).expect("a constant pattern");
-    Patterns {
-        key: regex(&format!("(?i){SECRET_NAME}$")),
-        placeholder: regex(r"^\s*\$\{[^}]*:[^}]*\}\s*$"),
-        url_password: regex("(://[^:/?@]*:)([^?]+)@"),
-        url_parameter: regex(&format!("(?i)([?&;][^?&;=]*{SECRET_NAME}=)([^?&;]+)")),
-    }
-});
-
 /// Masks the values of one plug-in's configuration.
-pub(super) struct Masker {
-    /// The keys of the type PASSWORD.
-    passwords: BTreeSet<String>,
+pub(crate) struct Masker(config::secrets::Masker);
+
+impl std::ops::Deref for Masker {
+    type Target = config::secrets::Masker;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
 }
 
 impl Masker {
-    pub(super) fn new<'a>(definitions: impl IntoIterator<Item = &'a Value>) -> Masker {
+    pub(crate) fn new<'a>(definitions: impl IntoIterator<Item = &'a Value>) -> Masker {
         let passwords = definitions.into_iter().filter(|definition| definition["type"] == "PASSWORD");
-        Masker { passwords: passwords.map(|definition| text(&definition["name"])).collect() }
-    }
-
-    /// Whether the key's whole value is a secret.
-    pub(super) fn is_secret(&self, key: &str) -> bool {
-        self.passwords.contains(key) || PATTERNS.key.is_match(key)
-    }
-
-    /// A placeholder of a config provider is no secret.
-    pub(super) fn mask(&self, key: &str, value: &str) -> String {
-        let hide = |secret: &str| match secret.is_empty() || PATTERNS.placeholder.is_match(secret) {
-            true => secret.to_owned(),
-            false => MASK.to_owned(),
-        };
-        if self.is_secret(key) {
-            return hide(value);
-        }
-        if !value.contains("://") {
-            return value.to_owned();
-        }
-        let value = PATTERNS.url_password.replace(value, |it: &regex::Captures| format!("{}{}@", &it[1], hide(&it[2])));
-        PATTERNS.url_parameter.replace_all(&value, |it: &regex::Captures| format!("{}{}", &it[1], hide(&it[2]))).into()
-    }
-
-    pub(super) fn mask_all(&self, config: &Config) -> Config {
-        config.iter().map(|(key, value)| (key.clone(), self.mask(key, value))).collect()
-    }
-
-    /// Restores each value that is the masked form of the value in `known`.
-    pub(super) fn unmask(&self, config: &mut Config, known: &Config) {
-        for (key, value) in config {
-            if let Some(known) = known.get(key).filter(|known| self.mask(key, known) == *value) {
-                value.clone_from(known);
-            }
-        }
+        Masker(config::secrets::Masker::new(passwords.map(|definition| text(&definition["name"]))))
     }
 
     /// The entries that have a secret.
-    pub(super) fn secrets_of(&self, config: &Config) -> Config {
+    pub(crate) fn secrets_of(&self, config: &Config) -> Config {
         config.clone().into_iter().filter(|(key, value)| self.mask(key, value) != *value).collect()
     }
 }

@@ -1,6 +1,5 @@
 //! The clients of Connect and the Schema Registry. Their URLs come from the configuration, never from a request.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use formats::client::{Client, ClientOptions, Credentials};
@@ -40,7 +39,7 @@ pub(crate) struct Connect {
 impl Connect {
     pub(super) fn of(shared: &Shared, session: &Session) -> Result<Option<Connect>, Error> {
         let Some(url) = shared.config.connect_url.clone() else { return Ok(None) };
-        let http = shared.http.get_or_init(|| http_client(&shared.config, &url)).clone();
+        let http = shared.http.get_or_init(|| connect_client(&shared.config, &url)).clone();
         let http =
             http.map_err(|cause| Error::unavailable(format!("Cannot create the client for Connect: {cause}")))?;
         Ok(Some(Connect { http, url, credentials: session.credentials.clone(), timeout: shared.config.timeout }))
@@ -70,17 +69,11 @@ impl Connect {
         if let Some(body) = body {
             request = request.header(header::CONTENT_TYPE, "application/json").body(body.to_string());
         }
-        self.read(request.send().await.map_err(|error| self.unreachable(&error))?).await
+        self.read(request.send().await.map_err(|error| self.failed(&error.into()))?).await
     }
 
     async fn read(&self, mut response: reqwest::Response) -> Result<Value, Error> {
-        let mut bytes = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(|error| self.unreachable(&error))? {
-            if bytes.len() + chunk.len() > MAX_RESPONSE_BYTES {
-                return Err(Error::of_service(502, format!("Connect's response exceeds {MAX_RESPONSE_BYTES} bytes.")));
-            }
-            bytes.extend_from_slice(&chunk);
-        }
+        let bytes = http_client::read_body(&mut response, MAX_RESPONSE_BYTES).await.map_err(|it| self.failed(&it))?;
         let (status, value) = (response.status(), serde_json::from_slice::<Value>(&bytes));
         if !status.is_success() {
             let message = value.ok().and_then(|value| value["message"].as_str().map(str::to_owned));
@@ -92,25 +85,17 @@ impl Connect {
         }
     }
 
-    fn unreachable(&self, error: &reqwest::Error) -> Error {
-        let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
-        let cause = causes.last().map(ToString::to_string).unwrap_or_default();
-        Error::unavailable(format!("Cannot reach Connect at {}: {cause}", self.url))
+    fn failed(&self, error: &http_client::Error) -> Error {
+        match error {
+            http_client::Error::TooLarge(max) => {
+                Error::of_service(502, format!("Connect's response exceeds {max} bytes."))
+            }
+            _ => Error::unavailable(format!("Cannot reach Connect at {}: {error}", self.url)),
+        }
     }
 }
 
-fn http_client(config: &ConsoleConfig, url: &str) -> Result<reqwest::Client, String> {
-    let tls = if url.starts_with("https:") {
-        let system_roots = || Some(rustls_native_certs::load_native_certs().certs).filter(|it| !it.is_empty());
-        Arc::unwrap_or_clone(vltava_http::peer_tls(&config.trust, system_roots).map_err(|error| error.0)?)
-    } else {
-        // reqwest needs TLS settings even for plain HTTP. These trust no server.
-        let provider = Arc::new(tls::rustls::crypto::aws_lc_rs::default_provider());
-        let builder = tls::rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-        let builder = builder.map_err(|error| error.to_string())?;
-        builder.with_root_certificates(tls::rustls::RootCertStore::empty()).with_no_client_auth()
-    };
-    let builder = reqwest::Client::builder().tls_backend_preconfigured(tls).no_proxy();
-    let builder = builder.redirect(reqwest::redirect::Policy::none()).pool_idle_timeout(Duration::from_secs(15));
-    builder.build().map_err(|error| error.to_string())
+fn connect_client(config: &ConsoleConfig, url: &str) -> Result<reqwest::Client, String> {
+    let tls = url.starts_with("https:").then(|| vltava_http::peer_tls(&config.trust, http_client::system_roots));
+    http_client::Builder::new(tls.transpose().map_err(|error| error.0)?).build().map_err(|error| error.to_string())
 }

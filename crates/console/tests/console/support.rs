@@ -69,11 +69,7 @@ pub struct Page {
 
 impl Browser {
     fn new(console: Arc<Console>) -> Browser {
-        let provider = Arc::new(tls::rustls::crypto::aws_lc_rs::default_provider());
-        let tls = tls::rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-        let tls = tls.expect("TLS").with_root_certificates(tls::rustls::RootCertStore::empty()).with_no_client_auth();
-        let http = reqwest::Client::builder().tls_backend_preconfigured(tls).no_proxy();
-        let http = http.redirect(reqwest::redirect::Policy::none()).build().expect("a client");
+        let http = http_client::Builder::new(None).build().expect("a client");
         Browser { console, http, cookies: Mutex::default() }
     }
 

@@ -12,7 +12,7 @@ use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use reqwest::{Method, StatusCode, Url};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tls::rustls::{ClientConfig, RootCertStore, crypto};
+use tls::rustls::ClientConfig;
 
 use super::{ClientOptions, Credentials};
 use crate::Error;
@@ -85,16 +85,9 @@ impl Transport {
             return Err(Error::Config("no Schema Registry URL is given".to_owned()));
         }
         let has_tls = endpoints.iter().any(|endpoint| endpoint.base.starts_with("https:"));
-        let tls = if has_tls { tls_config(&options) } else { tls_without_trust() }.map_err(Error::Config)?;
-        let http = reqwest::Client::builder()
-            .tls_backend_preconfigured(tls)
-            .redirect(reqwest::redirect::Policy::none())
-            .no_proxy()
-            .user_agent(concat!("vltava/", env!("CARGO_PKG_VERSION")))
-            .connect_timeout(CONNECT_TIMEOUT)
-            .timeout(options.timeout)
-            .build()
-            .map_err(|error| Error::Config(root_cause(&error)))?;
+        let tls = has_tls.then(|| tls_config(&options)).transpose().map_err(Error::Config)?;
+        let builder = http_client::Builder::new(tls).connect_timeout(CONNECT_TIMEOUT).timeout(options.timeout);
+        let http = builder.build().map_err(|error| Error::Config(error.to_string()))?;
         Ok(Self { http, endpoints, preferred: AtomicUsize::new(0), retries: options.retries })
     }
 
@@ -139,15 +132,9 @@ impl Transport {
         if let Some(body) = &request.body {
             builder = builder.header(CONTENT_TYPE, MEDIA_TYPE).body(body.clone());
         }
-        let unavailable = |cause: String| Error::Unavailable(format!("{}: {cause}", endpoint.base));
-        let mut response = builder.send().await.map_err(|error| unavailable(root_cause(&error)))?;
-        let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(|error| unavailable(root_cause(&error)))? {
-            if body.len() + chunk.len() > MAX_RESPONSE_BYTES {
-                return Err(unavailable(format!("the response exceeds {MAX_RESPONSE_BYTES} bytes")));
-            }
-            body.extend_from_slice(&chunk);
-        }
+        let unavailable = |cause: http_client::Error| Error::Unavailable(format!("{}: {cause}", endpoint.base));
+        let mut response = builder.send().await.map_err(|error| unavailable(error.into()))?;
+        let body = http_client::read_body(&mut response, MAX_RESPONSE_BYTES).await.map_err(unavailable)?;
         if response.status().is_success() { Ok(body) } else { Err(rejection(response.status(), &body)) }
     }
 }
@@ -188,11 +175,7 @@ fn rejection(status: StatusCode, body: &[u8]) -> Error {
     Error::Registry { status: status.as_u16(), code: code.unwrap_or(status.as_u16().into()), message }
 }
 
-fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
-    error.source().map_or_else(|| error.to_string(), root_cause)
-}
-
-fn tls_config(options: &ClientOptions) -> Result<ClientConfig, String> {
+fn tls_config(options: &ClientOptions) -> Result<Arc<ClientConfig>, String> {
     let is_set = |key: &str, value: &str| !value.is_empty() || key == "ssl.endpoint.identification.algorithm";
     let keys = tls::ClientKeys {
         value: |key: &str| options.ssl.get(key).map(String::as_str).filter(|value| is_set(key, value)),
@@ -202,13 +185,5 @@ fn tls_config(options: &ClientOptions) -> Result<ClientConfig, String> {
                 .map_err(|error| error.to_string())
         },
     };
-    let of_system = || Some(rustls_native_certs::load_native_certs().certs).filter(|roots| !roots.is_empty());
-    keys.client_config(tls::Choice::all(), of_system).map(Arc::unwrap_or_clone)
-}
-
-/// reqwest needs TLS settings even for `http` URLs.
-fn tls_without_trust() -> Result<ClientConfig, String> {
-    let builder = ClientConfig::builder_with_provider(Arc::new(crypto::aws_lc_rs::default_provider()));
-    let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
-    Ok(builder.with_root_certificates(RootCertStore::empty()).with_no_client_auth())
+    keys.client_config(tls::Choice::all(), http_client::system_roots)
 }

@@ -37,14 +37,8 @@ impl Store {
         if let Some(authorization) = caller.authorization() {
             request = request.header(AUTHORIZATION, authorization);
         }
-        let mut response = request.send().await.map_err(|error| failed(&error.without_url()))?;
-        let mut bytes = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(|error| failed(&error.without_url()))? {
-            bytes.extend_from_slice(&chunk);
-            if bytes.len() > MAX_RESPONSE_BYTES {
-                return Err(failed(&"the response is too large"));
-            }
-        }
+        let mut response = request.send().await.map_err(|error| failed(&http_client::Error::from(error)))?;
+        let bytes = http_client::read_body(&mut response, MAX_RESPONSE_BYTES).await.map_err(|error| failed(&error))?;
         let mut body: Value = serde_json::from_slice(&bytes).unwrap_or_default();
         if let Some(result) = body.get_mut("result").filter(|_| response.status().is_success()) {
             return Ok(Ok(result.take()));

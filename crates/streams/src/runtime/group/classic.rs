@@ -7,21 +7,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use streams_plan::{Assignment, TaskId};
 use tokio::time::Instant;
-use vltava_client::{AdminConfig, ErrorCode, Execution, NewTopic};
-use wire::{HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, SyncGroupRequest};
+use vltava_client::{AdminConfig, ClassicMember, ErrorCode, Execution, MemberError, NewTopic};
+use wire::JoinGroupResponse;
 
-use super::{MAX_RETRY_BACKOFF, Member, millis, send};
-use crate::runtime::clients::{Admin, CoordinatorLink};
+use super::{MAX_RETRY_BACKOFF, Member, RETRY_BACKOFF};
+use crate::runtime::clients::Admin;
 use crate::runtime::error::Fault;
 use crate::runtime::topics;
 
 const PROTOCOL_TYPE: &str = "vltava-streams";
 const PROTOCOL: &str = "sticky";
-/// The time that a response may take beyond the rebalance timeout.
-const JOIN_MARGIN: Duration = Duration::from_secs(5);
 
 /// Pairs of sub-topology and partition.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -66,7 +65,9 @@ struct Assigned {
 struct Classic<'a> {
     member: &'a mut Member,
     admin: Admin,
-    member_id: String,
+    group: ClassicMember,
+    /// The wait after the next retriable error.
+    backoff: Duration,
     /// A hash of the topics that each sub-topology uses.
     topology: u32,
     attempt: u64,
@@ -76,7 +77,10 @@ pub(super) async fn run(member: &mut Member) -> Result<(), Fault> {
     let admin = Admin::new(AdminConfig::new(member.instance.config.consumer.client.clone()))?;
     let names = member.instance.subtopologies.iter().map(|it| topics::names(it).collect::<Vec<_>>().join(","));
     let topology = vltava_client::murmur2(names.collect::<Vec<_>>().join(";").as_bytes());
-    let mut classic = Classic { member, admin, member_id: String::new(), topology, attempt: 0 };
+    let config = &member.instance.config.consumer;
+    let group = member.link.classic_member(PROTOCOL_TYPE, config.session_timeout, config.max_poll_interval);
+    let group = member.classic.insert(group.with_instance_id(&member.id)).clone();
+    let mut classic = Classic { member, admin, group, backoff: RETRY_BACKOFF, topology, attempt: 0 };
     let mut is_restart = true;
     loop {
         let Some((joined, assigned)) = classic.rebalance().await? else { continue };
@@ -98,28 +102,21 @@ pub(super) async fn run(member: &mut Member) -> Result<(), Fault> {
     }
 }
 
-pub(super) async fn leave(member: &Member) -> Result<(), Fault> {
-    let (group, client) = (&member.instance.id, &member.instance.config.consumer.client);
-    // A pending JoinGroup would block the member's own connection.
-    let link = CoordinatorLink::new(client.clone(), group.clone())?;
-    let leaving =
-        wire::leave_group_request::Member { group_instance_id: Some((&member.id).into()), ..Default::default() };
-    let request = LeaveGroupRequest { group_id: group.into(), members: vec![leaving], ..Default::default() };
-    send(&link, &request, i16::MAX, client.request_timeout, |response| response.error_code).await.map(drop)
+pub(super) async fn leave(group: &ClassicMember) -> Result<(), Fault> {
+    loop {
+        match group.leave("the stream thread is stopping").await {
+            Err(MemberError::Retriable(_)) => tokio::time::sleep(RETRY_BACKOFF).await,
+            result => return result.map_err(|error| Fault::rejected(&error)),
+        }
+    }
 }
 
 impl Classic<'_> {
     /// Joins and syncs. Returns `None` if the member must try again, and no assignment if it cannot be read.
     async fn rebalance(&mut self) -> Result<Option<(JoinGroupResponse, Option<Assigned>)>, Fault> {
-        let timeout = self.member.instance.config.consumer.max_poll_interval + JOIN_MARGIN;
-        let request = self.join_request();
-        let (code, joined) = send(&self.member.link, &request, i16::MAX, timeout, |it| it.error_code).await?;
-        if matches!(code, ErrorCode::None | ErrorCode::MemberIdRequired) {
-            self.member_id = joined.member_id.to_string();
-        }
-        if !self.check(code).await? {
-            return Ok(None);
-        }
+        let subscription = self.subscription();
+        let joined = self.group.join(vec![(PROTOCOL, subscription)]).await;
+        let Some(joined) = self.check(joined).await? else { return Ok(None) };
         let assignments = match self.lead(&joined).await {
             Err(Fault::Retry(reason)) => {
                 tracing::warn!(reason, "cannot assign the tasks; joining again");
@@ -128,64 +125,41 @@ impl Classic<'_> {
             }
             result => result?,
         };
-        let request = SyncGroupRequest {
-            group_id: request.group_id,
-            generation_id: joined.generation_id,
-            member_id: joined.member_id.clone(),
-            group_instance_id: request.group_instance_id,
-            protocol_type: Some(PROTOCOL_TYPE.into()),
-            protocol_name: Some(PROTOCOL.into()),
-            assignments,
-            ..Default::default()
-        };
-        let (code, synced) = send(&self.member.link, &request, i16::MAX, timeout, |it| it.error_code).await?;
-        Ok(self.check(code).await?.then(|| (joined, serde_json::from_slice(&synced.assignment).ok())))
+        let synced = self.group.sync(&joined, assignments).await;
+        Ok(self.check(synced).await?.map(|assignment| (joined, serde_json::from_slice(&assignment).ok())))
     }
 
-    fn join_request(&mut self) -> JoinGroupRequest {
+    fn subscription(&mut self) -> Bytes {
         self.attempt += 1;
         let (instance, mut tasks) = (&self.member.instance, TaskLists::default());
         tasks.add(&self.member.grant.borrow().tasks);
         let (process_id, endpoint) = (instance.process_id.clone(), instance.config.application_server.clone());
-        let subscription = Subscription { process_id, endpoint, topology: self.topology, tasks, attempt: self.attempt };
-        let metadata = to_json(&subscription).into();
-        JoinGroupRequest {
-            group_id: (&instance.id).into(),
-            session_timeout_ms: millis(instance.config.consumer.session_timeout),
-            rebalance_timeout_ms: self.member.rebalance_timeout_ms(),
-            member_id: (&self.member_id).into(),
-            group_instance_id: Some((&self.member.id).into()),
-            protocol_type: PROTOCOL_TYPE.into(),
-            protocols: vec![wire::join_group_request::Protocol {
-                name: PROTOCOL.into(),
-                metadata,
-                ..Default::default()
-            }],
-            ..Default::default()
-        }
+        to_json(&Subscription { process_id, endpoint, topology: self.topology, tasks, attempt: self.attempt })
     }
 
-    /// Returns false if the member must join again.
-    async fn check(&mut self, code: ErrorCode) -> Result<bool, Fault> {
-        let remedy = match code {
-            ErrorCode::None => return Ok(true),
-            ErrorCode::RebalanceInProgress | ErrorCode::MemberIdRequired => return Ok(false),
-            ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration | ErrorCode::FencedInstanceId => {
-                if code != ErrorCode::IllegalGeneration {
-                    self.member_id.clear();
-                }
-                self.member.lose(code).await;
-                return Ok(false);
+    /// Returns `None` after an error from which the member can recover.
+    async fn check<T>(&mut self, result: Result<T, MemberError>) -> Result<Option<T>, Fault> {
+        let backoff = std::mem::replace(&mut self.backoff, RETRY_BACKOFF);
+        match result {
+            Ok(value) => return Ok(Some(value)),
+            Err(MemberError::Rebalance) => {}
+            Err(MemberError::Lost(code)) => self.member.lose(code).await,
+            Err(MemberError::Retriable(reason)) => {
+                tracing::debug!(reason, "cannot reach the group coordinator");
+                tokio::time::sleep(backoff).await;
+                self.backoff = MAX_RETRY_BACKOFF.min(backoff * 2);
             }
-            ErrorCode::InconsistentGroupProtocol => "Its members use another protocol; stop them first.",
-            ErrorCode::InvalidSessionTimeout => "Set `session.timeout.ms` within the broker's limits.",
-            _ => "",
-        };
-        Err(self.member.rejected(code, remedy))
+            Err(MemberError::Rejected(code @ ErrorCode::FencedInstanceId)) => {
+                let remedy = "Another instance uses a copy of this `state.dir`; start one with an empty directory.";
+                return Err(self.member.rejected(code, remedy));
+            }
+            Err(error) => return Err(Fault::rejected(&format!("group {}: {error}", self.member.instance.id))),
+        }
+        Ok(None)
     }
 
     /// If the member is the leader, creates the internal topics and returns the assignments of all members.
-    async fn lead(&self, joined: &JoinGroupResponse) -> Result<Vec<wire::sync_group_request::Assignment>, Fault> {
+    async fn lead(&self, joined: &JoinGroupResponse) -> Result<Vec<(String, Bytes)>, Fault> {
         if joined.leader != joined.member_id || joined.skip_assignment {
             return Ok(Vec::new());
         }
@@ -214,8 +188,7 @@ impl Classic<'_> {
         let assignments = subscriptions.iter().zip(&assignments).map(|((id, _), tasks)| {
             let mut assigned = shared.clone();
             assigned.tasks.add(tasks);
-            let (member_id, assignment) = ((*id).clone(), to_json(&assigned).into());
-            wire::sync_group_request::Assignment { member_id, assignment, ..Default::default() }
+            (id.to_string(), to_json(&assigned))
         });
         Ok(assignments.collect())
     }
@@ -247,7 +220,7 @@ impl Classic<'_> {
         self.member.grant.send_if_modified(|grant| {
             // Another member may have had the tasks in a generation that this one has missed.
             grant.session += u64::from(generation != grant.epoch.wrapping_add(1));
-            (grant.member_id, grant.epoch) = (self.member_id.clone(), generation);
+            (grant.member_id, grant.epoch) = (self.group.identity().member_id, generation);
             grant.instance_id = Some(self.member.id.clone());
             false
         });
@@ -258,26 +231,23 @@ impl Classic<'_> {
     async fn follow(&mut self, joined: &JoinGroupResponse, assigned: &Assigned) -> Result<(), Fault> {
         let instance = self.member.instance.clone();
         let config = &instance.config.consumer;
-        let request = HeartbeatRequest {
-            group_id: (&instance.id).into(),
-            generation_id: joined.generation_id,
-            member_id: joined.member_id.clone(),
-            group_instance_id: Some((&self.member.id).into()),
-            ..Default::default()
-        };
         let (mut is_suspended, mut checked_at) = (false, Instant::now());
         loop {
             self.member.wait(config.heartbeat_interval).await;
             if self.member.is_acknowledged() && is_suspended {
                 return Ok(());
             }
-            // Half the session leaves time to find a new coordinator.
-            let sent = send(&self.member.link, &request, i16::MAX, config.session_timeout / 2, |it| it.error_code);
-            let (code, _) = sent.await?;
-            let mut must_join = code == ErrorCode::RebalanceInProgress;
-            if !must_join && !self.check(code).await? {
-                return Ok(());
-            }
+            let mut must_join = loop {
+                match self.group.heartbeat().await {
+                    Err(MemberError::Rebalance) => break true,
+                    lost @ Err(MemberError::Lost(_)) => return self.check(lost).await.map(drop),
+                    result => {
+                        if self.check(result).await?.is_some() {
+                            break false;
+                        }
+                    }
+                }
+            };
             if joined.leader == joined.member_id && checked_at.elapsed() >= config.client.metadata_max_age {
                 checked_at = Instant::now();
                 must_join |= self.has_outdated_topics(assigned).await;
@@ -302,6 +272,6 @@ impl Classic<'_> {
     }
 }
 
-fn to_json(value: &impl Serialize) -> Vec<u8> {
-    serde_json::to_vec(value).expect("the maps have text keys")
+fn to_json(value: &impl Serialize) -> Bytes {
+    serde_json::to_vec(value).expect("the maps have text keys").into()
 }

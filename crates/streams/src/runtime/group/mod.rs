@@ -13,7 +13,7 @@ use std::time::Duration;
 use streams_plan::Assignment;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
-use vltava_client::{CommittedOffset, ConsumerGroupMetadata, ErrorCode, TopicPartition};
+use vltava_client::{ClassicMember, CommittedOffset, ConsumerGroupMetadata, ErrorCode, TopicPartition};
 use wire::offset_commit_request::{Partition, Topic};
 use wire::{OffsetCommitRequest, OffsetCommitResponse, Request};
 
@@ -68,7 +68,7 @@ impl Membership {
         let (leave, must_leave) = oneshot::channel();
         let member = Member {
             id,
-            is_classic: instance.config.group_protocol == GroupProtocol::Classic,
+            classic: None,
             configures_group,
             instance: instance.clone(),
             link: link.clone(),
@@ -210,7 +210,8 @@ async fn send_counted<R: Request>(
 struct Member {
     /// The member id in a streams group, and the instance id in a classic group.
     id: String,
-    is_classic: bool,
+    /// Set once the member uses the classic protocol.
+    classic: Option<ClassicMember>,
     configures_group: bool,
     instance: Arc<Instance>,
     link: CoordinatorLink,
@@ -232,13 +233,16 @@ impl Member {
             request = must_leave => request.is_ok(),
         };
         if leaves {
-            let left = if self.is_classic { classic::leave(&self).await } else { streams::leave(&self).await };
+            let left = match &self.classic {
+                Some(group) => classic::leave(group).await,
+                None => streams::leave(&self).await,
+            };
             left.unwrap_or_else(|fault| tracing::warn!(error = %fault.into_error(), "cannot leave the group"));
         }
     }
 
     async fn serve(&mut self) -> Result<(), Fault> {
-        if !self.is_classic {
+        if self.instance.config.group_protocol != GroupProtocol::Classic {
             let reason = streams::run(self).await?;
             if self.instance.config.group_protocol == GroupProtocol::Streams {
                 return Err(Fault::rejected(&format!(
@@ -246,7 +250,6 @@ impl Member {
                 )));
             }
             tracing::info!(reason, "cannot join a streams group; joining a classic group");
-            self.is_classic = true;
         }
         classic::run(self).await
     }

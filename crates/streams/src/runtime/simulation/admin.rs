@@ -92,6 +92,10 @@ impl CoordinatorLink {
 
     pub fn forget(&self) {}
 
+    pub fn classic_member(&self, _: &str, _: Duration, _: Duration) -> vltava_client::ClassicMember {
+        unreachable!("the group is a streams group")
+    }
+
     pub async fn send<R: Request>(&self, request: &R, _: i16, _: Duration) -> Result<R::Response, CoordinatorError> {
         let respond = |cluster: &mut Cluster| *respond(cluster, request).downcast::<R::Response>().unwrap();
         let (group, code) = (String::new(), ErrorCode::CoordinatorNotAvailable);

@@ -5,18 +5,16 @@ use std::sync::Arc;
 
 use runtime::Disk;
 use tls::rustls;
-use tls::rustls::pki_types::ServerName;
 use tls::{Choice, ClientKeys};
 
-use super::error::ConnectFailure;
 use super::login::Login;
-use crate::config::{ClientConfig, Secret};
+use super::{ClientConfig, Secret};
 
 /// What a connection needs before anybody gets it.
 #[derive(Debug, Default)]
 pub(crate) struct Security {
-    pub(super) tls: Option<Arc<rustls::ClientConfig>>,
-    pub(super) login: Option<Arc<Login>>,
+    pub(crate) tls: Option<Arc<rustls::ClientConfig>>,
+    pub(crate) login: Option<Arc<Login>>,
 }
 
 impl Security {
@@ -43,9 +41,7 @@ fn tls(config: &ClientConfig) -> Result<Arc<rustls::ClientConfig>, String> {
         read: read_store,
     };
     // Without a trust store, Java's client and librdkafka trust the system's CAs too.
-    keys.client_config(choice, || {
-        Some(rustls_native_certs::load_native_certs().certs).filter(|roots| !roots.is_empty())
-    })
+    keys.client_config(choice, http_client::system_roots)
 }
 
 fn read_store(location: &str) -> Result<Vec<u8>, String> {
@@ -85,11 +81,4 @@ fn value<'a>(config: &'a ClientConfig, name: &str) -> Option<&'a str> {
         "ssl.key.password" => reveal(&config.ssl_key_password),
         _ => None,
     }
-}
-
-/// The name that a server's certificate must have: the host of `host:port`.
-pub(super) fn server_name(address: &str) -> Result<ServerName<'static>, ConnectFailure> {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
-    ServerName::try_from(host.to_owned())
-        .map_err(|_| ConnectFailure::UnknownHost("the host name is not a valid TLS server name".to_owned()))
 }

@@ -10,11 +10,11 @@ use wire::FetchRequest;
 use wire::fetch_request::{Partition, Topic};
 use wire::fetch_response::{FetchResponse, Partition as PartitionResponse};
 
-use super::collect::CollectMap;
-use super::rounds::{Answer, Call, Route, answer, by_topic, key, whatever_passes};
-use super::{Admin, Each};
-use crate::IsolationLevel;
+use crate::admin::collect::CollectMap;
+use crate::admin::rounds::{Answer, Call, Route, answer, by_topic, key, whatever_passes};
+use crate::admin::{Admin, Each};
 use crate::consumer::{ConsumerError, ConsumerRecord, Fetched};
+use crate::isolation::IsolationLevel;
 
 /// The last version of Fetch that identifies topics by name.
 const LAST_VERSION_WITH_NAMES: i16 = 12;

@@ -1,0 +1,79 @@
+//! The member of a classic group that the consumer, Connect and Streams share.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use vltava_client::{ClassicMember, ClientConfig, CoordinatorLink, ErrorCode, MemberError};
+use wire::JoinGroupResponse;
+
+use crate::subject::{Subject, unique};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+fn member(subject: &Subject, group: &str, protocol_type: &'static str) -> ClassicMember {
+    let link = CoordinatorLink::new(ClientConfig::new(subject.servers.as_str()), group).expect("a valid configuration");
+    link.classic_member(protocol_type, TIMEOUT, TIMEOUT)
+}
+
+async fn join(member: &ClassicMember) -> Result<JoinGroupResponse, MemberError> {
+    loop {
+        match member.join(vec![("echo", Bytes::from("payload"))]).await {
+            Err(MemberError::Rebalance | MemberError::Retriable(_)) => {
+                tokio::time::sleep(Duration::from_millis(10)).await
+            }
+            result => return result,
+        }
+    }
+}
+
+/// The leader assigns each member its subscription.
+async fn rebalance(member: &ClassicMember) -> JoinGroupResponse {
+    let joined = join(member).await.expect("the member joins");
+    let assignments = joined.members.iter().map(|it| (it.member_id.to_string(), it.metadata.clone())).collect();
+    assert_eq!(member.sync(&joined, assignments).await.expect("an assignment"), "payload");
+    joined
+}
+
+#[tokio::test]
+async fn heartbeats_report_that_a_member_joins_or_leaves() {
+    let (subject, group) = (Subject::start().await, unique("group"));
+    let (first, second) = (member(&subject, &group, "test"), member(&subject, &group, "test"));
+    rebalance(&first).await;
+    let follow = async {
+        while first.heartbeat().await.is_ok() {}
+        // The second member's JoinGroup is delayed now, and does not block its heartbeat.
+        assert!(matches!(second.heartbeat().await, Err(MemberError::Lost(_) | MemberError::Rebalance)));
+        rebalance(&first).await
+    };
+    assert_eq!(tokio::join!(follow, rebalance(&second)).0.members.len(), 2);
+    second.leave("test").await.unwrap();
+    assert!(matches!(first.heartbeat().await, Err(MemberError::Rebalance)));
+    let error = join(&member(&subject, &group, "other")).await.unwrap_err();
+    assert!(matches!(error, MemberError::Rejected(ErrorCode::InconsistentGroupProtocol)), "{error}");
+}
+
+#[tokio::test]
+async fn only_unknown_member_id_clears_the_member_id() {
+    let (subject, group) = (Subject::start().await, unique("group"));
+    let member = member(&subject, &group, "test");
+    let mut joined = rebalance(&member).await;
+    joined.generation_id += 1;
+    assert!(matches!(member.sync(&joined, Vec::new()).await, Err(MemberError::Lost(ErrorCode::IllegalGeneration))));
+    assert_eq!((member.identity().member_id, member.identity().generation_id), (joined.member_id.to_string(), -1));
+    joined.member_id = "unknown".into();
+    assert!(matches!(member.sync(&joined, Vec::new()).await, Err(MemberError::Lost(ErrorCode::UnknownMemberId))));
+    assert_eq!(member.identity().member_id, "");
+}
+
+#[tokio::test]
+async fn fenced_member_is_rejected_and_does_not_remove_its_successor() {
+    let (subject, group) = (Subject::start().await, unique("group"));
+    let [old, new] = [(); 2].map(|()| member(&subject, &group, "test").with_instance_id("a"));
+    rebalance(&old).await;
+    let joined = rebalance(&new).await;
+    assert!(matches!(old.heartbeat().await, Err(MemberError::Rejected(ErrorCode::FencedInstanceId))));
+    old.leave("test").await.unwrap();
+    assert_eq!(new.sync(&joined, Vec::new()).await.unwrap(), "payload");
+    new.leave("test").await.unwrap();
+    assert!(matches!(new.sync(&joined, Vec::new()).await, Err(MemberError::Lost(_))));
+}

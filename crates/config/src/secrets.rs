@@ -1,0 +1,184 @@
+//! Which keys and values are secrets: the rule for logs, responses, profiles, Connect and the console.
+//!
+//! A whole value is a secret if its key has the type PASSWORD or a secret's name. Other values can contain secrets: in a
+//! URL, in the options of a JAAS login module, or in a list of HTTP headers. A config provider's placeholder is none.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::LazyLock;
+
+use regex::Regex;
+
+use crate::settings::base_key;
+use crate::{Key, Scope, find};
+
+/// What stands in place of a secret. Kafka prints passwords like this too.
+pub const MASK: &str = "[hidden]";
+
+/// The endings of the names of secrets, in lower case and without punctuation.
+const SECRET_NAME: &str = "(password|passwd|pwd|passphrase|secret|token|credentials(.?json)?|authorization|cookie|\
+                           (api|access|account|secret|private|customer|keystore).?key|key.?pem|jaas.?config|user.?info)$";
+
+/// Whether a key of a broker, topic or group is sensitive by Kafka's rule: it has the type PASSWORD, or it is unknown.
+pub fn is_sensitive(name: &str) -> bool {
+    let of_resource = find(Scope::Topic, name).or_else(|| find(Scope::Group, name));
+    of_resource.or_else(|| base_key(name)).is_none_or(Key::is_sensitive)
+}
+
+/// Whether the name of a key, URL parameter or header is that of a secret.
+pub fn is_secret_name(name: &str) -> bool {
+    static PATTERN: LazyLock<Regex> = LazyLock::new(|| Regex::new(SECRET_NAME).expect("a constant pattern"));
+    PATTERN.is_match(&name.replace(|it: char| !it.is_ascii_alphanumeric(), "").to_ascii_lowercase())
+}
+
+/// Finds and masks the secrets of a configuration. The default knows no key's type.
+#[derive(Clone, Debug, Default)]
+pub struct Masker {
+    passwords: BTreeSet<String>,
+}
+
+impl Masker {
+    /// `passwords` are the keys of the type PASSWORD.
+    pub fn new(passwords: impl IntoIterator<Item = String>) -> Masker {
+        Masker { passwords: passwords.into_iter().collect() }
+    }
+
+    /// Whether the key's whole value is a secret.
+    pub fn is_secret(&self, key: &str) -> bool {
+        self.passwords.contains(key) || is_secret_name(key)
+    }
+
+    /// The positions of the secrets in a value, in order and without overlap.
+    pub fn find(&self, key: &str, value: &str) -> Vec<Range<usize>> {
+        let mut found = url_secrets(value);
+        let starts = [self.is_secret(key).then_some(0), jaas_options(value), secret_header(key, value)];
+        found.extend(starts.into_iter().flatten().map(|start| start..value.len()));
+        found.retain(|range| !range.is_empty() && !is_placeholder(&value[range.clone()]));
+        found.sort_by_key(|range| range.start);
+        found.dedup_by(|next, kept| (next.start <= kept.end).then(|| kept.end = kept.end.max(next.end)).is_some());
+        found
+    }
+
+    /// Replaces each secret in a value with [`MASK`].
+    pub fn mask(&self, key: &str, value: &str) -> String {
+        let (mut masked, mut copied) = (String::new(), 0);
+        for secret in self.find(key, value) {
+            masked.extend([&value[copied..secret.start], MASK]);
+            copied = secret.end;
+        }
+        masked + &value[copied..]
+    }
+
+    /// Masks each value of a configuration.
+    pub fn mask_all(&self, config: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+        config.iter().map(|(key, value)| (key.clone(), self.mask(key, value))).collect()
+    }
+
+    /// Restores each value that is the masked form of the one in `known`. Returns the keys whose secrets stay masked.
+    pub fn unmask(&self, config: &mut BTreeMap<String, String>, known: &BTreeMap<String, String>) -> Vec<String> {
+        let mut unknown = Vec::new();
+        for (key, value) in config.iter_mut().filter(|(_, value)| value.contains(MASK)) {
+            match known.get(key).filter(|known| self.mask(key, known) == *value) {
+                Some(known) => value.clone_from(known),
+                None if self.find(key, value).is_empty() => {}
+                None => unknown.push(key.clone()),
+            }
+        }
+        unknown
+    }
+}
+
+fn is_placeholder(value: &str) -> bool {
+    let inside = value.trim().strip_prefix("${").and_then(|rest| rest.strip_suffix('}'));
+    inside.is_some_and(|inside| inside.contains(':') && !inside.contains('}'))
+}
+
+/// Where the value of a login module's first option starts.
+fn jaas_options(value: &str) -> Option<usize> {
+    let module = value.find("LoginModule")?;
+    Some(module + value[module..].find('=')? + 1)
+}
+
+/// Where the first secret of a list of headers starts. The list's separator is unknown, so the rest counts as secret.
+fn secret_header(key: &str, value: &str) -> Option<usize> {
+    (key.contains("header") && !is_placeholder(value)).then(|| after_secret_name(value, ':')).flatten()
+}
+
+/// The position after the first `separator` that follows a secret's name.
+fn after_secret_name(text: &str, separator: char) -> Option<usize> {
+    let (start, name) = split(text.rsplit_once(separator)?.0, &[separator]).find(|(_, name)| is_secret_name(name))?;
+    Some(start + name.len() + 1)
+}
+
+/// The passwords before the hosts of URLs, and the parameters that have a secret's name.
+fn url_secrets(value: &str) -> Vec<Range<usize>> {
+    if !value.contains("://") {
+        return Vec::new();
+    }
+    let passwords = split(value, &['?']).filter_map(|(start, url)| {
+        let (scheme, rest) = url.split_once("://").filter(|(_, rest)| !is_host_with_properties(rest))?;
+        let (start, at) = (start + scheme.len() + "://".len(), rest.rfind('@')?);
+        Some(start + rest[..at].find(':')? + 1..start + at)
+    });
+    let parameters = split(value, &['?', '&', ';'])
+        .filter_map(|(start, parameter)| Some(start + after_secret_name(parameter, '=')?..start + parameter.len()));
+    passwords.chain(parameters).collect()
+}
+
+/// Recognizes JDBC's `host:1433;user=a@b`, whose `@` ends no password.
+fn is_host_with_properties(text: &str) -> bool {
+    let Some((address, properties)) = text.split_once(';') else { return false };
+    let is_login = |name: &str| name.to_ascii_lowercase().starts_with("user") || is_secret_name(name);
+    let mut with_at = properties.split(';').filter(|property| property.contains('@'));
+    address.split_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_ok())
+        && with_at.all(|it| it.split_once('=').is_some_and(|(name, _)| is_login(name) && !name.contains('@')))
+}
+
+/// Splits at ASCII separators, and returns each part with its position.
+fn split<'a>(text: &'a str, separators: &[char]) -> impl Iterator<Item = (usize, &'a str)> {
+    text.split(separators).scan(0, |next, part| Some((std::mem::replace(next, *next + part.len() + 1), part)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secrets_are_masked_and_restored() {
+        let masker = Masker::new(["pin".to_owned()]);
+        // The secrets stand between `<` and `>`.
+        for (key, marked) in [
+            ("pin", "<1>"),
+            ("pin", ""),
+            ("pin", "${file:/a:b}"),
+            ("pin", "<x://a:b@c?token=d&e>"),
+            ("producer.override.sasl.jaas.config", "<Module required password=\"${env:A}\";>"),
+            ("aws.secret.access.key", "<x>"),
+            ("client.key.pem", "<x>"),
+            ("API__KEY", "<x>"),
+            ("sasl.oauthbearer.token", "<x>"),
+            ("key.converter", "Json"),
+            ("oauth2.token.url", "http://host:80/x?mail=a@b"),
+            ("url", "mysql://me:<p@s/s>@db:1/x?a=b&password=<ü=>&c=d"),
+            ("url", "mysql://me:${env:A}@db/x?password=${env:B}"),
+            ("url", "jdbc:x://db:1;user=a@b;pwd=<c@d>"),
+            ("url", "postgresql://me:<p;w>@db/x"),
+            ("url", "postgresql://me:<1;w=x>@db/x"),
+            ("url", "http://a/?next=http://me:<p>@b"),
+            ("connection", "Name=a;AccountKey=<b==>;Endpoint=https://c"),
+            ("login", "a.PlainLoginModule required username=<\"a\" password=\"b\";>"),
+            ("http.headers", "Accept:text/plain|X-Api-Key:<a|b>"),
+            ("http.headers", "${file:/secret:headers}"),
+            ("transforms.a.add.headers", "op:operation,token"),
+        ] {
+            let parts = marked.split(['<', '>']).enumerate();
+            let masked: String = parts.map(|(index, part)| if index % 2 == 1 { MASK } else { part }).collect();
+            let stored = BTreeMap::from([(key.to_owned(), marked.replace(['<', '>'], ""))]);
+            let mut config = masker.mask_all(&stored);
+            assert_eq!([&config[key], &masker.mask(key, &masked)], [&masked; 2]);
+            assert_eq!(masker.unmask(&mut config, &BTreeMap::new()).is_empty(), masked == marked, "{marked}");
+            assert!(masker.unmask(&mut config, &stored).is_empty());
+            assert_eq!(config, stored);
+        }
+    }
+}
