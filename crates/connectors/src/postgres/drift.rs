@@ -24,6 +24,10 @@ const COLUMNS: &str = "
         atthasdef OR atthasmissing OR attnotnull OR typdefault IS NOT NULL
     FROM pg_attribute JOIN pg_type t ON t.oid = atttypid WHERE attrelid = ANY ($1) AND attnum > 0";
 
+/// Finds a partition that was attached in a later transaction than the one that created it.
+const ATTACHED: &str = "SELECT FROM pg_inherits i JOIN pg_class c ON c.oid = inhrelid JOIN pg_type t ON t.oid = reltype
+    WHERE inhrelid = $1 AND NOT i.xmin = t.xmin";
+
 #[derive(Default)]
 struct State {
     tables: HashMap<u32, Listed>,
@@ -75,6 +79,14 @@ impl Drift {
                 && (captured.contains(oid) || self.settings.selection.captures(&old.schema, &old.name)?)
             {
                 self.warn(&old.id(), "the table was renamed or dropped");
+            }
+        }
+        for (oid, new) in &next.tables {
+            if !self.last.tables.contains_key(oid)
+                && new.ancestors.iter().any(|it| captured.contains(it) && self.last.tables.contains_key(it))
+                && !self.catalog.query(ATTACHED, &[oid]).await?.is_empty()
+            {
+                self.warn(&new.id(), "the partition was attached");
             }
         }
         let names: HashSet<(u32, &str)> = self.last.columns.iter().map(|(id, (name, _))| (id.0, &**name)).collect();

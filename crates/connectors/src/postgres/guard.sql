@@ -1,12 +1,14 @@
 -- The body of the event trigger's function. It runs as the user of the DDL statement, in its transaction.
 DECLARE
     -- The tables that got a full identity in this session. Migrations often add the primary key in a later statement.
-    provisional oid[] := coalesce(nullif(current_setting('vltava.provisional', true), ''), '{}');
-    changed oid[] := ARRAY(SELECT objid FROM pg_event_trigger_ddl_commands() WHERE classid = 'pg_class'::regclass);
+    provisional oid[];
+    changed oid[];
     t record;
     wanted text;
 BEGIN
-    IF tg_tag LIKE 'DROP %' THEN
+    provisional := coalesce(nullif(current_setting('vltava.provisional', true), ''), '{}');
+    changed := ARRAY(SELECT objid FROM pg_event_trigger_ddl_commands() WHERE classid = 'pg_class'::regclass);
+    IF tg_tag = 'DROP INDEX' THEN
         changed := ARRAY(SELECT oid FROM pg_class WHERE relreplident = 'i');
     END IF;
     IF current_query() ~* 'replica\s+identity' THEN
