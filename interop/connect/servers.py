@@ -267,8 +267,9 @@ class Postgres(Server):
     stop_signal = signal.SIGINT
     USER, PASSWORD = "postgres", "secret"
 
-    def __init__(self, settings: Mapping[str, object] | None = None, name: str = "postgres") -> None:
-        found = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
+    def __init__(self, settings: Mapping[str, object] | None = None, name: str = "postgres",
+                 programs: Path | None = None) -> None:
+        found = [programs / "initdb"] if programs else sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
         if not found:
             raise CheckError("PostgreSQL is not installed: install Debian's package postgresql")
         self.programs = found[-1].parent
@@ -307,7 +308,7 @@ class Postgres(Server):
                                 capture_output=True, check=False)
         if result.returncode != 0:
             raise CheckError(f"psql failed: {result.stderr}")
-        return result.stdout.splitlines()
+        return result.stdout.split("\n")[:-1]
 
     def connector(self, prefix: str, database: str = "postgres") -> dict[str, object]:
         """A configuration that both Debezium and Vltava accept. `prefix` also names the slot and the publication."""
