@@ -82,7 +82,8 @@ pub use bytes::Bytes;
 pub use config::{Config, ConfigError, Importance, Key, KeyType, Properties};
 pub use connector::{Connector, ConnectorContext, ConnectorType, Description, FileAccess, Task, TaskContext, TaskHost};
 pub use data::{
-    Decimal, Error, ErrorKind, Field, Logical, Result, Schema, SchemaParts, Struct, Text, Type, Value, java_float, json,
+    Decimal, Error, ErrorKind, Field, Logical, Loss, Losses, Result, Schema, SchemaParts, Struct, Text, Type, Value,
+    java_float, json,
 };
 pub use date_pattern::DatePattern;
 pub use pattern::Pattern;

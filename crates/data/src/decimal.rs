@@ -149,6 +149,28 @@ pub fn parts(number: &str) -> Option<(&'static str, String, i64)> {
     })
 }
 
+/// Whether `float`, which is the nearest to the JSON number `text`, keeps its digits. That holds if the text is the
+/// float printed with at most 17 digits, or is its exact value as an integer.
+pub fn keeps_digits<F: Copy + Into<f64> + fmt::LowerExp>(text: &str, float: F) -> bool {
+    if text.len() < 2 * size_of::<F>() && !text.bytes().any(|byte| byte | 0x20 == b'e') {
+        return true;
+    }
+    // Most long numbers are the shortest text of a double, which is the quickest to print.
+    let (wide, mut shortest): (f64, _) = (float.into(), [0; 32]);
+    let is_printed = serde_json::to_writer(&mut shortest[..], &wide).is_ok();
+    if is_printed && shortest.strip_prefix(text.as_bytes()).is_some_and(|rest| rest.first() == Some(&0)) {
+        return true;
+    }
+    let significant = |text: &str| parts(text).map(|(_, digits, _)| digits.trim_end_matches('0').to_owned());
+    let Some(digits) = significant(text).filter(|_| wide.is_finite()) else { return false };
+    let is_same = |printed: String| significant(&printed).is_some_and(|it| it == digits);
+    match digits.len() {
+        0 => true,
+        count @ ..=17 => is_same(format!("{float:e}")) || is_same(format!("{float:.*e}", count - 1)),
+        _ => format!("{wide:.0}") == text,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,11 +3,13 @@
 pub mod decimal;
 mod error;
 pub mod json;
+mod loss;
 mod schema;
 pub mod time;
 mod value;
 
 pub use decimal::Decimal;
 pub use error::{Error, ErrorKind, Result};
+pub use loss::{Loss, Losses};
 pub use schema::{Field, Logical, Schema, SchemaParts, Type};
 pub use value::{Struct, Text, Value, java_float};

@@ -97,6 +97,11 @@ fn write_clock(seconds: i64, nanos: i64, out: &mut Vec<u8>) {
         out.push(b':');
         write_digits(part, 2, out);
     }
+    write_fraction(nanos, out);
+}
+
+/// Appends a point and 3, 6 or 9 digits for the nanoseconds within a second, unless they are 0.
+pub fn write_fraction(nanos: i64, out: &mut Vec<u8>) {
     if nanos != 0 {
         out.push(b'.');
         match (nanos % 1_000_000, nanos % 1000) {
@@ -115,10 +120,24 @@ fn write_digits(mut value: i64, width: usize, out: &mut Vec<u8>) {
     out.extend_from_slice(&digits[..width]);
 }
 
-/// Parses ISO 8601. Digits beyond the type's precision are dropped.
+/// Parses ISO 8601. `None` if the type cannot hold all of the text, such as further digits or an offset.
 pub fn parse(kind: Temporal, text: &str) -> Option<i64> {
+    kind.count(parse_nanos(kind, text)?)
+}
+
+/// Like [`parse`], but the result is in nanoseconds whatever the type's unit.
+pub fn parse_nanos(kind: Temporal, text: &str) -> Option<i128> {
+    // The parser would turn a leap second into the one before it, and ignore an offset or a date that it does not need.
+    let (start, clock) = text.split_once(':').unwrap_or((text, ""));
+    let has_more = match kind {
+        Temporal::Timestamp(_) => false,
+        Temporal::Time(_) => text.contains(['+', '-']),
+        _ => clock.contains(['+', '-']) || start.contains('+'),
+    };
+    if has_more || clock.contains(":60") {
+        return None;
+    }
     let since_epoch = match kind {
-        Temporal::Date => text.parse::<Date>().ok()?.duration_since(EPOCH),
         Temporal::Time(_) => text.parse::<Time>().ok()?.duration_since(Time::midnight()),
         // A `Timestamp` ends a day before the year 9999 does, and the last day is a common marker for "never".
         Temporal::Timestamp(_) => match text.strip_suffix('Z').and_then(|utc| utc.parse::<DateTime>().ok()) {
@@ -127,5 +146,5 @@ pub fn parse(kind: Temporal, text: &str) -> Option<i64> {
         },
         _ => text.parse::<DateTime>().ok()?.duration_since(EPOCH.into()),
     };
-    since_epoch.as_nanos().div_euclid(kind.unit_nanos().into()).try_into().ok()
+    Some(since_epoch.as_nanos())
 }

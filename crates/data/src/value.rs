@@ -5,7 +5,7 @@ use std::fmt::{self, Display, Formatter};
 use bytes::Bytes;
 
 use crate::time::DAY_MS;
-use crate::{Decimal, Schema};
+use crate::{Decimal, Error, Loss, Result, Schema};
 
 /// Immutable UTF-8 text. It can share the buffer that it was read from.
 pub type Text = bytestring::ByteString;
@@ -52,6 +52,15 @@ impl Struct {
     pub fn new(schema: Schema, values: Vec<Value>) -> Struct {
         debug_assert_eq!(schema.fields().len(), values.len());
         Struct { schema, values }
+    }
+
+    /// The position and the value of the field that is set, in a struct that stands for a union.
+    pub fn member(&self) -> Result<Option<(usize, &Value)>> {
+        let mut members = self.values.iter().enumerate().filter(|(_, value)| !value.is_null());
+        match (members.next(), members.next()) {
+            (member, None) => Ok(member),
+            _ => Err(Error::data("a union has values in several of its branches")),
+        }
     }
 
     /// The value of a field.
@@ -187,6 +196,7 @@ fn list<'a>(
 }
 
 fn java_date(out: &mut Formatter<'_>, ms: i64) -> fmt::Result {
+    Loss::TruncatedTime.note_if(ms % 1000 != 0);
     match jiff::Timestamp::from_millisecond(ms) {
         Ok(time) => time.strftime("%a %b %d %H:%M:%S UTC %Y").fmt(out),
         Err(_) => ms.fmt(out),

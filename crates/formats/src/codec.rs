@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use data::Losses;
 use prost_reflect::MessageDescriptor;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -10,7 +11,7 @@ use serde::de::DeserializeOwned;
 use crate::avro::binary::{Reader, write_bytes};
 use crate::avro::{AvroSchema, Kind};
 use crate::json::JsonSchema;
-use crate::protobuf::ProtobufSchema;
+use crate::protobuf::{ProtobufSchema, TYPE_KEY};
 use crate::schema::limits::MAX_DECODED_BYTES;
 use crate::schema::{Schema, SchemaError};
 use crate::tree::{self, Numbers, Tree};
@@ -84,58 +85,92 @@ impl Codec {
             let decoded = match &self.0 {
                 Format::Avro(schema) => schema.to_json(&avro_datum(schema, payload), max_bytes, out),
                 Format::Json(_) => json::compact(payload, out),
-                Format::Protobuf(_, message) => protobuf::to_json(message, payload, max_bytes, out),
+                Format::Protobuf(_, message) => protobuf::to_json(message, payload, max_bytes, true, out),
             };
             decoded.map_err(Error::CorruptPayload)
         })
     }
 
-    /// Encodes JSON text, which must be valid under the schema.
+    /// Like [`Self::decode_json`], without Protobuf's unknown fields.
+    pub(crate) fn decode_known(&self, payload: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+        let Some(message) = self.message() else { return self.decode_json(payload, out) };
+        protobuf::to_json(message, payload, MAX_DECODED_BYTES, false, out).map_err(Error::CorruptPayload)
+    }
+
+    /// Adds `@type` to the decoded object at `start`, if the first message of the file would also accept it.
+    pub(crate) fn name_message(&self, start: usize, out: &mut Vec<u8>) {
+        let Format::Protobuf(file, message) = &self.0 else { return };
+        let Some(first) = file.message(&[0]).filter(|first| first != message) else { return };
+        let has = |name: &str| first.get_field_by_name(name).or_else(|| first.get_field_by_json_name(name)).is_some();
+        let accepts = |tree: Tree| {
+            tree.as_object().is_some() && Losses::of(|| protobuf::encode(&first, &tree, 0, &mut Vec::new())).0.is_ok()
+        };
+        if message.fields().all(|field| protobuf::has_presence(&field) || has(field.name()))
+            && tree::parse_data(&String::from_utf8_lossy(&out[start..])).is_ok_and(accepts)
+        {
+            let comma = if out.len() > start + 2 { "," } else { "" };
+            out.splice(start..=start, format!("{{\"{TYPE_KEY}\":\"{}\"{comma}", message.full_name()).into_bytes());
+        }
+    }
+
+    /// The codec for the Protobuf message that the member `@type` names, unless that is this codec's.
+    pub(crate) fn other_message(&self, json: &str) -> Option<Self> {
+        let own = self.message().filter(|_| json.contains(TYPE_KEY))?;
+        let codec = Self::new(&self.schema(), Some(tree::parse_data(json).ok()?.get(TYPE_KEY)?.as_str()?));
+        codec.ok().filter(|codec| codec.message() != Some(own))
+    }
+
+    /// Encodes JSON text, which must be valid under the schema. [`Losses::of`] reports a fraction that was rounded.
     pub fn encode_json(&self, json: &str, out: &mut Vec<u8>) -> Result<(), Error> {
-        append(out, |out| {
-            let encoded = match &self.0 {
-                Format::Avro(schema) => {
-                    tree::parse(json).map_err(DataError::new).and_then(|tree| encode_avro(schema, &tree, out))
-                }
-                Format::Json(schema) => {
-                    schema.validate(json.as_bytes())?;
-                    json::compact(json.as_bytes(), out)
-                }
-                Format::Protobuf(_, message) => protobuf::encode_json(message, json, out),
-            };
-            encoded.map_err(Error::InvalidValue)
-        })
+        let Format::Json(schema) = &self.0 else {
+            return self.encode_tree(&tree::parse_data(json).map_err(Error::InvalidValue)?, out);
+        };
+        schema.validate(json.as_bytes())?;
+        json::compact(json.as_bytes(), out).map_err(Error::InvalidValue)
     }
 
     /// Decodes a payload into a type.
     pub fn decode<T: DeserializeOwned>(&self, payload: &[u8]) -> Result<T, Error> {
-        let mut converted = Vec::new();
-        let json = match &self.0 {
-            Format::Avro(schema) => {
-                return schema.deserialize(&avro_datum(schema, payload)).map_err(Error::CorruptPayload);
+        let decoded = match &self.0 {
+            Format::Avro(schema) => schema.deserialize(&avro_datum(schema, payload)),
+            Format::Json(_) => serde_json::from_slice(payload).map_err(DataError::new),
+            Format::Protobuf(..) => {
+                let mut json = Vec::new();
+                self.decode_known(payload, &mut json)?;
+                tree::parse_data(&String::from_utf8_lossy(&json)).and_then(|tree| T::deserialize(&tree))
             }
-            Format::Json(_) => payload,
-            Format::Protobuf(..) => self.decode_json(payload, &mut converted).map(|()| &converted)?,
         };
-        serde_json::from_slice(json).map_err(|error| Error::CorruptPayload(DataError::new(error)))
+        decoded.map_err(Error::CorruptPayload)
     }
 
-    /// Encodes a value, which must be valid under the schema.
+    /// Encodes a value, which must be valid under the schema. It fails if the schema cannot hold the value unchanged.
     pub fn encode<T: Serialize + ?Sized>(&self, value: &T, out: &mut Vec<u8>) -> Result<(), Error> {
+        let invalid = |reason: &dyn std::fmt::Display| Error::InvalidValue(DataError::new(reason));
+        let tree = || tree::to_tree(value).map_err(Error::InvalidValue);
         if let Format::Json(_) = self.0 {
-            let json = serde_json::to_string(value).map_err(|error| Error::InvalidValue(DataError::new(error)))?;
+            let json = serde_json::to_string(value).map_err(|error| invalid(&error))?;
+            if json.contains("null") && tree()?.has_non_finite() {
+                return Err(invalid(&"JSON has no NaN or infinity; use Avro or Protobuf"));
+            }
             return self.encode_json(&json, out);
         }
-        self.encode_tree(&tree::to_tree(value).map_err(Error::InvalidValue)?, out)
+        append(out, |out| {
+            let (encoded, mut losses) = Losses::of(|| self.encode_tree(&tree()?, out));
+            let reject = |loss| Err(invalid(&format_args!("{loss}; change the schema or the Rust type")));
+            encoded.and(losses.next().map_or(Ok(()), reject))
+        })
     }
 
-    fn encode_tree(&self, tree: &Tree, out: &mut Vec<u8>) -> Result<(), Error> {
-        if let Format::Avro(schema) = &self.0 {
-            return append(out, |out| encode_avro(schema, tree, out).map_err(Error::InvalidValue));
-        }
-        let mut json = String::new();
-        tree.print(Numbers::AsWritten, false, &mut json);
-        self.encode_json(&json, out)
+    pub(crate) fn encode_tree(&self, tree: &Tree, out: &mut Vec<u8>) -> Result<(), Error> {
+        append(out, |out| match &self.0 {
+            Format::Avro(schema) => encode_avro(schema, tree, out).map_err(Error::InvalidValue),
+            Format::Protobuf(_, message) => protobuf::encode(message, tree, 0, out).map_err(Error::InvalidValue),
+            Format::Json(_) => {
+                let mut json = String::new();
+                tree.print(Numbers::AsWritten, false, &mut json);
+                self.encode_json(&json, out)
+            }
+        })
     }
 }
 

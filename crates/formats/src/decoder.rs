@@ -48,9 +48,11 @@ pub struct Payload<'a> {
 }
 
 impl Payload<'_> {
-    /// Appends the payload as one line of JSON.
+    /// Appends the payload as one line of JSON. A Protobuf message that could be taken for the first of its file
+    /// has its name in the member `@type`.
     pub fn decode_json(&self, out: &mut Vec<u8>) -> Result<(), Error> {
-        self.codec.decode_json(self.bytes, out)
+        let start = out.len();
+        self.codec.decode_json(self.bytes, out).map(|()| self.codec.name_message(start, out))
     }
 
     /// Decodes the payload into a type.

@@ -69,8 +69,8 @@ pub struct EncoderOptions {
 /// name.
 #[derive(Clone, Debug)]
 pub struct Encoder {
-    client: Client,
-    options: Arc<EncoderOptions>,
+    pub(crate) client: Client,
+    pub(crate) options: Arc<EncoderOptions>,
     writers: Arc<Cache<(String, Option<ResolvedSchema>), Writer>>,
 }
 
@@ -100,7 +100,16 @@ impl Encoder {
         if let Some(writer) = self.cached(topic, schema) {
             return Ok(writer);
         }
-        let (id, guid, selected) = self.select(&self.subject(topic, schema)?, schema).await?;
+        self.cache(topic, schema, self.select(&self.subject(topic, schema)?, schema).await?)
+    }
+
+    /// Makes and caches the writer for a result of [`Self::select`].
+    pub(crate) fn cache(
+        &self,
+        topic: &str,
+        schema: Option<&ResolvedSchema>,
+        (id, guid, selected): (i32, Option<String>, ResolvedSchema),
+    ) -> Result<Writer, Error> {
         let id = match (self.options.guid_in_header, guid.as_deref().and_then(Guid::parse)) {
             (false, _) => SchemaId::Id(id),
             (true, Some(guid)) => SchemaId::Guid(guid),
@@ -137,7 +146,7 @@ impl Encoder {
     }
 
     /// The id, the GUID and the schema to write with.
-    async fn select(
+    pub(crate) async fn select(
         &self,
         subject: &str,
         own: Option<&ResolvedSchema>,
@@ -210,8 +219,11 @@ impl Writer {
         self.0.header.map(|name| (name, self.0.bytes.clone()))
     }
 
-    /// Appends the prefix and the encoded JSON text.
+    /// Appends the prefix and the encoded JSON text. Its member `@type` may select another Protobuf message.
     pub fn encode_json(&self, json: &str, out: &mut Vec<u8>) -> Result<(), Error> {
+        if let Some(codec) = self.0.codec.other_message(json).filter(|_| self.0.header.is_none()) {
+            return Self::new(self.0.id, codec, None).encode_json(json, out);
+        }
         append(out, |out| {
             out.extend_from_slice(self.prefix());
             self.0.codec.encode_json(json, out)

@@ -7,6 +7,8 @@ use bytes::Bytes;
 use connect_api::{
     Config, Converter, Data, Decimal, Encoded, Error, Logical, RawHeader, Result, Role, Schema, Step, Text, Type, Value,
 };
+use formats::data::Loss;
+use formats::data::decimal::keeps_digits;
 pub(crate) use formats::data::time::DAY_MS;
 use jiff::Timestamp;
 
@@ -17,8 +19,8 @@ const MAX_DEPTH: usize = 32;
 /// Text with a longer number or a larger exponent stays a string.
 const MAX_DIGITS: usize = 400;
 
-pub(super) fn new(_config: &Config, _role: Role) -> Built<dyn Converter> {
-    Ok(Box::new(SimpleHeaderConverter))
+pub(super) fn new(config: &Config, _role: Role) -> Built<dyn Converter> {
+    Ok(super::losses::reporting(config, None, SimpleHeaderConverter))
 }
 
 struct SimpleHeaderConverter;
@@ -40,7 +42,13 @@ impl Converter for SimpleHeaderConverter {
 
     fn decode(&mut self, _topic: &str, bytes: Option<&Bytes>, _headers: &[RawHeader]) -> Result<Step<Data>> {
         let read = |bytes: &Bytes| match Text::try_from(bytes.clone()) {
-            Ok(text) => guess(text),
+            Ok(text) => {
+                let data = guess(text.clone());
+                let is_number = matches!(data.value, Value::Float32(_) | Value::Float64(_) | Value::Decimal(_))
+                    || data.value.as_i64().is_some();
+                Loss::Reformatted.note_if(is_number && *data.value.to_string() != *text);
+                data
+            }
             Err(_) => Data::new(Schema::of(Type::Bytes), bytes.clone()),
         };
         Ok(Step::Done(bytes.map_or(Data::NULL, read)))
@@ -63,6 +71,7 @@ impl Display for AsText<'_> {
             Value::Struct(row) => {
                 let fields = row.schema.fields().iter().zip(&row.values).map(|(field, value)| {
                     let default = field.schema.default.as_ref().filter(|_| value.is_null());
+                    Loss::NullToDefault.note_if(default.is_some());
                     entry(&field.name.clone().into(), default.unwrap_or(value))
                 });
                 list('{', fields.collect(), '}')
@@ -196,7 +205,7 @@ impl Parser<'_> {
             return Some(smallest_integer(integer));
         }
         let (single, double): (f32, f64) = (text.parse().ok()?, text.parse().ok()?);
-        Some(match decimal.scale() != 0 && double.is_finite() {
+        Some(match decimal.scale() != 0 && keeps_digits(text.trim_start_matches('+'), double) {
             true if single.to_string() == double.to_string() => Value::Float32(single),
             true => Value::Float64(double),
             false => Value::Decimal(decimal),
@@ -248,8 +257,8 @@ fn common_schema(mut items: Vec<&mut Value>) -> Option<Schema> {
                 1 => Value::Int16(integer as i16),
                 2 => Value::Int32(integer as i32),
                 3 => Value::Int64(integer),
-                4 => Value::Float32(text.parse().ok()?),
-                _ => Value::Float64(text.parse().ok()?),
+                4 => Value::Float32(connect_api::json::float(&text)?),
+                _ => Value::Float64(connect_api::json::float(&text)?),
             };
         }
     }

@@ -35,7 +35,7 @@ pub(super) fn new(config: &Config, _role: Role) -> Built<dyn Converter> {
         }
         None => None,
     };
-    Ok(Box::new(JsonConverter {
+    let converter = JsonConverter {
         has_schemas: config.flag("schemas.enable"),
         options: Options {
             numeric_decimals: config.text("decimal.format") == "NUMERIC",
@@ -45,7 +45,8 @@ pub(super) fn new(config: &Config, _role: Role) -> Built<dyn Converter> {
         written: SchemaCache::new(config.count("schemas.cache.size")),
         parsed: ParsedSchemas::new(config.count("schemas.cache.size")),
         last: None,
-    }))
+    };
+    Ok(super::losses::reporting(config, Some(("replace.null.with.default", false)), converter))
 }
 
 struct JsonConverter {
@@ -183,6 +184,13 @@ mod tests {
         assert_eq!(converter.text(&null), r#"{"schema":{"type":"string","optional":true},"payload":null}"#);
         assert_eq!(converter.text(&Data::schemaless(1)), r#"{"schema":null,"payload":1}"#);
         assert_eq!(converter.decode(r#"{"schema":null,"payload":1}"#), Ok(Data::schemaless(1i64)));
+    }
+
+    #[test]
+    fn a_replaced_null_gives_a_warning() {
+        let config = Config::parse(&keys(), &Default::default()).unwrap();
+        new(&config, Role::Value).unwrap().decode("t", Some(&envelope(r#"{"id":null}"#).into()), &[]).unwrap();
+        assert!(config.warnings().messages().contains_key("replace.null.with.default"));
     }
 
     #[test]

@@ -29,7 +29,7 @@ pub(super) fn new(config: &Config, _role: Role) -> Built<dyn Converter> {
         _ => return Err(ConfigError::new(ENCODING, format!("`{name}` is not supported. {}", keys()[0].doc))),
     };
     let schema = Schema::of(Type::String).with_optional(true);
-    Ok(Box::new(StringConverter { encoding, schema, has_warned: false }))
+    Ok(super::losses::reporting(config, None, StringConverter { encoding, schema }))
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -82,20 +82,17 @@ impl Encoding {
 struct StringConverter {
     encoding: Encoding,
     schema: Schema,
-    has_warned: bool,
 }
 
 impl StringConverter {
-    fn read(&mut self, topic: &str, bytes: &Bytes) -> Text {
+    fn read(&self, bytes: &Bytes) -> Text {
         if self.encoding == Encoding::Utf8
             && let Ok(text) = Text::try_from(bytes.clone())
         {
             return text;
         }
         let text = self.encoding.read(bytes);
-        if text.contains(char::REPLACEMENT_CHARACTER) && !std::mem::replace(&mut self.has_warned, true) {
-            tracing::warn!(topic, "StringConverter replaces invalid bytes by U+FFFD; ByteArrayConverter keeps them");
-        }
+        formats::data::Loss::InvalidText.note_if(text.contains(char::REPLACEMENT_CHARACTER));
         text.into()
     }
 }
@@ -117,8 +114,8 @@ impl Converter for StringConverter {
         Ok(Step::Done(Encoded::Written))
     }
 
-    fn decode(&mut self, topic: &str, bytes: Option<&Bytes>, _headers: &[RawHeader]) -> Result<Step<Data>> {
-        let text = bytes.map(|bytes| self.read(topic, bytes));
+    fn decode(&mut self, _topic: &str, bytes: Option<&Bytes>, _headers: &[RawHeader]) -> Result<Step<Data>> {
+        let text = bytes.map(|bytes| self.read(bytes));
         Ok(Step::Done(Data::new(self.schema.clone(), text)))
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use connect_api::{Bytes, Error, Result, Schema, Text, Value};
 use formats::avro::AvroSchema;
 use formats::avro::container::{self, Compression};
+use formats::data::Loss;
 use formats::schema::{Schema as Parsed, SchemaType};
 use formats::values::{AvroWriter, Options};
 use serde_json::{Value as Json, json};
@@ -44,10 +45,14 @@ pub(super) fn encode(
 fn project(shape: &Shape, value: &Value) -> Result<Value> {
     Ok(match (&shape.kind, value) {
         (_, Value::Null) => match shape.default.as_ref().filter(|default| !shape.optional && !default.is_null()) {
-            Some(default) => project(shape, default)?,
+            Some(default) => {
+                Loss::NullToDefault.note();
+                project(shape, default)?
+            }
             None => Value::Null,
         },
         (Kind::Text | Kind::Unknown, _) if value.as_str().is_none() => {
+            Loss::AsText.note_if(!matches!(value, Value::Struct(row) if row.values.is_empty()));
             let mut text = Vec::new();
             write_json(None, value, true, &mut text)?;
             String::from_utf8(text).map_err(Error::data)?.into()
@@ -60,6 +65,10 @@ fn project(shape: &Shape, value: &Value) -> Result<Value> {
             Value::Map(entries.collect::<Result<_>>()?)
         }
         (Kind::Record { fields, .. }, Value::Struct(_) | Value::Map(_)) => {
+            if let Value::Struct(row) = value {
+                let mut set = row.schema.fields().iter().zip(&row.values).filter(|(_, value)| !value.is_null());
+                Loss::DroppedField.note_if(set.any(|(own, _)| fields.iter().all(|(name, _)| *name != own.name)));
+            }
             let values = fields.iter().enumerate().map(|(position, (name, shape))| {
                 project(shape, field(value, position, name).or(shape.default.as_ref()).unwrap_or(&Value::Null))
             });

@@ -1,9 +1,10 @@
 //! Infers one shape for all values of a file that has no schema.
 //!
-//! Every field is optional. Integers and floats together give doubles. Any other mixture gives strings, which contain
-//! the JSON of the values that are not strings.
+//! Every field is optional. Integers and floats together give doubles, unless that would round an integer. Any other
+//! mixture gives strings, which contain the JSON of the values that are not strings.
 
 use connect_api::{Text, Value};
+use formats::data::Loss;
 
 use super::shape::{Kind, Shape};
 
@@ -62,12 +63,15 @@ fn widen(shape: &mut Shape, value: &Value, field_count: &mut usize, depth: usize
         },
         _ => Kind::Text,
     };
+    shape.has_long |= value.as_i64().is_some_and(|number| number as f64 as i128 != i128::from(number));
+    let was_text = matches!(shape.kind, Kind::Unknown | Kind::Text);
     shape.kind = match (&shape.kind, seen) {
         (Kind::Unknown, seen) => seen,
-        (Kind::Long | Kind::Double, Kind::Double) | (Kind::Double, Kind::Long) => Kind::Double,
-        (known, seen) if *known == seen => return,
+        (Kind::Long | Kind::Double, Kind::Double) | (Kind::Double, Kind::Long) if !shape.has_long => Kind::Double,
+        (known, seen) if *known == seen => seen,
         _ => Kind::Text,
     };
+    Loss::AsText.note_if(shape.kind == Kind::Text && !(was_text && value.as_str().is_some()));
 }
 
 /// Returns `None` if the shape cannot be a record with these entries.
@@ -102,5 +106,34 @@ fn replace_empty_records(shape: &mut Shape) {
         Kind::Record { fields, .. } => fields.iter_mut().for_each(|(_, field)| replace_empty_records(field)),
         Kind::List(item) => replace_empty_records(item),
         _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use formats::data::Losses;
+
+    use super::*;
+
+    fn inferred(values: &[Value]) -> (Shape, Option<Loss>) {
+        let mut inference = Inference::default();
+        let ((), mut losses) = Losses::of(|| values.iter().for_each(|value| inference.add(value)));
+        (inference.finish(), losses.next())
+    }
+
+    #[test]
+    fn a_large_integer_is_not_rounded_to_a_double() {
+        for (integer, expected) in [(1, (Kind::Double, None)), (i64::MAX, (Kind::Text, Some(Loss::AsText)))] {
+            for values in [[integer.into(), 0.5.into()], [0.5.into(), integer.into()]] {
+                let (shape, loss) = inferred(&values);
+                assert_eq!((shape.kind, loss), expected);
+            }
+        }
+    }
+
+    #[test]
+    fn a_deep_value_has_a_valid_schema() {
+        let deep = (0..100).fold(Value::Null, |inner, _| Value::Map(vec![("a".into(), inner)]));
+        assert!(crate::s3::avro::schema(&inferred(&[deep]).0).is_ok());
     }
 }

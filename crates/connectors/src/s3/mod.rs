@@ -54,7 +54,13 @@ impl Connector for S3Sink {
     async fn start(&self, context: TaskContext) -> Result<Task> {
         let config = &context.connector.config;
         let budget = budget::Account::open(&context.connector.name, config.count("buffer.memory.bytes"));
-        let task = task::S3Task::new(Settings::new(config)?, Store::new(config)?, budget, context.host);
+        let task = task::S3Task::new(
+            Settings::new(config)?,
+            Store::new(config)?,
+            budget,
+            context.host,
+            config.warnings().clone(),
+        );
         Ok(Task::Sink(Box::new(task)))
     }
 }

@@ -11,6 +11,8 @@ pub(super) struct Shape {
     pub optional: bool,
     /// The value of a field that a record lacks.
     pub default: Option<Value>,
+    /// Inference has seen an integer that a double cannot hold.
+    pub has_long: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -78,7 +80,7 @@ impl Shape {
                 fields: fields.iter().map(|field| (field.name.clone(), Shape::of(&field.schema))).collect(),
             },
         };
-        Shape { kind, optional: schema.optional, default: schema.default.clone() }
+        Shape { kind, optional: schema.optional, default: schema.default.clone(), has_long: false }
     }
 
     /// The shape of a file's rows, which are never null.

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use connect_api::{
-    CommittedOffset, Error, ErrorKind, Result, SinkOffsets, SinkRecord, SinkTask, TaskHost, TopicPartition, async_trait,
+    CommittedOffset, Error, ErrorKind, Losses, Result, SinkOffsets, SinkRecord, SinkTask, TaskHost, TopicPartition,
+    Warnings, async_trait,
 };
 use futures_util::future::try_join_all;
 
@@ -59,6 +60,7 @@ struct Writer {
     settings: Settings,
     store: Store,
     host: Arc<dyn TaskHost>,
+    warnings: Warnings,
     encoder: Encoder,
     /// The directory of the current record.
     directory: String,
@@ -67,9 +69,15 @@ struct Writer {
 }
 
 impl S3Task {
-    pub(super) fn new(settings: Settings, store: Store, budget: Account, host: Arc<dyn TaskHost>) -> S3Task {
+    pub(super) fn new(
+        settings: Settings,
+        store: Store,
+        budget: Account,
+        host: Arc<dyn TaskHost>,
+        warnings: Warnings,
+    ) -> S3Task {
         let (encoder, directory) = Default::default();
-        let writer = Writer { settings, store, host, encoder, directory, unreported: 0 };
+        let writer = Writer { settings, store, host, warnings, encoder, directory, unreported: 0 };
         S3Task { partitions: BTreeMap::new(), writer, budget, is_repeating: false }
     }
 
@@ -147,13 +155,16 @@ impl Writer {
         let clock_ms = partition.plan.as_ref().map_or(now_ms, |plan| plan.clock_ms);
         let time_ms = self.settings.partitioner.time(record, clock_ms)?;
         self.settings.partitioner.directory(record, time_ms, directory)?;
-        let parts = Entry::parts_of(&record.record, &self.settings);
+        let (parts, in_headers) = Losses::of(|| Entry::parts_of(&record.record, &self.settings));
         let entry = Entry { offset: record.origin.offset, time_ms, directory, parts };
         if partition.plan.is_none() && self.starts_window(&entry, &partition.window, now_ms) {
             self.upload(&record.origin.partition, partition).await?;
         }
         let before = partition.window.memory;
-        partition.window.add(&entry, &self.settings, &mut self.encoder, partition.plan.as_ref())?;
+        let (added, losses) =
+            Losses::of(|| partition.window.add(&entry, &self.settings, &mut self.encoder, partition.plan.as_ref()));
+        added?;
+        losses.chain(in_headers).for_each(|loss| self.warnings.warn(loss.name(), loss));
         self.unreported += partition.window.memory.saturating_sub(before);
         if partition.window.records == 1 {
             partition.window.clock_ms = clock_ms;

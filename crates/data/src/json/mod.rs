@@ -11,10 +11,10 @@ mod schema;
 mod tests;
 mod write;
 
-pub use read::{items, members, parse, parse_instance, parse_payload};
+pub use read::{float, items, members, parse, parse_instance, parse_payload};
 pub use scan::{Scanner, Syntax};
 pub use schema::{parse_schema, write_schema};
-pub use write::{write_instance, write_payload, write_string, write_utf8_string};
+pub use write::{write_base64, write_instance, write_payload, write_string, write_utf8_string};
 
 /// The name of a struct that has one optional field for each branch of a `oneOf` or an `anyOf`.
 pub const UNION: &str = "io.confluent.connect.json.OneOf";

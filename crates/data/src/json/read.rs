@@ -8,7 +8,8 @@ use bytes::Bytes;
 
 use super::scan::{Scanner, utf8};
 use super::{MAX_DEPTH, Options, Syntax, UNION};
-use crate::{Decimal, Error, Field, Logical, Result, Schema, Struct, Text, Type, Value};
+use crate::decimal::keeps_digits;
+use crate::{Decimal, Error, Field, Logical, Loss, Losses, Result, Schema, Struct, Text, Type, Value};
 
 /// The most values of one payload that come from its schema: missing fields and the contents of defaults. Without a
 /// limit, a small array of empty objects could expand to gigabytes.
@@ -19,7 +20,7 @@ const SMALL_OBJECT: usize = 24;
 /// Parses JSON without a schema.
 ///
 /// Objects become maps that keep the order of their keys; of duplicate keys, the last value counts. Integers become
-/// int64, or decimals if they are too large. Other numbers become float64.
+/// int64, or decimals if they are too large. Other numbers become float64, or decimals if that would round them.
 pub fn parse(input: &Bytes) -> Result<Value> {
     parse_payload(input, None, Options::default())
 }
@@ -97,7 +98,10 @@ impl Reader<'_> {
             Some(b'n') => self.scanner.word("null").map(|()| Value::Null),
             _ => match self.scanner.number()? {
                 (text, true) => text.parse().map(Value::Int64).or_else(|_| text.parse().map(Value::Decimal)),
-                (text, false) => self.float(text).map(Value::Float64),
+                (text, false) => match text.parse::<f64>() {
+                    Ok(float) if keeps_digits(text, float) => Ok(float.into()),
+                    _ => text.parse().map(Value::Decimal),
+                },
             },
         }
     }
@@ -105,7 +109,11 @@ impl Reader<'_> {
     fn typed(&mut self, schema: &Schema) -> Result<Value> {
         let first = self.scanner.peek();
         match (&schema.kind, first) {
-            (_, Some(b'n')) => self.scanner.word("null").and_then(|()| self.null(schema)),
+            (_, Some(b'n')) => {
+                let value = self.scanner.word("null").and_then(|()| self.null(schema))?;
+                Loss::NullToDefault.note_if(!value.is_null());
+                Ok(value)
+            }
             (Type::String, Some(b'"')) => self.string(),
             (Type::Boolean, Some(b't' | b'f')) => self.untyped(),
             (Type::Struct(_), _) if self.is_instance && schema.name.as_deref() == Some(UNION) => self.union(schema),
@@ -117,12 +125,12 @@ impl Reader<'_> {
             (Type::Bytes, Some(b'"')) => self.bytes(schema),
             // Jackson writes the floats that JSON lacks as strings.
             (Type::Float32 | Type::Float64, Some(b'"')) => match &*self.scanner.string()? {
-                text @ ("NaN" | "Infinity" | "-Infinity") => self.number(schema, text),
+                text @ ("NaN" | "Infinity" | "-Infinity") => Self::number(schema, text),
                 _ => Err(mismatch(schema, first)),
             },
             (_, Some(b'-' | b'0'..=b'9')) => {
                 let (text, _) = self.scanner.number()?;
-                self.number(schema, text)
+                Self::number(schema, text)
             }
             _ => self.scanner.skip().and_then(|_| Err(mismatch(schema, first))),
         }
@@ -140,11 +148,7 @@ impl Reader<'_> {
         Ok(Value::String(share(self.input, string)))
     }
 
-    fn float<F: std::str::FromStr>(&self, text: &str) -> Result<F> {
-        text.parse().map_err(|_| self.scanner.expected("a number"))
-    }
-
-    fn number(&self, schema: &Schema, text: &str) -> Result<Value> {
+    fn number(schema: &Schema, text: &str) -> Result<Value> {
         let value = match (&schema.kind, schema.logical()) {
             (_, Some(Logical::Decimal(scale))) => {
                 let decimal: Decimal = text.parse()?;
@@ -158,8 +162,8 @@ impl Reader<'_> {
             (Type::Int16, _) => integer(text).map(Value::Int16),
             (Type::Int32, _) => integer(text).map(Value::Int32),
             (Type::Int64, _) => integer(text).map(Value::Int64),
-            (Type::Float32, _) => Some(Value::Float32(self.float(text)?)),
-            (Type::Float64, _) => Some(Value::Float64(self.float(text)?)),
+            (Type::Float32, _) => float(text).map(Value::Float32),
+            (Type::Float64, _) => float(text).map(Value::Float64),
             _ => return Err(mismatch(schema, None)),
         };
         value.ok_or_else(|| Error::data(format!("the number does not fit the schema's type {}", schema.kind.name())))
@@ -237,17 +241,22 @@ impl Reader<'_> {
         Ok(Value::Map(rows.iter().filter_map(|row| row.get("key").cloned().zip(row.get("value").cloned())).collect()))
     }
 
-    /// Takes the first branch that accepts the value.
+    /// Takes the first branch that accepts the value. A number prefers a branch that does not round it.
     fn union(&mut self, schema: &Schema) -> Result<Value> {
         let (start, mut values) = (self.scanner.clone(), vec![Value::Null; schema.fields().len()]);
-        for (index, field) in schema.fields().iter().enumerate() {
-            if let Ok(value) = self.typed(&field.schema) {
-                values[index] = value;
-                return Ok(Struct::new(schema.clone(), values).into());
-            }
+        let (is_nested, mut indexes) = (matches!(self.scanner.peek(), Some(b'[' | b'{')), 0..values.len());
+        let mut read = |index: usize| {
             self.scanner = start.clone();
-        }
-        Err(Error::data("the value matches no branch of its union"))
+            self.typed(&schema.fields()[index].schema).map(|value| (index, value))
+        };
+        let found = if is_nested {
+            indexes.find_map(|index| read(index).ok())
+        } else {
+            Losses::avoid(indexes, read).and_then(Result::ok)
+        };
+        let (index, value) = found.ok_or_else(|| Error::data("the value matches no branch of its union"))?;
+        values[index] = value;
+        Ok(Struct::new(schema.clone(), values).into())
     }
 
     fn structure(&mut self, schema: &Schema) -> Result<Value> {
@@ -265,14 +274,16 @@ impl Reader<'_> {
                     let value = self.typed(&fields[index].schema).map_err(|error| in_field(index, error))?;
                     if is_next { values.push(value) } else { displaced.push((index, value)) }
                 }
-                None => drop(self.scanner.skip()?),
+                None => Loss::DroppedField.note_if(self.scanner.skip()? != "null"),
             }
             more = self.scanner.more(b'}')?;
         }
         let in_order = values.len();
         self.imply((fields.len() - in_order).saturating_sub(displaced.len()))?;
         values.resize(fields.len(), Value::Null);
-        displaced.into_iter().for_each(|(index, value)| values[index] = value);
+        for (index, value) in displaced {
+            Loss::DuplicateKey.note_if(!std::mem::replace(&mut values[index], value).is_null());
+        }
         for (index, value) in values.iter_mut().enumerate().skip(in_order).filter(|(_, value)| value.is_null()) {
             *value = self.null(&fields[index].schema).map_err(|error| in_field(index, error))?;
         }
@@ -282,10 +293,21 @@ impl Reader<'_> {
 
 /// A whole number in the range of `T`. It may be written as `1.0` or `1e3`.
 fn integer<T: TryFrom<i64>>(text: &str) -> Option<T> {
-    // Up to here, a double holds each integer exactly.
-    const EXACT: f64 = (1u64 << 53) as f64;
-    let from_float = || text.parse::<f64>().ok().filter(|it| it.fract() == 0.0 && it.abs() < EXACT).map(|it| it as i64);
-    text.parse().ok().or_else(from_float)?.try_into().ok()
+    let whole = || {
+        let decimal = text.parse().ok().filter(|it: &Decimal| it.scale().unsigned_abs() as usize <= text.len() + 18)?;
+        decimal.with_scale(0).ok()?.to_string().parse::<i64>().ok()
+    };
+    text.parse().ok().or_else(whole)?.try_into().ok()
+}
+
+/// The nearest float to a JSON number, `NaN` or an infinity. `None` if it overflows. It notes [`Loss::Rounded`].
+pub fn float<F: std::str::FromStr + Copy + Into<f64> + std::fmt::LowerExp>(text: &str) -> Option<F> {
+    let float: F = text.parse().ok()?;
+    if !float.into().is_finite() {
+        return matches!(text, "NaN" | "Infinity" | "-Infinity").then_some(float);
+    }
+    Loss::Rounded.note_if(!keeps_digits(text, float));
+    Some(float)
 }
 
 #[cold]
@@ -319,6 +341,7 @@ fn without_duplicates(entries: Vec<(Value, Value)>) -> Vec<(Value, Value)> {
     if first.len() == entries.len() {
         return entries;
     }
+    Loss::DuplicateKey.note();
     let mut unique = Vec::new();
     for (position, entry) in positions.into_iter().zip(entries) {
         match unique.get_mut(position) {

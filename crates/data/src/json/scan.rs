@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
-use crate::{Error, Result, Text};
+use crate::{Error, Loss, Result, Text};
 
 /// What a [`Scanner`] accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -172,7 +172,10 @@ impl<'a> Scanner<'a> {
             let units = std::iter::once(first).chain(self.code_unit(self.position + 6));
             let letter = match char::decode_utf16(units).next() {
                 Some(Ok(letter)) => letter,
-                _ if self.syntax == Syntax::Lenient => char::REPLACEMENT_CHARACTER,
+                _ if self.syntax == Syntax::Lenient => {
+                    Loss::InvalidText.note();
+                    char::REPLACEMENT_CHARACTER
+                }
                 _ => return Err(self.expected("a surrogate pair")),
             };
             self.position += 6 * letter.len_utf16();

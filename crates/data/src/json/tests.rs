@@ -103,3 +103,29 @@ fn missing_fields_cannot_expand_without_limit() {
     let error = typed(&schema, &format!("[{}]", ["{}"; 1000].join(","))).unwrap_err();
     assert!(error.message.contains("missing fields"), "{error}");
 }
+
+#[test]
+fn numbers_keep_their_digits() {
+    let numbers = "[0.1234567890123456789,1E+400,1E-400,9007199254740993.0]";
+    assert_eq!(rewritten(numbers), numbers);
+    assert_eq!(parse(&bytes("0.10000000000000001")), Ok(Value::Float64(0.1)));
+    assert_eq!(typed(r#"{"type":"int64"}"#, "9007199254740993.0").unwrap(), "9007199254740993");
+    assert!(typed(r#"{"type":"int32"}"#, "1.00000000000000000001").is_err());
+    assert!(typed(r#"{"type":"float"}"#, "1e39").is_err());
+}
+
+#[test]
+fn each_change_is_noted() {
+    use crate::{Loss, Losses};
+    let row = r#"{"type":"struct","fields":[{"type":"float","optional":true,"default":1,"field":"a"}]}"#;
+    for (schema, payload, expected) in [
+        (row, "{}", None),
+        (row, r#"{"a":null}"#, Some(Loss::NullToDefault)),
+        (row, r#"{"a":16777217}"#, Some(Loss::Rounded)),
+        (row, r#"{"b":1}"#, Some(Loss::DroppedField)),
+        (row, r#"{"a":1,"a":2}"#, Some(Loss::DuplicateKey)),
+        ("null", r#""\ud800""#, Some(Loss::InvalidText)),
+    ] {
+        assert_eq!(Losses::of(|| typed(schema, payload).unwrap()).1.next(), expected, "{payload}");
+    }
+}

@@ -5,7 +5,7 @@ use std::fmt::{Display, LowerExp};
 use base64::Engine;
 
 use super::{Options, UNION};
-use crate::{Error, Logical, Result, Schema, Struct, Type, Value, java_float};
+use crate::{Error, Logical, Loss, Result, Schema, Struct, Type, Value, java_float};
 
 /// Appends `value` as JSON, without an envelope. It fails if the value does not match the schema, and may then have
 /// appended a part.
@@ -122,11 +122,13 @@ fn write_escape(out: &mut Vec<u8>, letter: char) {
 fn write_null<const INSTANCE: bool>(out: &mut Vec<u8>, schema: Option<&Schema>, options: Options) -> Result<()> {
     if let Some(schema) = schema {
         match &schema.default {
-            Some(default) if options.replace_null_with_default && !default.is_null() => {
+            Some(default)
+                if (options.replace_null_with_default || (INSTANCE && !schema.optional)) && !default.is_null() =>
+            {
+                Loss::NullToDefault.note();
                 return write::<INSTANCE>(out, Some(schema), default, options);
             }
             _ if schema.optional => {}
-            Some(default) if INSTANCE && !default.is_null() => return write_instance(out, schema, default, options),
             _ => return Err(Error::data("the value is null, but its schema is required and has no default")),
         }
     }
@@ -152,7 +154,8 @@ fn write_float<F: Copy + Display + LowerExp + Into<f64>>(
     }
 }
 
-fn write_base64(out: &mut Vec<u8>, bytes: &[u8]) {
+/// Appends bytes as a JSON string in base64.
+pub fn write_base64(out: &mut Vec<u8>, bytes: &[u8]) {
     out.push(b'"');
     let start = out.len();
     out.resize(start + bytes.len().div_ceil(3) * 4, 0);
@@ -205,7 +208,10 @@ fn write_map<const INSTANCE: bool>(
         separate(out, index);
         out.extend(before.bytes());
         match key {
-            Value::Null if is_object => write_string(out, "null"),
+            Value::Null if is_object => {
+                Loss::NullKey.note();
+                write_string(out, "null");
+            }
             _ => write::<INSTANCE>(out, key_schema, key, options)?,
         }
         out.extend(between.bytes());
@@ -228,9 +234,14 @@ fn write_struct<const INSTANCE: bool>(
         return Err(Error::data("a struct has other fields than its schema"));
     }
     if INSTANCE && schema.name.as_deref() == Some(UNION) {
-        let member = fields.iter().map(|it| &it.schema).zip(&row.values).find(|(_, value)| !value.is_null());
-        let (schema, value) = member.unwrap_or((schema, &Value::Null));
-        return write_instance(out, schema, value, options);
+        let Some((index, value)) = row.member()? else { return write_null::<true>(out, Some(schema), options) };
+        let start = out.len();
+        write_instance(out, &fields[index].schema, value, options)?;
+        if index > 0 && !matches!(value, Value::Struct(_) | Value::Array(_) | Value::Map(_)) {
+            let read = super::parse_instance(&out[start..].to_vec().into(), schema, options)?;
+            Loss::OtherBranch.note_if(read.get(&fields[index].name).is_none_or(Value::is_null));
+        }
+        return Ok(());
     }
     out.push(b'{');
     for (index, (field, value)) in fields.iter().zip(&row.values).enumerate() {

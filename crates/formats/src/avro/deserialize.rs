@@ -113,6 +113,10 @@ impl<'de> Deserializer<'de> for Datum<'_, 'de> {
         self.deserialize_str(visitor)
     }
 
+    fn deserialize_f32<V: Visitor<'de>>(self, visitor: V) -> Decoded<V::Value> {
+        self.deserialize_f64(visitor)
+    }
+
     fn deserialize_f64<V: Visitor<'de>>(mut self, visitor: V) -> Decoded<V::Value> {
         if !matches!(self.node.logical, Some(Logical::Decimal { .. })) {
             return self.deserialize_any(visitor);
@@ -150,7 +154,8 @@ impl<'de> Deserializer<'de> for Datum<'_, 'de> {
         variants: &'static [&'static str],
         visitor: V,
     ) -> Decoded<V::Value> {
-        match (variants.iter().find(|variant| self.node.is_called(variant)), &self.node.kind) {
+        let by_label = variants.iter().find(|variant| self.node.label() == **variant);
+        match (by_label.or_else(|| variants.iter().find(|variant| self.node.is_called(variant))), &self.node.kind) {
             (Some(name), _) => visitor.visit_enum(Variant { name, datum: self }),
             (None, Kind::Enum(enumeration)) => {
                 visitor.visit_enum(StrDeserializer::new(self.reader.symbol(enumeration)?))
@@ -166,7 +171,7 @@ impl<'de> Deserializer<'de> for Datum<'_, 'de> {
     }
 
     serde::forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 char unit unit_struct tuple_struct map struct identifier
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 char unit unit_struct tuple_struct map struct identifier
     }
 }
 
@@ -217,7 +222,7 @@ impl<'de> de::MapAccess<'de> for Contents<'_, 'de> {
             None if self.inner.is_some() && self.has_next_item()? => self.reader.string()?,
             None => return Ok(None),
         };
-        seed.deserialize(StrDeserializer::new(key)).map(Some)
+        seed.deserialize(crate::tree::MapKey(key)).map(Some)
     }
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Decoded<V::Value> {

@@ -2,11 +2,14 @@
 
 use std::borrow::Cow;
 
-use super::binary::{write_bytes, write_long};
+use data::Losses;
+use data::time::{Temporal, TimeUnit};
+
+use super::binary::{Reader, write_bytes, write_long};
 use super::{AvroSchema, Field, Kind, Logical, Node, NodeId, Record, logical};
 use crate::DataError;
 use crate::schema::limits::{MAX_COMPARISON_STEPS, MAX_DATA_DEPTH, MAX_DECODED_BYTES};
-use crate::tree::{self, Members, Tree, Value};
+use crate::tree::{self, Members, Tree, Value, float};
 use crate::wire::Guid;
 
 /// Trying the branches of nested unions can take exponential time. This bounds the steps for each value of the input.
@@ -17,6 +20,13 @@ type Encoded<T = ()> = Result<T, DataError>;
 impl AvroSchema {
     pub(crate) fn encode(&self, value: &Tree, out: &mut Vec<u8>) -> Encoded {
         Encoder::new(self, value, out).value(self.root, value, 0)
+    }
+
+    /// The branch of a union that the JSON text of a scalar is encoded as.
+    pub(super) fn branch_for(&self, union: NodeId, branches: &[NodeId], json: &[u8]) -> Option<NodeId> {
+        let (tree, mut out) = (tree::parse_data(str::from_utf8(json).ok()?).ok()?, Vec::new());
+        Losses::of(|| Encoder::new(self, &tree, &mut out).value(union, &tree, 0)).0.ok()?;
+        Reader::new(&out).branch(branches).ok()
     }
 
     /// Appends the encoded default of one of this schema's fields. Fails if the field has no valid default.
@@ -45,7 +55,7 @@ impl<'a> Encoder<'a> {
 
     fn default(&mut self, id: NodeId, default: &Tree, depth: usize) -> Encoded {
         let was_default = std::mem::replace(&mut self.is_default, true);
-        let result = self.value(id, default, depth);
+        let (result, _) = Losses::of(|| self.value(id, default, depth));
         self.is_default = was_default;
         result
     }
@@ -118,33 +128,43 @@ impl<'a> Encoder<'a> {
             .map_or(Ok(()), |field| Err(DataError::new("the field is missing and has no default").within(&field.name)))
     }
 
-    /// Takes the first branch that accepts the plain value, or else the branch that a wrapper names.
+    /// Takes the branch that a wrapper or a Rust struct names, or else the first that accepts the plain value.
     fn union(&mut self, id: NodeId, branches: &[NodeId], tree: &Tree, depth: usize) -> Encoded {
-        let (schema, start, mut error) = (self.schema, self.out.len(), None);
+        let (schema, start, is_default) = (self.schema, self.out.len(), self.is_default);
+        let nodes = || branches.iter().map(|branch| schema.node(*branch));
+        let called = |name: &str| {
+            let mut similar = nodes().enumerate().filter(|(_, node)| node.is_called(name)).map(|(index, _)| index);
+            nodes()
+                .position(|node| node.label() == name)
+                .or_else(|| similar.next().filter(|_| similar.next().is_none()))
+        };
         let wrapper = tree.as_object().filter(|members| members.len() == 1).and_then(Members::first);
-        let has_double = || branches.iter().any(|branch| matches!(schema.node(*branch).kind, Kind::Double));
-        let plain = (0..).zip(branches).filter(|(_, branch)| match schema.node(**branch) {
-            Node { kind: Kind::Float, .. } if has_double() => false,
-            node => may_accept(node, &tree.value),
+        let wrapped = wrapper.and_then(|(label, inner)| Some((called(label)?, inner)));
+        let is_labelled =
+            !self.is_default && wrapper.is_some_and(|(label, _)| nodes().any(|node| node.label() == label));
+        let named = match (tree.origin, &tree.value) {
+            (Some("variant"), _) => wrapped,
+            (None, _) => wrapped.filter(|_| is_labelled),
+            (Some(name), Value::Object(_)) if name != "map" => called(name).map(|index| (index, tree)),
+            _ => None,
+        };
+        let has_double = || nodes().any(|node| matches!(node.kind, Kind::Double));
+        let plain = nodes().enumerate().filter(|(index, node)| match node.kind {
+            Kind::Float if has_double() && !is_default => false,
+            _ => may_accept(node, tree) && !named.is_some_and(|it| it.0 == *index && std::ptr::eq(it.1, tree)),
         });
-        for (index, branch) in plain {
-            write_long(self.out, index);
-            match self.value(*branch, tree, depth) {
-                Ok(()) => return Ok(()),
-                Err(failure) => error = error.or(Some(failure)),
-            }
+        let choices = plain.map(|(index, _)| (index, tree)).chain(wrapped.filter(|_| named.is_none()));
+        let mut write = |(index, tree): (usize, &Tree)| {
             self.out.truncate(start);
-        }
-        if let Some((label, inner)) = wrapper {
-            let exact = branches.iter().position(|branch| schema.node(*branch).label() == label);
-            if let Some(index) =
-                exact.or_else(|| branches.iter().position(|branch| schema.node(*branch).is_called(label)))
-            {
-                write_long(self.out, index as i64);
-                return self.value(branches[index], inner, depth);
-            }
-        }
-        Err(error.unwrap_or_else(|| self.mismatch(id, tree)))
+            write_long(self.out, index as i64);
+            self.value(branches[index], tree, depth)
+        };
+        let written = match named.map(&mut write) {
+            Some(Err(error)) => Losses::avoid(choices, write).filter(Result::is_ok).or(Some(Err(error))),
+            None => Losses::avoid(choices, write),
+            written => written,
+        };
+        written.unwrap_or_else(|| Err(self.mismatch(id, tree)))
     }
 
     fn scalar(&mut self, id: NodeId, tree: &Tree) -> Encoded {
@@ -152,7 +172,7 @@ impl<'a> Encoder<'a> {
         if let (Value::Number(digits) | Value::String(digits), Some(Logical::Decimal { scale, .. })) =
             (&tree.value, node.logical)
             && !self.is_default
-            && tree::is_number(digits)
+            && (tree::is_number(digits) || resembles_number(digits))
         {
             return node.encode_decimal(&logical::parse_decimal(digits, scale)?, self.out).map_err(DataError::new);
         }
@@ -163,8 +183,9 @@ impl<'a> Encoder<'a> {
                 Some(())
             }
             (Kind::Int | Kind::Long, _) => integer(node, tree).map(|value| write_long(self.out, value)),
-            (Kind::Float, value) => float(value).map(|value: f32| self.out.extend(value.to_le_bytes())),
-            (Kind::Double, value) => float(value).map(|value: f64| self.out.extend(value.to_le_bytes())),
+            (Kind::Float | Kind::Double, Value::String(text)) if !self.is_default && !float::is_name(text) => None,
+            (Kind::Float, _) => tree.as_f32().map(|value| self.out.extend(value.to_le_bytes())),
+            (Kind::Double, _) => tree.as_f64().map(|value| self.out.extend(value.to_le_bytes())),
             (Kind::String, _) => tree.as_str().map(|text| write_bytes(self.out, text.as_bytes())),
             (Kind::Enum(enumeration), Value::String(given)) => {
                 let index = enumeration.symbols.iter().position(|symbol| symbol == given);
@@ -194,13 +215,20 @@ impl<'a> Encoder<'a> {
     }
 }
 
+/// Whether a string such as `12,50` or `+1.5` is more likely meant as a number than as the bytes of a decimal.
+fn resembles_number(text: &str) -> bool {
+    float::is_name(text)
+        || (text.len() > 2 && text.bytes().all(|byte| byte.is_ascii_digit() || b"+-.,_ ".contains(&byte)))
+}
+
 /// Rules out most branches of a union without building an error.
-fn may_accept(node: &Node, value: &Value) -> bool {
-    match (&node.kind, value) {
+fn may_accept(node: &Node, tree: &Tree) -> bool {
+    match (&node.kind, &tree.value) {
+        (Kind::String | Kind::Bytes | Kind::Enum(_), Value::String(_)) if tree.has_non_finite() => false,
         (Kind::Int | Kind::Long, Value::String(_)) | (Kind::Bytes | Kind::Fixed(_), Value::Number(_)) => {
             node.logical.is_some()
         }
-        (Kind::Float | Kind::Double, Value::String(text)) => is_non_finite_name(text),
+        (Kind::Float | Kind::Double, Value::String(text)) => float::is_name(text) && tree.origin != Some("str"),
         (Kind::Null, Value::Null)
         | (Kind::Boolean, Value::Bool(_))
         | (Kind::Int | Kind::Long | Kind::Float | Kind::Double, Value::Number(_))
@@ -214,17 +242,9 @@ fn may_accept(node: &Node, value: &Value) -> bool {
 
 fn integer(node: &Node, tree: &Tree) -> Option<i64> {
     let value = tree.as_i64().or_else(|| data::time::parse(node.temporal()?, tree.as_str()?))?;
+    let value = match node.temporal().filter(|_| tree.origin == Some("ms")) {
+        Some(target) => Temporal::Timestamp(TimeUnit::Millis).convert(value, target)?,
+        None => value,
+    };
     (matches!(node.kind, Kind::Long) || i32::try_from(value).is_ok()).then_some(value)
-}
-
-fn float<F: std::str::FromStr + Into<f64> + Copy>(value: &Value) -> Option<F> {
-    match value {
-        Value::Number(digits) => digits.parse().ok().filter(|value: &F| (*value).into().is_finite()),
-        Value::String(name) if is_non_finite_name(name) => name.parse().ok(),
-        _ => None,
-    }
-}
-
-fn is_non_finite_name(text: &str) -> bool {
-    matches!(text, "NaN" | "Infinity" | "-Infinity")
 }

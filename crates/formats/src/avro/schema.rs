@@ -79,7 +79,7 @@ impl Node {
     }
 
     /// Whether `name` is the label without its namespace, ignoring case. This matches Rust's variants to branches.
-    pub(super) fn is_called(&self, name: &str) -> bool {
+    pub(crate) fn is_called(&self, name: &str) -> bool {
         self.name().map_or(self.kind.type_name(), Name::short).eq_ignore_ascii_case(name)
     }
 

@@ -7,6 +7,7 @@ use data::json::write_utf8_string;
 use super::binary::Reader;
 use super::{AvroSchema, Kind, Logical, Node, NodeId, Record, logical};
 use crate::DataError;
+use crate::tree::float;
 use crate::wire::Guid;
 
 type Written = Result<(), DataError>;
@@ -34,15 +35,58 @@ impl Printer<'_> {
         if self.out.len() > self.limit {
             return Err(DataError::new(format_args!("the JSON text exceeds the limit of {} bytes", self.max_bytes)));
         }
-        let mut node = self.schema.node(id);
-        while let Kind::Union(branches) = &node.kind {
-            node = self.schema.node(self.reader.branch(branches)?);
-        }
+        let node = self.schema.node(id);
         match &node.kind {
+            Kind::Union(branches) => self.union(id, branches),
             Kind::Record(record) => self.record(record),
             Kind::Array(items) => self.blocks(*items, false),
             Kind::Map(values) => self.blocks(*values, true),
             _ => scalar(node, &mut self.reader, self.out),
+        }
+    }
+
+    /// Prints the plain value, or `{"branch": value}` if the plain value could be encoded as another branch.
+    fn union(&mut self, id: NodeId, branches: &[NodeId]) -> Written {
+        let (branch, start) = (self.reader.branch(branches)?, self.out.len());
+        self.value(branch)?;
+        if self.is_ambiguous(id, branches, branch, &self.out[start..]) {
+            let mut wrapper = vec![b'{'];
+            write_utf8_string(&mut wrapper, self.schema.node(branch).label());
+            wrapper.push(b':');
+            self.out.splice(start..start, wrapper);
+            self.out.push(b'}');
+        }
+        Ok(())
+    }
+
+    /// A scalar is encoded to find out. For other values that would take quadratic time, so their types decide.
+    fn is_ambiguous(&self, id: NodeId, branches: &[NodeId], branch: NodeId, json: &[u8]) -> bool {
+        let nodes = || branches.iter().map(|id| self.schema.node(*id));
+        let mut earlier = branches.iter().take_while(|id| **id != branch).map(|id| &self.schema.node(*id).kind);
+        let starts_with_label = || {
+            let key = json.get(2..).unwrap_or_default();
+            nodes().any(|node| key.strip_prefix(node.label().as_bytes()).is_some_and(|rest| rest.starts_with(b"\":")))
+        };
+        match &self.schema.node(branch).kind {
+            Kind::Null | Kind::Boolean => false,
+            Kind::Record(own) => {
+                let has_fields =
+                    |other: &Record| own.fields.iter().all(|it| other.fields.iter().any(|field| field.name == it.name));
+                (own.fields.len() == 1 && starts_with_label())
+                    || earlier
+                        .any(|kind| matches!(kind, Kind::Map(_)) || matches!(kind, Kind::Record(it) if has_fields(it)))
+            }
+            Kind::Map(_) => starts_with_label() || earlier.any(|kind| matches!(kind, Kind::Record(_))),
+            Kind::Array(_) => earlier.any(|kind| matches!(kind, Kind::Bytes | Kind::Fixed(_))),
+            Kind::Float if nodes().any(|node| matches!(node.kind, Kind::Double)) => true,
+            // A decimal with more digits than its precision is not accepted by its own branch.
+            Kind::Bytes | Kind::Fixed(_) if nodes().filter(|node| !matches!(node.kind, Kind::Null)).count() > 1 => {
+                self.schema.branch_for(id, branches, json) != Some(branch)
+            }
+            _ => {
+                earlier.any(|kind| !matches!(kind, Kind::Null))
+                    && self.schema.branch_for(id, branches, json) != Some(branch)
+            }
         }
     }
 
@@ -91,8 +135,8 @@ fn scalar(node: &Node, reader: &mut Reader<'_>, out: &mut Vec<u8>) -> Written {
         Kind::Boolean => out.extend_from_slice(if reader.boolean()? { b"true" } else { b"false" }),
         Kind::Int => integer(reader.int()?.into(), node, out),
         Kind::Long => integer(reader.long()?, node, out),
-        Kind::Float => float(reader.float()?, out)?,
-        Kind::Double => float(reader.double()?, out)?,
+        Kind::Float => reader.float().and_then(|it| float::print(it, it.to_bits().into(), out))?,
+        Kind::Double => reader.double().and_then(|it| float::print(it, it.to_bits(), out))?,
         Kind::String => write_utf8_string(out, reader.string()?),
         Kind::Enum(enumeration) => write_utf8_string(out, reader.symbol(enumeration)?),
         Kind::Bytes => bytes(reader.bytes()?, node.logical, out)?,
@@ -112,13 +156,6 @@ fn integer(value: i64, node: &Node, out: &mut Vec<u8>) {
         out.pop();
     }
     out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
-}
-
-fn float<F: Into<f64> + Copy + serde::Serialize>(value: F, out: &mut Vec<u8>) -> Written {
-    match crate::tree::non_finite_name(value.into()) {
-        Some(name) => write!(out, "\"{name}\"").map_err(DataError::new),
-        None => serde_json::to_writer(out, &value).map_err(DataError::new),
-    }
 }
 
 fn bytes(bytes: &[u8], logical: Option<Logical>, out: &mut Vec<u8>) -> Written {

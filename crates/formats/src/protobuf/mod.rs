@@ -1,11 +1,14 @@
-//! Protobuf: schemas as text and as descriptors, and dynamic messages.
+//! Protobuf: schemas as text and as descriptors, and their payloads.
 
+pub(crate) mod binary;
 mod builtin;
 mod compile;
-mod data;
 mod descriptor;
+mod encode;
 mod options;
 mod print;
+mod to_json;
+mod well_known;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -13,8 +16,10 @@ pub use prost_reflect;
 use prost_reflect::prost_types::FileDescriptorProto;
 use prost_reflect::{FileDescriptor, MessageDescriptor};
 
-pub(crate) use self::data::{encode_json, to_json};
+pub(crate) use self::encode::{check_numbers, encode};
 use self::print::Style;
+pub(crate) use self::to_json::to_json;
+pub(crate) use self::well_known::TYPE_KEY;
 use crate::schema::{ResolvedReference, SchemaError};
 
 /// A compiled Protobuf file with its imports. [`crate::schema::Schema::parse`] makes one.
@@ -84,4 +89,8 @@ impl ProtobufSchema {
 
 fn declared_children(message: &MessageDescriptor) -> impl Iterator<Item = MessageDescriptor> {
     message.child_messages().filter(|child| !child.is_map_entry())
+}
+
+pub(crate) fn has_presence(field: &prost_reflect::FieldDescriptor) -> bool {
+    field.supports_presence()
 }

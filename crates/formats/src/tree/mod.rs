@@ -1,5 +1,7 @@
 //! A JSON tree that keeps the order of keys, the digits of numbers and the position of each value.
 
+mod deserialize;
+pub(crate) mod float;
 mod parse;
 mod print;
 mod serialize;
@@ -7,7 +9,8 @@ mod serialize;
 pub(crate) use data::decimal::parts as decimal_parts;
 use indexmap::IndexMap;
 
-pub(crate) use self::parse::{is_number, parse, parse_with_comments};
+pub(crate) use self::deserialize::MapKey;
+pub(crate) use self::parse::{is_number, parse, parse_data, parse_with_comments};
 pub(crate) use self::print::{Numbers, non_finite_name, quote};
 pub(crate) use self::serialize::to_tree;
 
@@ -20,6 +23,8 @@ pub(crate) struct Tree {
     /// The byte offset of the value in its text.
     pub at: usize,
     pub value: Value,
+    /// The type of a value that comes from no text: a struct's name, `variant`, `map`, `str`, `f32`, `f64` or `ms`.
+    pub origin: Option<&'static str>,
 }
 
 #[derive(Clone, Debug)]
@@ -38,7 +43,40 @@ pub(crate) enum Value {
 impl Tree {
     /// A value that comes from no text.
     pub fn new(value: Value) -> Self {
-        Self { at: 0, value }
+        Self { at: 0, value, origin: None }
+    }
+
+    /// A value without a schema. Unlike its JSON text, the tree keeps bytes and the unit of times.
+    pub fn of(value: &data::Value) -> data::Result<Self> {
+        use data::Value as Typed;
+        Ok(match value {
+            Typed::String(text) => Self::new(Value::String(text.to_string())),
+            Typed::Bytes(bytes) => Self::new(Value::Bytes(bytes.to_vec())),
+            Typed::Array(items) => Self::new(Value::Array(items.iter().map(Self::of).collect::<Result<_, _>>()?)),
+            Typed::Map(entries) if entries.iter().all(|(key, _)| key.as_str().is_some()) => {
+                let members = entries.iter().map(|(key, value)| Ok((key.to_string(), Self::of(value)?)));
+                Self::new(Value::Object(Box::new(members.collect::<data::Result<_>>()?)))
+            }
+            Typed::Struct(row) => {
+                let names = row.schema.fields().iter().map(|field| field.name.clone().into());
+                Self::of(&Typed::Map(names.zip(row.values.iter().cloned()).collect()))?
+            }
+            _ => {
+                let (mut text, origin) =
+                    (Vec::new(), matches!(value, Typed::Time(_) | Typed::Timestamp(_)).then_some("ms"));
+                data::json::write_payload(&mut text, None, value, Default::default())?;
+                Self { origin, ..parse_data(&String::from_utf8_lossy(&text)).map_err(data::Error::data)? }
+            }
+        })
+    }
+
+    /// Whether a float in a Rust value is NaN or infinite.
+    pub fn has_non_finite(&self) -> bool {
+        match &self.value {
+            Value::Array(items) => items.iter().any(Self::has_non_finite),
+            Value::Object(members) => members.values().any(Self::has_non_finite),
+            _ => self.as_str().is_some() && matches!(self.origin, Some("f32" | "f64")),
+        }
     }
 
     /// The number of values, this one included.

@@ -3,8 +3,9 @@
 use data::json::{Scanner, Syntax};
 
 use super::{Members, Tree, Value};
+use crate::DataError;
 use crate::schema::SchemaError;
-use crate::schema::limits::MAX_JSON_NESTING;
+use crate::schema::limits::{MAX_DATA_DEPTH, MAX_JSON_NESTING};
 
 /// The length of a number's text. Java's parser has the same limit.
 const MAX_NUMBER_BYTES: usize = 1000;
@@ -18,23 +19,29 @@ pub(crate) fn parse_with_comments(text: &str) -> Result<Tree, SchemaError> {
     document(text, Syntax::Commented)
 }
 
+/// Parses the JSON of a record, which may not have a key twice. A union or a list can add a level to each value.
+pub(crate) fn parse_data(text: &str) -> Result<Tree, DataError> {
+    let mut scanner = Scanner::new(text, Syntax::Strict, 2 * MAX_DATA_DEPTH + 1);
+    value(&mut scanner, true).and_then(|tree| scanner.finish().map(|()| tree)).map_err(DataError::new)
+}
+
 pub(crate) fn is_number(text: &str) -> bool {
     text.len() <= MAX_NUMBER_BYTES && Scanner::new(text, Syntax::Strict, 0).number().is_ok_and(|it| it.0 == text)
 }
 
 fn document(text: &str, syntax: Syntax) -> Result<Tree, SchemaError> {
     let mut scanner = Scanner::new(text, syntax, MAX_JSON_NESTING);
-    let tree = value(&mut scanner).and_then(|tree| scanner.finish().map(|()| tree));
+    let tree = value(&mut scanner, false).and_then(|tree| scanner.finish().map(|()| tree));
     tree.map_err(|error| SchemaError::at(text, scanner.position(), error.message))
 }
 
-fn value(scanner: &mut Scanner<'_>) -> data::Result<Tree> {
+fn value(scanner: &mut Scanner<'_>, is_data: bool) -> data::Result<Tree> {
     let (first, at) = (scanner.peek(), scanner.position());
     let value = match first {
         Some(b'[') => {
             let (mut items, mut more) = (Vec::new(), scanner.open(b']')?);
             while more {
-                items.push(value(scanner)?);
+                items.push(value(scanner, is_data)?);
                 more = scanner.more(b']')?;
             }
             Value::Array(items)
@@ -42,7 +49,9 @@ fn value(scanner: &mut Scanner<'_>) -> data::Result<Tree> {
         Some(b'{') => {
             let (mut members, mut more) = (Box::new(Members::new()), scanner.open(b'}')?);
             while more {
-                members.insert(scanner.name()?.into_owned(), value(scanner)?);
+                if members.insert(scanner.name()?.into_owned(), value(scanner, is_data)?).is_some() && is_data {
+                    return Err(scanner.expected("each key only once"));
+                }
                 more = scanner.more(b'}')?;
             }
             Value::Object(members)
@@ -55,5 +64,5 @@ fn value(scanner: &mut Scanner<'_>) -> data::Result<Tree> {
             _ => return Err(scanner.expected(&format!("a number within the limit of {MAX_NUMBER_BYTES} characters"))),
         },
     };
-    Ok(Tree { at, value })
+    Ok(Tree { at, value, origin: None })
 }

@@ -17,6 +17,7 @@ struct Builder;
 #[derive(Default)]
 struct Compound {
     variant: Option<&'static str>,
+    origin: Option<&'static str>,
     items: Vec<Tree>,
     members: Option<Box<Members>>,
     key: String,
@@ -27,8 +28,13 @@ impl Compound {
         Ok(Self { variant, ..Self::default() })
     }
 
-    fn object(variant: Option<&'static str>, length: usize) -> Built<Self> {
-        Ok(Self { variant, members: Some(Box::new(Members::with_capacity(length))), ..Self::default() })
+    fn object(variant: Option<&'static str>, origin: &'static str, length: usize) -> Built<Self> {
+        Ok(Self {
+            variant,
+            origin: Some(origin),
+            members: Some(Box::new(Members::with_capacity(length))),
+            ..Self::default()
+        })
     }
 
     fn add(&mut self, key: impl Into<String>, value: Tree) -> Built<()> {
@@ -40,7 +46,8 @@ impl Compound {
     }
 
     fn build(self) -> Built {
-        let tree = Tree::new(self.members.map_or(Value::Array(self.items), Value::Object));
+        let tree =
+            Tree { origin: self.origin, ..Tree::new(self.members.map_or(Value::Array(self.items), Value::Object)) };
         Ok(match self.variant {
             Some(variant) => wrap(variant, tree),
             None => tree,
@@ -49,11 +56,12 @@ impl Compound {
 }
 
 fn wrap(variant: &str, tree: Tree) -> Tree {
-    Tree::new(Value::Object(Box::new(Members::from([(variant.to_owned(), tree)]))))
+    Tree { origin: Some("variant"), ..Tree::new(Value::Object(Box::new(Members::from([(variant.to_owned(), tree)])))) }
 }
 
-fn float(value: f64, digits: String) -> Built {
-    Ok(Tree::new(non_finite_name(value).map_or(Value::Number(digits), |name| Value::String(name.to_owned()))))
+fn float(value: f64, digits: String, origin: &'static str) -> Built {
+    let value = non_finite_name(value).map_or(Value::Number(digits), |name| Value::String(name.to_owned()));
+    Ok(Tree { origin: Some(origin), ..Tree::new(value) })
 }
 
 macro_rules! integers {
@@ -83,11 +91,11 @@ impl ser::Serializer for Builder {
     }
 
     fn serialize_f32(self, value: f32) -> Built {
-        float(value.into(), format!("{value:?}"))
+        float(value.into(), format!("{value:?}"), "f32")
     }
 
     fn serialize_f64(self, value: f64) -> Built {
-        float(value, format!("{value:?}"))
+        float(value, format!("{value:?}"), "f64")
     }
 
     fn serialize_char(self, value: char) -> Built {
@@ -95,7 +103,7 @@ impl ser::Serializer for Builder {
     }
 
     fn serialize_str(self, value: &str) -> Built {
-        Ok(Tree::new(Value::String(value.to_owned())))
+        Ok(Tree { origin: Some("str"), ..Tree::new(Value::String(value.to_owned())) })
     }
 
     fn serialize_bytes(self, value: &[u8]) -> Built {
@@ -153,11 +161,11 @@ impl ser::Serializer for Builder {
     }
 
     fn serialize_map(self, length: Option<usize>) -> Built<Compound> {
-        Compound::object(None, length.unwrap_or(0))
+        Compound::object(None, "map", length.unwrap_or(0))
     }
 
-    fn serialize_struct(self, _: &'static str, length: usize) -> Built<Compound> {
-        Compound::object(None, length)
+    fn serialize_struct(self, name: &'static str, length: usize) -> Built<Compound> {
+        Compound::object(None, name, length)
     }
 
     fn serialize_struct_variant(
@@ -167,7 +175,7 @@ impl ser::Serializer for Builder {
         variant: &'static str,
         length: usize,
     ) -> Built<Compound> {
-        Compound::object(Some(variant), length)
+        Compound::object(Some(variant), variant, length)
     }
 }
 

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use data::time::{Temporal, TimeUnit};
-use data::{Decimal, Error, Logical, Result, Schema, Struct, Text, Type, Value};
+use data::{Decimal, Error, Logical, Loss, Result, Schema, Struct, Text, Type, Value};
 
-use super::avro_schema::UNION;
+use super::avro_schema::{LOGICAL_TYPE, UNION};
 use super::from_avro::{has_one_type, is_null};
 use super::{Options, integer, mismatch, or_default, scrub};
 use crate::DataError;
@@ -58,6 +58,7 @@ impl<'a> AvroWriter<'a> {
             (Kind::Fixed(fixed), Value::Bytes(bytes)) if bytes.len() == fixed.size => out.extend_from_slice(bytes),
             (Kind::Bytes | Kind::Fixed(_), Value::Decimal(decimal)) => match schema.and_then(Schema::logical) {
                 Some(Logical::Decimal(scale)) if node.logical.is_none() => {
+                    Loss::DecimalScale.note_if(scale != 0 && !(self.options.is_derived && self.options.has_metadata));
                     node.encode_decimal(&decimal.with_scale(scale)?, out)?
                 }
                 _ => node.encode_decimal(decimal, out)?,
@@ -87,26 +88,23 @@ impl<'a> AvroWriter<'a> {
                         .map_err(|it| it.context(format_args!("the field {}", field.name)))?;
                 }
             }
-            (kind, _) => match (kind, integer(value)) {
+            (kind, _) => match (kind, integer(value).map(|it| in_unit(node, schema, value, it)).transpose()?) {
                 (Kind::Int, Some(number)) if i32::try_from(number).is_ok() => write_long(out, number),
-                (Kind::Long, Some(number)) => write_long(out, self.in_unit(node, value, number)?),
-                (Kind::Float, Some(number)) => out.extend((number as f32).to_le_bytes()),
-                (Kind::Double, Some(number)) => out.extend((number as f64).to_le_bytes()),
+                (Kind::Long, Some(number)) => write_long(out, number),
+                (Kind::Float, Some(number)) if number as f32 as i128 == i128::from(number) => {
+                    out.extend((number as f32).to_le_bytes())
+                }
+                (Kind::Double, Some(number)) if number as f64 as i128 == i128::from(number) => {
+                    out.extend((number as f64).to_le_bytes())
+                }
                 _ => return Err(mismatch(kind.type_name(), value)),
             },
         }
         Ok(())
     }
 
-    /// Connect's times are milliseconds, and a registered schema may have another unit.
-    fn in_unit(&self, node: &avro::Node, value: &Value, number: i64) -> Result<i64> {
-        let (Value::Time(_) | Value::Timestamp(_), Some(target)) = (value, node.temporal()) else { return Ok(number) };
-        let converted = Temporal::Timestamp(TimeUnit::Millis).convert(number, target);
-        converted.ok_or_else(|| Error::data("the time does not fit the schema's unit"))
-    }
-
     fn record(&self, record: &Record, schema: Option<&Schema>, row: &Struct, out: &mut Vec<u8>) -> Result<()> {
-        let fields = row.schema.fields();
+        let (fields, mut written_values) = (row.schema.fields(), 0);
         let is_positional =
             self.options.is_derived && schema.is_some_and(|it| row.schema.is(it) || row.schema.kind == it.kind);
         for (position, target) in record.fields.iter().enumerate() {
@@ -118,38 +116,92 @@ impl<'a> AvroWriter<'a> {
                     .position(|it| is_named(&it.name) || (self.options.scrubs_names && is_named(&scrub(&it.name)))),
             };
             let written = match index.and_then(|index| fields.get(index).zip(row.values.get(index))) {
-                Some((field, value)) => self.write(target.node, Some(&field.schema), value, out),
+                Some((field, value)) => {
+                    written_values += usize::from(!value.is_null());
+                    self.write(target.node, Some(&field.schema), value, out)
+                }
                 None => self.avro.encode_default(target, out).map_err(Error::data),
             };
             written.map_err(|error| error.context(format_args!("the field {}", target.name)))?;
         }
+        Loss::DroppedField
+            .note_if(!is_positional && written_values < row.values.iter().filter(|it| !it.is_null()).count());
         Ok(())
     }
 
-    /// Takes the first branch that accepts the value. The struct of a union selects the branch by its position.
+    /// The struct of a union selects its branch by position or by name. Another value prefers the branch of its type.
     fn union(&self, branches: &[NodeId], schema: Option<&Schema>, value: &Value, out: &mut Vec<u8>) -> Result<()> {
-        let (mut schema, mut value, mut skipped) = (schema, value, 0);
+        let nodes = || branches.iter().map(|id| self.avro.node(*id));
+        let others = || (0..branches.len()).filter(|index| !is_null(self.avro, branches[*index]));
+        let called = |name: &str| {
+            let short = name.rsplit('.').next().unwrap_or(name);
+            nodes().position(|node| node.label() == name).or_else(|| nodes().position(|node| node.is_called(short)))
+        };
+        let start = out.len();
+        let mut write = |index: usize, schema, value| {
+            out.truncate(start);
+            write_long(out, index as i64);
+            self.write(branches[index], schema, value, out)
+        };
+        let (mut schema, mut value) = (schema, value);
         if let (Value::Struct(row), Some(UNION)) = (value, schema.and_then(|it| it.name.as_deref()))
-            && !branches.iter().any(|id| self.avro.node(*id).label().starts_with(UNION))
+            && !nodes().any(|node| node.label().starts_with(UNION))
         {
-            let index = row.values.iter().position(|value| !value.is_null()).unwrap_or(0);
-            if let Some((field, member)) = row.schema.fields().get(index).zip(row.values.get(index)) {
-                (schema, value, skipped) =
-                    (Some(&field.schema), member, if self.options.is_derived { index } else { 0 });
+            (schema, value) = (None, &Value::Null);
+            if let Some((position, member)) = row.member()?
+                && let Some(field) = row.schema.fields().get(position)
+            {
+                (schema, value) = (Some(&field.schema), member);
+                match if self.options.is_derived { others().nth(position) } else { called(&field.name) } {
+                    Some(index) => return write(index, schema, value),
+                    None => Loss::OtherBranch.note(),
+                }
             }
         }
-        let (start, mut failure) = (out.len(), None);
-        let candidates = branches.iter().enumerate().filter(|(_, id)| is_null(self.avro, **id) == value.is_null());
-        for (index, id) in candidates.skip(skipped) {
-            write_long(out, index as i64);
-            match self.write(*id, schema, value, out) {
-                Ok(()) => return Ok(()),
-                Err(error) => failure = failure.or(Some(error)),
+        if value.is_null() {
+            let index = nodes().position(|node| matches!(node.kind, Kind::Null));
+            return write(index.ok_or_else(|| mismatch("union", value))?, None, value);
+        }
+        let preferred =
+            others().nth(1).and_then(|_| schema?.name.as_deref().and_then(called).or_else(|| called(own_type(value))));
+        let mut failure = None;
+        for index in preferred.into_iter().chain(others().filter(|index| Some(*index) != preferred)) {
+            match write(index, schema, value) {
+                Err(error) if preferred.is_none() || !matches!(value, Value::Struct(_)) => {
+                    failure = failure.or(Some(error))
+                }
+                written => return written,
             }
-            out.truncate(start);
         }
         Err(failure.unwrap_or_else(|| mismatch("union", value)))
     }
+}
+
+/// The Avro type that a value has in a derived schema.
+fn own_type(value: &Value) -> &'static str {
+    match value {
+        Value::Int8(_) | Value::Int16(_) | Value::Int32(_) | Value::Date(_) | Value::Time(_) => "int",
+        Value::Int64(_) | Value::Timestamp(_) => "long",
+        Value::Float32(_) => "float",
+        Value::Float64(_) => "double",
+        other => other.type_name(),
+    }
+}
+
+/// Converts the number of a date or a time to the unit of `node`, which may be that of a registered schema.
+fn in_unit(node: &avro::Node, schema: Option<&Schema>, value: &Value, number: i64) -> Result<i64> {
+    let Some(target) = node.temporal() else { return Ok(number) };
+    let name = schema
+        .and_then(|it| it.parameter(LOGICAL_TYPE).or_else(|| it.name.as_deref()?.strip_prefix("io.debezium.time.")));
+    let source = match (value, name.unwrap_or_default()) {
+        (Value::Date(_), _) | (_, "Date") => Temporal::Date,
+        (Value::Time(_), _) | (_, "Time") => Temporal::Time(TimeUnit::Millis),
+        (Value::Timestamp(_), _) | (_, "Timestamp" | "local-timestamp-millis") => Temporal::Timestamp(TimeUnit::Millis),
+        (_, name) if name.starts_with("Micro") || name.ends_with("micros") => Temporal::Timestamp(TimeUnit::Micros),
+        (_, name) if name.starts_with("Nano") || name.ends_with("nanos") => Temporal::Timestamp(TimeUnit::Nanos),
+        _ => target,
+    };
+    source.convert(number, target).ok_or_else(|| Error::data("the time does not fit the schema's unit"))
 }
 
 /// Confluent's serializers omit the length if the whole schema is `bytes`.

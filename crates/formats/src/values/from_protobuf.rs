@@ -2,7 +2,8 @@
 
 use data::{Field, Logical, Schema, Type};
 
-use super::protobuf_schema::{ENUM, TAG, TYPE, UNION};
+use super::avro_schema::LOGICAL_TYPE;
+use super::protobuf_schema::{ENUM, LENGTH, NAME, TAG, TYPE, UNION};
 use super::{Budget, Options, PRECISION};
 use crate::protobuf::prost_reflect::{FieldDescriptor, Kind, MapKey, MessageDescriptor, OneofDescriptor};
 
@@ -81,13 +82,22 @@ impl Mapper {
             None => self.item(field)?,
         };
         self.budget.leave();
-        let schema =
-            schema.with_optional(!has_nullables || field.supports_presence() || field.is_list() || field.is_map());
+        let schema = schema
+            .with_optional(!has_nullables || crate::protobuf::has_presence(field) || field.is_list() || field.is_map());
         Some(Field::new(field.name(), schema.with_parameter(TAG, field.number().to_string())))
     }
 
     /// The schema of one value of a field.
     fn item(&mut self, field: &FieldDescriptor) -> Option<Schema> {
+        Some(self.plain(field)?.with(|parts| {
+            parts.name = meta(field, NAME).map(Into::into).or(parts.name.take());
+            parts.parameters.extend(
+                [LENGTH, LOGICAL_TYPE].into_iter().filter_map(|key| Some((key.into(), meta(field, key)?.into()))),
+            );
+        }))
+    }
+
+    fn plain(&mut self, field: &FieldDescriptor) -> Option<Schema> {
         let typed = |kind, name: &str| Schema::of(kind).with_parameter(TYPE, name);
         let int32 = || match meta(field, "connect.type").as_deref() {
             Some("int8") => Schema::of(Type::Int8),
@@ -145,7 +155,7 @@ fn map_name(entry: &str) -> String {
 }
 
 /// A parameter in the option `confluent.field_meta`.
-fn meta(field: &FieldDescriptor, key: &str) -> Option<String> {
+pub(super) fn meta(field: &FieldDescriptor, key: &str) -> Option<String> {
     let (extension, options) = (field.parent_pool().get_extension_by_name("confluent.field_meta")?, field.options());
     let (_, meta) = options.extensions().find(|(found, _)| *found == extension)?;
     let parameters = meta.as_message()?.get_field_by_name("params")?;

@@ -29,7 +29,10 @@ pub(super) fn from_connect(schema: &Schema, options: Options) -> Result<Json> {
     } else {
         return required(schema, options);
     }
-    Ok(json!({ "oneOf": branches }))
+    // A value that fits two branches is invalid under `oneOf`.
+    let types = branches.iter().map(|it| it["type"].as_str().unwrap_or("string").replace("integer", "number"));
+    let overlaps = types.collect::<std::collections::BTreeSet<_>>().len() < branches.len();
+    Ok(if overlaps { json!({ "anyOf": branches }) } else { json!({ "oneOf": branches }) })
 }
 
 fn indexed(mut schema: Json, index: usize) -> Json {

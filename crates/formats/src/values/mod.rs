@@ -7,15 +7,17 @@ mod from_avro;
 mod from_protobuf;
 mod json_schema;
 mod protobuf_data;
+mod protobuf_numbers;
 mod protobuf_schema;
 
 use bytes::Bytes;
-use data::{Error, Result, Schema, Value, json};
+use data::{Error, Loss, Result, Schema, Value, json};
 
 pub use self::avro_data::AvroWriter;
 use self::json_schema::payload_options;
 use crate::Codec;
 use crate::schema::{Schema as Registered, SchemaType};
+use crate::tree::Tree;
 
 /// The most types that a registered schema may expand to. Named types can double it at each level.
 const MAX_MAPPED_TYPES: usize = 50_000;
@@ -55,7 +57,7 @@ pub struct Options {
 pub fn derive(format: SchemaType, schema: Option<&Schema>, options: Options) -> Result<String> {
     match (format, schema) {
         (SchemaType::Avro, _) => avro_schema::text(schema, options),
-        (SchemaType::Protobuf, Some(schema)) => protobuf_schema::text(schema, options),
+        (SchemaType::Protobuf, Some(schema)) => protobuf_schema::text(schema, options, &[]),
         (SchemaType::Json, Some(schema)) => Ok(json_schema::from_connect(schema, options)?.to_string()),
         (SchemaType::Json, None) => Ok("{}".to_owned()),
         (SchemaType::Protobuf, None) => Err(Error::data("ProtobufConverter needs data with a schema")),
@@ -83,6 +85,7 @@ pub fn write(codec: &Codec, schema: Option<&Schema>, value: &Value, options: Opt
             if options.validates { registered.validate(&out[start..]).map_err(Error::data) } else { Ok(()) }
         }
         // The registered schema decides what data without a schema means.
+        (Registered::Avro(_), ..) => codec.encode_tree(&Tree::of(value)?, out).map_err(Error::data),
         _ => {
             let mut text = Vec::new();
             json::write_payload(&mut text, None, value, json::Options::default())?;
@@ -106,7 +109,7 @@ pub fn read(codec: &Codec, schema: Option<&Schema>, payload: &Bytes, options: Op
         (Registered::Json(_), Some(schema), _) => json::parse_instance(payload, schema, payload_options(options)),
         _ => {
             let mut text = Vec::new();
-            codec.decode_json(payload, &mut text).map_err(Error::data)?;
+            codec.decode_known(payload, &mut text).map_err(Error::data)?;
             json::parse(&text.into())
         }
     }
@@ -134,7 +137,10 @@ impl Budget {
 /// The value to write: a null becomes the schema's default, unless `ignore.default.for.nullables` is set.
 fn or_default<'a>(schema: &'a Schema, value: &'a Value, options: Options) -> &'a Value {
     match (value, &schema.default) {
-        (Value::Null, Some(default)) if !(options.ignores_defaults && schema.optional) => default,
+        (Value::Null, Some(default)) if !(options.ignores_defaults && schema.optional) => {
+            Loss::NullToDefault.note_if(!default.is_null());
+            default
+        }
         _ => value,
     }
 }

@@ -1,242 +1,266 @@
-//! Connect's values as Protobuf messages.
+//! Connect's values as Protobuf messages. Strings and bytes share the record's buffer.
 
 use bytes::Bytes;
-use data::{Decimal, Error, Field, Logical, Result, Schema, Struct, Type, Value};
+use data::{Decimal, Error, Logical, Loss, Result, Schema, Struct, Text, Type, Value, time};
+use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
 use super::from_protobuf::{entry, oneofs, plain_fields, wrapped};
-use super::protobuf_schema::{oneof_name, scrub_name};
+use super::protobuf_schema::{TYPE, oneof_name, scrub_name};
 use super::{Options, integer, mismatch, or_default};
-use crate::protobuf::prost_reflect::prost::Message;
-use crate::protobuf::prost_reflect::{
-    DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, ReflectMessage, Value as Proto,
-};
+use crate::DataError;
+use crate::protobuf::binary::{Entry, Field, Message, Scalar, items, write_scalars};
+use crate::protobuf::{check_numbers, has_presence};
 
 const NANOS_PER_MS: i64 = 1_000_000;
 
+type Read<T = Value> = std::result::Result<T, DataError>;
+/// A field of a message with the value to write.
+type Given<'a> = (FieldDescriptor, &'a Schema, &'a Value);
+
 pub(super) fn write(
-    message: &MessageDescriptor,
+    kind: &MessageDescriptor,
     schema: &Schema,
     value: &Value,
     options: Options,
     out: &mut Vec<u8>,
 ) -> Result<()> {
-    to_message(message, schema, value, options)?.encode(out).map_err(Error::data)
-}
-
-fn to_message(kind: &MessageDescriptor, schema: &Schema, value: &Value, options: Options) -> Result<DynamicMessage> {
-    let mut message = DynamicMessage::new(kind.clone());
-    if let Value::Struct(row) = value {
-        set_fields(&mut message, row, options)?;
-        return Ok(message);
-    }
-    let numbers = |numbers: &[i32]| numbers.iter().copied().map(Proto::I32).collect();
-    // The values of the fields 1, 2, and so on.
-    let values: Vec<Proto> = match (kind.full_name(), value) {
+    let number = |number: i64| Scalar::Integer(number.into());
+    let values: &[Scalar<'_>] = match (kind.full_name(), value) {
+        (_, Value::Struct(row)) => {
+            let mut given = Vec::with_capacity(row.values.len());
+            match_fields(kind, row, options, &mut given);
+            return write_fields(kind, given, options, out);
+        }
+        // The precision 0 means any. Another value would change the bytes, and so the partition, of existing keys.
         ("confluent.type.Decimal", Value::Decimal(it)) => {
-            // The precision 0 means any. Another value would change the bytes, and so the partition, of existing keys.
-            vec![Proto::Bytes(it.unscaled().clone()), Proto::U32(0), Proto::I32(it.scale())]
+            &[Scalar::Bytes(it.unscaled()), number(0), number(it.scale().into())]
         }
         ("google.type.Date", Value::Date(days)) => {
-            let date = data::time::date_of((*days).into()).ok_or_else(|| Error::data("the date is out of range"))?;
-            numbers(&date.map(|part| part as i32))
+            &time::date_of((*days).into()).ok_or_else(|| Error::data("the date is out of range"))?.map(number)
         }
         ("google.type.TimeOfDay", Value::Time(ms)) => {
-            numbers(&[ms / 3_600_000, ms / 60_000 % 60, ms / 1000 % 60, ms % 1000 * NANOS_PER_MS as i32])
+            &[ms / 3_600_000, ms / 60_000 % 60, ms / 1000 % 60, ms % 1000 * NANOS_PER_MS as i32]
+                .map(|it| number(it.into()))
         }
         ("google.protobuf.Timestamp", Value::Timestamp(ms)) => {
-            vec![Proto::I64(ms.div_euclid(1000)), Proto::I32((ms.rem_euclid(1000) * NANOS_PER_MS) as i32)]
+            &[ms.div_euclid(1000), ms.rem_euclid(1000) * NANOS_PER_MS].map(number)
         }
-        (name, _) => vec![to_item(&wrapped(kind).ok_or_else(|| mismatch(name, value))?, schema, value, options)?],
+        (name, _) => {
+            return write_field(&wrapped(kind).ok_or_else(|| mismatch(name, value))?, schema, value, options, out);
+        }
     };
-    for (number, value) in (1..).zip(values) {
-        message.try_set_field_by_number(number, value).map_err(Error::data)?;
-    }
-    Ok(message)
+    write_scalars(kind, values, out).map_err(Error::data)
 }
 
 /// Skips the fields that the message lacks. Only a schema from the registry can lack some.
-fn set_fields(message: &mut DynamicMessage, row: &Struct, options: Options) -> Result<()> {
-    let kind = message.descriptor();
-    for (Field { name, schema }, value) in row.schema.fields().iter().zip(&row.values) {
-        if let (Value::Struct(members), Some(_)) = (value, oneof_name(schema)) {
-            set_fields(message, members, options)?;
-            continue;
-        }
+fn match_fields<'a>(kind: &MessageDescriptor, row: &'a Struct, options: Options, given: &mut Vec<Given<'a>>) {
+    for (data::Field { name, schema }, value) in row.schema.fields().iter().zip(&row.values) {
         let scrubbed = || options.scrubs_names.then(|| kind.get_field_by_name(&scrub_name(name)))?;
-        if let Some(field) = kind.get_field_by_name(name).or_else(scrubbed) {
-            set(message, &field, schema, value, options).map_err(|it| it.context(format_args!("the field {name}")))?;
+        match (value, kind.get_field_by_name(name).or_else(scrubbed)) {
+            (Value::Struct(members), _) if oneof_name(schema).is_some() => match_fields(kind, members, options, given),
+            (_, Some(field)) => given.push((field, schema, value)),
+            (_, None) => Loss::DroppedField.note_if(!value.is_null()),
         }
     }
-    Ok(())
 }
 
-fn set(
-    message: &mut DynamicMessage,
-    field: &FieldDescriptor,
-    schema: &Schema,
-    value: &Value,
+fn write_fields(
+    kind: &MessageDescriptor,
+    mut given: Vec<Given<'_>>,
     options: Options,
+    out: &mut Vec<u8>,
 ) -> Result<()> {
-    let converted = match (or_default(schema, value, options), &schema.kind) {
-        (Value::Null, _) if schema.optional => return Ok(()),
-        (Value::Array(items), Type::Array(item)) => {
-            let explain = |value: &Value, error| match value {
-                Value::Null => Error::data("a Protobuf list cannot hold null; leave the field out, or use Avro"),
-                _ => error,
-            };
-            let convert = |value| to_item(field, item, value, options).map_err(|error| explain(value, error));
-            Proto::List(items.iter().map(convert).collect::<Result<_>>()?)
+    given.retain_mut(|(field, schema, value)| {
+        *value = or_default(schema, value, options);
+        let is_unset = value.is_null() && schema.optional;
+        if is_unset && !has_presence(field) {
+            if field.is_list() || field.is_map() { Loss::NullToEmpty.note() } else { Loss::NullToZero.note() }
         }
-        (Value::Map(entries), Type::Map(keys, values)) => {
-            let (key, item) = entry(field).ok_or_else(|| mismatch("list", value))?;
-            let to_entry = |it: &(Value, Value)| {
-                let mut entry = DynamicMessage::new(key.parent_message().clone());
-                set(&mut entry, &key, keys, &it.0, options)?;
-                set(&mut entry, &item, values, &it.1, options).map(|()| entry)
-            };
-            let entries = entries.iter().map(to_entry).collect::<Result<Vec<_>>>()?.into_iter();
-            let pair = |it: DynamicMessage| {
-                Some((it.get_field(&key).into_owned().into_map_key()?, it.get_field(&item).into_owned()))
-            };
-            if field.is_map() {
-                Proto::Map(entries.filter_map(pair).collect())
-            } else {
-                Proto::List(entries.map(Proto::Message).collect())
-            }
-        }
-        (value, _) => to_item(field, schema, value, options)?,
-    };
-    message
-        .try_set_field(field, converted)
-        .map_err(|_| Error::data("the field is repeated in only one of the two schemas"))
-}
-
-fn to_item(field: &FieldDescriptor, schema: &Schema, value: &Value, options: Options) -> Result<Proto> {
-    let (kind, number) = (field.kind(), integer(value));
-    let converted = match (&kind, value) {
-        (Kind::Message(kind), _) => Some(Proto::Message(to_message(kind, schema, value, options)?)),
-        (Kind::Bool, Value::Boolean(flag)) => Some(Proto::Bool(*flag)),
-        (Kind::Float, Value::Float32(number)) => Some(Proto::F32(*number)),
-        (Kind::Double, Value::Float32(number)) => Some(Proto::F64((*number).into())),
-        (Kind::Double, Value::Float64(number)) => Some(Proto::F64(*number)),
-        (Kind::String, Value::String(text)) => Some(Proto::String(text.to_string())),
-        (Kind::Bytes, Value::Bytes(bytes)) => Some(Proto::Bytes(bytes.clone())),
-        (Kind::Bytes, Value::Decimal(decimal)) => Some(Proto::Bytes(decimal.unscaled().clone())),
-        (Kind::Enum(choice), Value::String(name)) => {
-            choice.get_value_by_name(name).map(|it| it.number()).or_else(|| name.parse().ok()).map(Proto::EnumNumber)
-        }
-        (Kind::Int32 | Kind::Sint32 | Kind::Sfixed32, _) => number.and_then(|it| it.try_into().ok()).map(Proto::I32),
-        (Kind::Uint32 | Kind::Fixed32, _) => number.and_then(|it| it.try_into().ok()).map(Proto::U32),
-        (Kind::Int64 | Kind::Sint64 | Kind::Sfixed64, _) => number.map(Proto::I64),
-        (Kind::Uint64 | Kind::Fixed64, _) => number.map(|it| Proto::U64(it.cast_unsigned())),
-        _ => None,
-    };
-    converted.ok_or_else(|| mismatch(&format!("{kind:?}"), value))
-}
-
-/// Reads a payload. `schema` must be the result of [`super::from_protobuf::schema`].
-pub(super) fn read(message: &MessageDescriptor, schema: &Schema, payload: &Bytes) -> Result<Value> {
-    let message = DynamicMessage::decode(message.clone(), payload.clone());
-    of_message(&message.map_err(|error| Error::data(format!("cannot decode the payload: {error}")))?, schema)
-}
-
-fn of_message(message: &DynamicMessage, schema: &Schema) -> Result<Value> {
-    let kind = message.descriptor();
-    let number = |field| {
-        let value = message.get_field_by_number(field);
-        value.and_then(|it| it.as_i64().or(it.as_i32().map(Into::into))).unwrap_or(0)
-    };
-    let out_of_range = || Error::data(format!("the {} is out of range", kind.full_name()));
-    match (schema.logical(), &schema.kind) {
-        (_, Type::Struct(_)) => of_struct(message, schema),
-        (Some(Logical::Decimal(scale)), _) => {
-            let bytes =
-                message.get_field_by_number(1).and_then(|it| it.as_bytes().filter(|it| !it.is_empty()).cloned());
-            let decimal = Decimal::from_bytes(bytes.unwrap_or(Bytes::from_static(&[0])), number(3) as i32)?;
-            Ok(decimal.with_scale(scale).unwrap_or(decimal).into())
-        }
-        (Some(Logical::Date), _) => {
-            data::time::days_of([1, 2, 3].map(number)).map(Value::Date).ok_or_else(out_of_range)
-        }
-        (Some(Logical::Time), _) => {
-            let seconds = i128::from(number(1)) * 3600 + i128::from(number(2)) * 60 + i128::from(number(3));
-            (seconds * 1000 + i128::from(number(4) / NANOS_PER_MS))
-                .try_into()
-                .map(Value::Time)
-                .map_err(|_| out_of_range())
-        }
-        (Some(Logical::Timestamp), _) => {
-            let ms = number(1).checked_mul(1000).and_then(|ms| ms.checked_add(number(2) / NANOS_PER_MS));
-            ms.map(Value::Timestamp).ok_or_else(out_of_range)
-        }
-        (None, _) => {
-            let field = wrapped(&kind).ok_or_else(out_of_range)?;
-            of_value(&field, &message.get_field(&field), schema)
-        }
-    }
-}
-
-fn of_struct(message: &DynamicMessage, schema: &Schema) -> Result<Value> {
-    let (kind, mut values) = (message.descriptor(), Vec::with_capacity(schema.fields().len()));
-    for (oneof, union) in oneofs(&kind).zip(schema.fields()) {
-        let members =
-            oneof.fields().zip(union.schema.fields()).map(|(it, field)| of_field(message, &it, &field.schema));
-        let members = members.collect::<Result<Vec<_>>>()?;
-        let is_set = !members.iter().all(Value::is_null);
-        values.push(is_set.then(|| Struct::new(union.schema.clone(), members)).into());
-    }
-    for (source, field) in plain_fields(&kind).zip(&schema.fields()[values.len()..]) {
-        let value = of_field(message, &source, &field.schema);
-        values.push(value.map_err(|error| error.context(format_args!("the field {}", field.name)))?);
-    }
-    Ok(Struct::new(schema.clone(), values).into())
-}
-
-fn of_field(message: &DynamicMessage, field: &FieldDescriptor, schema: &Schema) -> Result<Value> {
-    if schema.optional && field.supports_presence() && !message.has_field(field) {
-        return Ok(Value::Null);
-    }
-    of_value(field, &message.get_field(field), schema)
-}
-
-fn of_value(field: &FieldDescriptor, value: &Proto, schema: &Schema) -> Result<Value> {
-    let narrow = |_| Error::data(format!("the number does not fit the type {}", schema.kind.name()));
-    Ok(match (value, &schema.kind) {
-        (Proto::Bool(flag), _) => (*flag).into(),
-        (Proto::I32(number), Type::Int8) => Value::Int8((*number).try_into().map_err(narrow)?),
-        (Proto::I32(number), Type::Int16) => Value::Int16((*number).try_into().map_err(narrow)?),
-        (Proto::I32(number), _) => (*number).into(),
-        (Proto::I64(number), _) => (*number).into(),
-        (Proto::U32(number), _) => i64::from(*number).into(),
-        (Proto::U64(number), _) => number.cast_signed().into(),
-        (Proto::F32(number), _) => (*number).into(),
-        (Proto::F64(number), _) => (*number).into(),
-        (Proto::String(text), _) => text.as_str().into(),
-        (Proto::Bytes(bytes), _) => bytes.clone().into(),
-        (Proto::EnumNumber(number), _) => match field.kind().as_enum().and_then(|choice| choice.get_value(*number)) {
-            Some(known) => known.name().into(),
-            None => number.to_string().into(),
-        },
-        (Proto::Message(message), _) => of_message(message, schema)?,
-        (Proto::List(items), Type::Array(item)) => {
-            Value::Array(items.iter().map(|value| of_value(field, value, item)).collect::<Result<_>>()?)
-        }
-        (_, Type::Map(keys, values)) => Value::Map(of_entries(field, value, keys, values)?),
-        _ => return Err(Error::data("Connect has no type for this field")),
+        !is_unset
+    });
+    given.sort_by_key(|(field, ..)| field.number());
+    check_numbers(kind, &given, |(field, ..)| field.number()).map_err(Error::data)?;
+    given.iter().try_for_each(|(field, schema, value)| {
+        write_field(field, schema, value, options, out)
+            .map_err(|it| it.context(format_args!("the field {}", field.name())))
     })
 }
 
-/// The entries of a real map are sorted, because the decoder keeps no order.
-fn of_entries(field: &FieldDescriptor, map: &Proto, keys: &Schema, values: &Schema) -> Result<Vec<(Value, Value)>> {
-    let (key, value) = entry(field).ok_or_else(|| Error::data("the field is not a map"))?;
-    if let Some(map) = map.as_map() {
-        let mut entries: Vec<_> = map.iter().collect();
-        entries.sort_by_key(|(key, _)| *key);
-        let entries = entries.into_iter();
-        return entries
-            .map(|it| Ok((of_value(&key, &it.0.clone().into(), keys)?, of_value(&value, it.1, values)?)))
-            .collect();
+fn write_field(
+    descriptor: &FieldDescriptor,
+    schema: &Schema,
+    value: &Value,
+    options: Options,
+    out: &mut Vec<u8>,
+) -> Result<()> {
+    let field = Field::of(descriptor);
+    match (value, &schema.kind) {
+        _ if !field.is_repeated => {
+            field.write([value], out, |value, out| write_item(&field.kind, schema, value, options, out))
+        }
+        (Value::Array(items), Type::Array(item)) if descriptor.is_list() => {
+            field.write(items, out, |value, out| match value {
+                Value::Null => Err(Error::data("a Protobuf list cannot hold null; leave the field out, or use Avro")),
+                _ => write_item(&field.kind, item, value, options, out),
+            })
+        }
+        (Value::Map(entries), Type::Map(keys, values)) => {
+            let (key, item) = entry(descriptor).ok_or_else(|| mismatch("list", value))?;
+            field.write(entries, out, |it, out| {
+                write_fields(
+                    key.parent_message(),
+                    vec![(key.clone(), keys, &it.0), (item.clone(), values, &it.1)],
+                    options,
+                    out,
+                )
+            })
+        }
+        _ => Err(mismatch("list", value)),
     }
-    let entries = map.as_list().unwrap_or_default().iter().filter_map(Proto::as_message);
-    entries.map(|entry| Ok((of_field(entry, &key, keys)?, of_field(entry, &value, values)?))).collect()
+}
+
+fn write_item(kind: &Kind, schema: &Schema, value: &Value, options: Options, out: &mut Vec<u8>) -> Result<()> {
+    let scalar = match (kind, value) {
+        (Kind::Message(kind), _) => return write(kind, schema, value, options, out),
+        (Kind::Enum(choice), Value::String(name)) => choice
+            .get_value_by_name(name)
+            .map(|it| it.number().into())
+            .or_else(|| name.parse().ok())
+            .map(Scalar::Integer),
+        (Kind::Uint64 | Kind::Fixed64, Value::Int64(number)) => {
+            Loss::Unsigned.note_if(*number < 0 && !matches!(schema.parameter(TYPE), Some("uint64" | "fixed64")));
+            Some(Scalar::Integer(number.cast_unsigned().into()))
+        }
+        (_, Value::Boolean(flag)) => Some(Scalar::Bool(*flag)),
+        (_, Value::Float32(number)) => Some(Scalar::Float(*number)),
+        (_, Value::Float64(number)) => Some(Scalar::Double(*number)),
+        (_, Value::String(text)) => Some(Scalar::Text(text)),
+        (_, Value::Bytes(bytes)) => Some(Scalar::Bytes(bytes)),
+        (_, Value::Decimal(decimal)) => {
+            Loss::DecimalScale.note();
+            Some(Scalar::Bytes(decimal.unscaled()))
+        }
+        _ => integer(value).map(|number| Scalar::Integer(number.into())),
+    };
+    scalar.and_then(|scalar| scalar.write(kind, out)).ok_or_else(|| mismatch(&format!("{kind:?}"), value))
+}
+
+/// Reads a payload. `schema` must be the result of [`super::from_protobuf::schema`].
+pub(super) fn read(kind: &MessageDescriptor, schema: &Schema, payload: &Bytes) -> Result<Value> {
+    let value = Input(payload).message(kind, &Entry::of_payload(payload), schema);
+    value.map_err(|error| Error::data(crate::Error::CorruptPayload(error)))
+}
+
+/// A payload. The schema, which is not recursive, limits the depth.
+struct Input<'a>(&'a Bytes);
+
+impl Input<'_> {
+    fn message(&self, kind: &MessageDescriptor, value: &[Entry<'_>], schema: &Schema) -> Read {
+        let message = Message::read(kind, value, 0)?;
+        Loss::DroppedField
+            .note_if(message.has_unknown() || kind.extensions().any(|it| !message.get(it.number()).is_empty()));
+        let number = |field| message.integer(field).map(i128::from);
+        let millis = |field| {
+            let nanos = message.integer(field)?;
+            Loss::TruncatedTime.note_if(nanos % NANOS_PER_MS != 0);
+            Read::Ok(i128::from(nanos / NANOS_PER_MS))
+        };
+        let value = match (schema.logical(), &schema.kind) {
+            (_, Type::Struct(_)) => return self.structure(kind, &message, schema),
+            (Some(Logical::Decimal(scale)), _) => {
+                let bytes = Some(self.0.slice_ref(message.bytes(1)?)).filter(|bytes| !bytes.is_empty());
+                let decimal = Decimal::from_bytes(bytes.unwrap_or(Bytes::from_static(&[0])), number(3)? as i32);
+                decimal.ok().map(|decimal| decimal.with_scale(scale).unwrap_or(decimal).into())
+            }
+            (Some(Logical::Date), _) => {
+                time::days_of([message.integer(1)?, message.integer(2)?, message.integer(3)?]).map(Value::Date)
+            }
+            (Some(Logical::Time), _) => ((number(1)? * 3600 + number(2)? * 60 + number(3)?) * 1000 + millis(4)?)
+                .try_into()
+                .ok()
+                .map(Value::Time),
+            (Some(Logical::Timestamp), _) => (number(1)? * 1000 + millis(2)?).try_into().ok().map(Value::Timestamp),
+            (None, _) => return self.item(&Field::numbered(kind, 1)?.kind, message.get(1), schema),
+        };
+        value.ok_or_else(|| DataError::new(format_args!("the {} is out of range", kind.full_name())))
+    }
+
+    fn structure(&self, kind: &MessageDescriptor, message: &Message<'_>, schema: &Schema) -> Read {
+        let mut values = Vec::with_capacity(schema.fields().len());
+        for (oneof, union) in oneofs(kind).zip(schema.fields()) {
+            let members =
+                oneof.fields().zip(union.schema.fields()).map(|(it, field)| self.field(message, &it, &field.schema));
+            let members = members.collect::<Read<Vec<_>>>()?;
+            let is_set = !members.iter().all(Value::is_null);
+            values.push(is_set.then(|| Struct::new(union.schema.clone(), members)).into());
+        }
+        for (source, field) in plain_fields(kind).zip(&schema.fields()[values.len()..]) {
+            values.push(self.field(message, &source, &field.schema).map_err(|error| error.within(&field.name))?);
+        }
+        Ok(Struct::new(schema.clone(), values).into())
+    }
+
+    fn field(&self, message: &Message<'_>, field: &FieldDescriptor, schema: &Schema) -> Read {
+        let (kind, value) = (field.kind(), message.get(field.number()));
+        match &schema.kind {
+            Type::Array(item) => items(&kind, value)?
+                .chunks(1)
+                .map(|it| self.item(&kind, it, item))
+                .collect::<Read<_>>()
+                .map(Value::Array),
+            Type::Map(keys, values) => self.map(field, value, keys, values),
+            _ if value.is_empty() && has_presence(field) && !field.parent_message().is_map_entry() => {
+                Loss::NullToZero.note_if(!schema.optional);
+                if schema.optional { Ok(Value::Null) } else { self.item(&kind, value, schema) }
+            }
+            _ => self.item(&kind, value, schema),
+        }
+    }
+
+    /// The entries of a real map are sorted, because writers keep no order. Of several with one key, the last counts.
+    fn map(&self, field: &FieldDescriptor, value: &[Entry<'_>], keys: &Schema, values: &Schema) -> Read {
+        let (key, item) = entry(field).ok_or_else(|| DataError::new("the field is not a map"))?;
+        let read = |entry| {
+            let entry = Message::read(key.parent_message(), entry, 0)?;
+            Loss::DroppedField.note_if(entry.has_unknown());
+            Ok((self.field(&entry, &key, keys)?, self.field(&entry, &item, values)?))
+        };
+        let mut entries = value.chunks(1).map(read).collect::<Read<Vec<_>>>()?;
+        if field.is_map() {
+            let number = |key: &Value| key.as_i64().unwrap_or((*key == Value::Boolean(true)).into());
+            entries.reverse();
+            entries.sort_by(|(a, _), (b, _)| (a.as_str(), number(a)).cmp(&(b.as_str(), number(b))));
+            entries.dedup_by(|(a, _), (b, _)| a == b);
+        }
+        Ok(Value::Map(entries))
+    }
+
+    fn item(&self, kind: &Kind, value: &[Entry<'_>], schema: &Schema) -> Read {
+        if let Kind::Message(kind) = kind {
+            return self.message(kind, value, schema);
+        }
+        let narrow = |_| DataError::new(format_args!("the number does not fit the type {}", schema.kind.name()));
+        Ok(match (Scalar::read(kind, value)?, &schema.kind) {
+            (Scalar::Integer(number), Type::String) => {
+                match kind.as_enum().and_then(|it| it.get_value(number as i32)) {
+                    Some(known) => known.name().into(),
+                    None => number.to_string().into(),
+                }
+            }
+            (Scalar::Integer(number), Type::Int8) => Value::Int8(number.try_into().map_err(narrow)?),
+            (Scalar::Integer(number), Type::Int16) => Value::Int16(number.try_into().map_err(narrow)?),
+            (Scalar::Integer(number), Type::Int32) => Value::Int32(number.try_into().map_err(narrow)?),
+            (Scalar::Integer(number), _) => {
+                Loss::Unsigned.note_if(i64::try_from(number).is_err());
+                Value::Int64(number as i64)
+            }
+            (Scalar::Bool(flag), _) => flag.into(),
+            (Scalar::Float(number), _) => number.into(),
+            (Scalar::Double(number), _) => number.into(),
+            (Scalar::Text(text), _) => {
+                Text::try_from(self.0.slice_ref(text.as_bytes())).map_err(DataError::new)?.into()
+            }
+            (Scalar::Bytes(bytes), _) => self.0.slice_ref(bytes).into(),
+        })
+    }
 }

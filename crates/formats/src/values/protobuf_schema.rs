@@ -1,9 +1,13 @@
-//! Connect's schemas as Protobuf files, with Confluent's names and field numbers.
+//! Connect's schemas as Protobuf files, with Confluent's names.
 
 use std::collections::BTreeSet;
 
 use data::{Error, Field, Logical, Result, Schema, Type};
+use prost_reflect::MessageDescriptor;
 
+use super::avro_schema::LOGICAL_TYPE;
+use super::from_protobuf::meta;
+use super::protobuf_numbers::Numbers;
 use super::{Options, PRECISION, scrub};
 
 /// The parameters that keep a field's number and its integer type.
@@ -11,16 +15,20 @@ pub(super) const TAG: &str = "io.confluent.connect.protobuf.Tag";
 pub(super) const TYPE: &str = "io.confluent.connect.protobuf.Type";
 /// The parameter with an enum's name. Each value has a parameter that starts with this and a dot.
 pub(super) const ENUM: &str = "io.confluent.connect.protobuf.Enum";
+/// The keys in `confluent.field_meta` for the name of one of Debezium's types, and for the length of its bit strings.
+pub(super) const NAME: &str = "connect.name";
+pub(super) const LENGTH: &str = "length";
 /// Starts the name of a struct that has one optional field for each member of a oneof.
 pub(super) const UNION: &str = "io.confluent.connect.protobuf.Union.";
 
-pub(super) fn text(schema: &Schema, options: Options) -> Result<String> {
+/// `earlier` is the message in the subject's versions, from the newest.
+pub(super) fn text(schema: &Schema, options: Options, earlier: &[MessageDescriptor]) -> Result<String> {
     let mut mapper = Mapper { options, imports: BTreeSet::new(), unnamed: 0 };
     let (package, message) = match &schema.kind {
         Type::Struct(fields) => {
             let name = mapper.full_name(schema);
             let (package, name) = name.rsplit_once('.').unwrap_or(("", &name));
-            (package.to_owned(), mapper.message(name, fields)?)
+            (package.to_owned(), mapper.message(name, fields, earlier)?)
         }
         Type::Array(_) | Type::Map(..) => {
             return Err(Error::data(
@@ -65,36 +73,48 @@ struct Mapper {
     unnamed: usize,
 }
 
-/// The types that a message defines for its fields, each with its name and its text.
-type Nested = Vec<(String, Schema, String)>;
+/// A message that is being written.
+struct Scope<'a> {
+    /// Its fields, with the members of oneofs.
+    members: Vec<&'a Field>,
+    numbers: Numbers<'a>,
+    /// The types that it defines for its fields, each with its name and its text.
+    nested: Vec<(String, Schema, String)>,
+}
+
+fn tag(field: &Field) -> Option<u32> {
+    field.schema.parameter(TAG)?.parse().ok()
+}
+
+fn symbols(schema: &Schema) -> impl Iterator<Item = (&str, &str)> {
+    schema.parameters.iter().filter_map(|(key, number)| Some((key.strip_prefix(ENUM)?.strip_prefix('.')?, &**number)))
+}
 
 impl Mapper {
-    fn message(&mut self, name: &str, fields: &[Field]) -> Result<String> {
-        let (mut body, mut nested) = (String::new(), Nested::new());
-        let members = || {
-            fields.iter().flat_map(|it| {
-                if oneof_name(&it.schema).is_some() { it.schema.fields() } else { std::slice::from_ref(it) }
-            })
-        };
-        let tag = |field: &Field| field.schema.parameter(TAG).and_then(|tag| tag.parse::<u32>().ok());
-        let taken: BTreeSet<u32> = members().filter_map(tag).collect();
-        let mut free = (1..).filter(|number| !taken.contains(number));
-        let mut number = |field| tag(field).or_else(|| free.next()).unwrap_or_default();
+    fn message(&mut self, name: &str, fields: &[Field], earlier: &[MessageDescriptor]) -> Result<String> {
+        let members = fields.iter().flat_map(|it| {
+            if oneof_name(&it.schema).is_some() { it.schema.fields() } else { std::slice::from_ref(it) }
+        });
+        let numbers = Numbers::new(earlier, members.clone().filter_map(tag).collect());
+        let (mut body, mut scope) = (String::new(), Scope { members: members.collect(), numbers, nested: Vec::new() });
         for field in fields {
             let Some(oneof) = oneof_name(&field.schema) else {
-                body += &self.field(field, number(field), false, &mut nested)?;
+                body += &self.field(field, false, &mut scope)?;
                 continue;
             };
             body += &format!("oneof {oneof} {{\n");
             for member in field.schema.fields() {
-                body += &self.field(member, number(member), true, &mut nested)?;
+                body += &self.field(member, true, &mut scope)?;
             }
             body += "}\n";
         }
-        Ok(format!("message {name} {{\n{body}{}}}\n", nested.into_iter().map(|(.., text)| text).collect::<String>()))
+        Ok(format!(
+            "message {name} {{\n{body}{}}}\n",
+            scope.nested.into_iter().map(|(.., text)| text).collect::<String>()
+        ))
     }
 
-    fn field(&mut self, field: &Field, number: u32, is_member: bool, nested: &mut Nested) -> Result<String> {
+    fn field(&mut self, field: &Field, is_member: bool, scope: &mut Scope<'_>) -> Result<String> {
         let name = self.name(&field.name);
         let (label, schema) = match &field.schema.kind {
             Type::Array(item) if matches!(item.kind, Type::Array(_) | Type::Map(..)) => {
@@ -105,14 +125,28 @@ impl Mapper {
             _ if self.options.uses_optional && field.schema.optional && !is_member => ("optional ", &field.schema),
             _ => ("", &field.schema),
         };
-        let kind = self.kind(schema, &name, is_member, nested)?;
-        let parameters = match (schema.logical(), &schema.kind) {
+        let kind = self.kind(schema, &name, is_member, scope)?;
+        let number = scope.numbers.assign(&name, &kind, label == "repeated ", tag(field));
+        let mut parameters = match (schema.logical(), &schema.kind) {
             (Some(Logical::Decimal(_)), _) => {
                 vec![("precision", schema.parameter(PRECISION)), ("scale", schema.parameter("scale"))]
             }
             (_, Type::Int8 | Type::Int16) => vec![("connect.type", Some(schema.kind.name()))],
             _ => Vec::new(),
         };
+        // A field that the subject has without these stays so: its readers' types and the ids in keys must not change.
+        if !matches!(schema.kind, Type::Map(..)) {
+            let own = schema.name.as_deref().filter(|name| name.starts_with("io.debezium."));
+            let meaning = [
+                (NAME, own),
+                (LENGTH, own.and(schema.parameter(LENGTH))),
+                (LOGICAL_TYPE, schema.parameter(LOGICAL_TYPE)),
+            ];
+            let earlier = scope.numbers.owner(number);
+            parameters.extend(
+                meaning.into_iter().filter(|(key, _)| earlier.as_ref().is_none_or(|it| meta(it, key).is_some())),
+            );
+        }
         let parameter = |(key, value): (&str, Option<&str>)| Some(format!("{{ key: {key:?}, value: {:?} }}", value?));
         let parameters = parameters.into_iter().filter_map(parameter).collect::<Vec<_>>().join(", ");
         if parameters.is_empty() {
@@ -121,16 +155,16 @@ impl Mapper {
         Ok(format!("{label}{kind} {name} = {number} [(confluent.field_meta) = {{ params: [{parameters}] }}];\n"))
     }
 
-    /// The type of a field. It adds the definition to `nested`, or the import.
-    fn kind(&mut self, schema: &Schema, field: &str, is_member: bool, nested: &mut Nested) -> Result<String> {
+    /// The type of a field. It adds the definition to `scope`, or the import.
+    fn kind(&mut self, schema: &Schema, field: &str, is_member: bool, scope: &mut Scope<'_>) -> Result<String> {
         let (plain, wrapper) = scalar(&schema.kind);
         let (import, name) = match (schema.logical(), &schema.kind) {
             (Some(Logical::Decimal(_)), _) => ("confluent/type/decimal", ".confluent.type.Decimal".to_owned()),
             (Some(Logical::Date), _) => ("google/type/date", ".google.type.Date".to_owned()),
             (Some(Logical::Time), _) => ("google/type/timeofday", ".google.type.TimeOfDay".to_owned()),
             (Some(Logical::Timestamp), _) => ("google/protobuf/timestamp", ".google.protobuf.Timestamp".to_owned()),
-            (_, Type::Struct(_) | Type::Map(..)) => return self.define(schema, field, nested),
-            _ if schema.parameter(ENUM).is_some() => return self.define(schema, field, nested),
+            (_, Type::Struct(_) | Type::Map(..)) => return self.define(schema, field, scope),
+            _ if schema.parameter(ENUM).is_some() => return self.define(schema, field, scope),
             _ if self.options.uses_wrappers && schema.optional && !is_member => {
                 ("google/protobuf/wrappers", format!(".google.protobuf.{wrapper}Value"))
             }
@@ -140,32 +174,52 @@ impl Mapper {
         Ok(name)
     }
 
-    fn define(&mut self, schema: &Schema, field: &str, nested: &mut Nested) -> Result<String> {
-        let is_same = |other: &Schema| schema.name.is_some() && other.name == schema.name && other.kind == schema.kind;
-        if let Some((name, ..)) = nested.iter().find(|(_, other, _)| is_same(other)) {
+    fn define(&mut self, schema: &Schema, field: &str, scope: &mut Scope<'_>) -> Result<String> {
+        let is_same = |other: &Schema| {
+            schema.name.is_some()
+                && other.name == schema.name
+                && other.kind == schema.kind
+                && symbols(other).eq(symbols(schema))
+        };
+        if let Some((name, ..)) = scope.nested.iter().find(|(_, other, _)| is_same(other)) {
             return Ok(name.clone());
         }
         let mut name = self.full_name(schema).rsplit('.').next().unwrap_or_default().to_owned();
         if let Type::Map(..) = schema.kind {
             name = name.split('_').map(capitalized).chain(["Entry".to_owned()]).collect();
         }
-        while name == field || nested.iter().any(|(taken, ..)| *taken == name) {
+        while name == field || scope.nested.iter().any(|(taken, ..)| *taken == name) {
             name += "Message";
         }
+        let users = scope
+            .members
+            .iter()
+            .filter(|it| is_same(if let Type::Array(item) = &it.schema.kind { item } else { &it.schema }));
+        let users: Vec<_> = users.map(|it| self.name(&it.name)).collect();
+        let earlier = scope.numbers.nested(&if users.is_empty() { vec![field.to_owned()] } else { users });
         let text = match &schema.kind {
-            Type::Struct(fields) => self.message(&name, fields)?,
+            Type::Struct(fields) => self.message(&name, fields, &earlier)?,
             Type::Map(key, value) => {
                 let untagged = |it: &Schema| it.clone().with(|parts| parts.parameters.retain(|(key, _)| *key != *TAG));
-                self.message(&name, &[Field::new("key", untagged(key)), Field::new("value", untagged(value))])?
+                self.message(
+                    &name,
+                    &[Field::new("key", untagged(key)), Field::new("value", untagged(value))],
+                    &earlier,
+                )?
             }
             _ => {
-                let values = schema.parameters.iter().filter_map(|(key, number)| {
-                    Some(format!("{} = {number};\n", key.strip_prefix(ENUM)?.strip_prefix('.')?))
-                });
-                format!("enum {name} {{\n{}}}\n", values.collect::<String>())
+                // In proto3, the first value must be 0.
+                let (mut values, zero) = (Vec::from_iter(symbols(schema)), format!("{name}_UNSET"));
+                values.sort_by_key(|(_, number)| *number != "0");
+                if values.first().is_none_or(|(_, number)| *number != "0") {
+                    values.insert(0, (&zero, "0"));
+                }
+                let has_alias = values.iter().map(|(_, number)| number).collect::<BTreeSet<_>>().len() < values.len();
+                let values: String = values.iter().map(|(name, number)| format!("{name} = {number};\n")).collect();
+                format!("enum {name} {{\n{}{values}}}\n", if has_alias { "option allow_alias = true;\n" } else { "" })
             }
         };
-        nested.push((name.clone(), schema.clone(), text));
+        scope.nested.push((name.clone(), schema.clone(), text));
         Ok(name)
     }
 

@@ -236,7 +236,7 @@ fn json_schema_validates_through_references() {
     let codec = Codec::new(&schema, None).unwrap();
     assert_eq!(encode(&codec, "{ \"z\": \"a \\\" b\",\n \"n\": 1 }").unwrap(), br#"{"z":"a \" b","n":1}"#);
     assert_fails(encode(&codec, r#"{"n":0}"#), "at /n: 0 is less than the minimum of 1");
-    assert_fails(decode(&codec, b"{\"n\":"), "EOF");
+    assert_fails(decode(&codec, b"{\"n\":"), "expected a value");
 }
 
 #[test]

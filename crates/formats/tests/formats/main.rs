@@ -4,5 +4,7 @@
 mod arbitrary;
 mod client;
 mod codecs;
+mod exact;
+mod generated;
 mod schemas;
 mod vectors;

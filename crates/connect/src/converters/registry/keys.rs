@@ -9,6 +9,16 @@ use formats::values::Options;
 use formats::{EncoderOptions, Selection, SubjectStrategy};
 
 const URL: &str = "schema.registry.url";
+/// The other keys that the registry's client reads.
+pub(super) const OF_CLIENT: &[&str] = &[
+    "schema.registry.ssl.*",
+    "schema.registry.basic.auth.user.info",
+    "schema.registry.bearer.auth.token",
+    "http.read.timeout.ms",
+    "schema.registry.http.read.timeout.ms",
+    "max.retries",
+    "schema.registry.max.retries",
+];
 
 pub(super) fn keys(format: SchemaType) -> Vec<Key> {
     let flag = |name, default, doc| Key::new(name, KeyType::Boolean, doc).default(default);

@@ -29,7 +29,9 @@ pub(crate) fn register(plugins: &mut Plugins, is_trial: bool) {
         ("json.JsonSchemaConverter", "json-schema", SchemaType::Json),
     ] {
         let description = Description::new(&format!("io.confluent.connect.{class}"), &[alias], keys::keys(format));
-        plugins.add_converter(description, move |config, role| new(format, config, role, is_trial));
+        plugins.add_converter(description.also_reads(keys::OF_CLIENT), move |config, role| {
+            new(format, config, role, is_trial)
+        });
     }
 }
 
@@ -37,7 +39,7 @@ fn new(format: SchemaType, config: &Config, role: Role, is_trial: bool) -> Built
     let (client, encoding) = (keys::client(config)?, keys::encoder_options(config, role)?);
     let (selection, mut options) = (encoding.selection, keys::options(config));
     options.is_derived = matches!(selection, Selection::AutoRegister | Selection::Lookup);
-    Ok(Box::new(RegistryConverter {
+    let converter = RegistryConverter {
         format,
         options,
         header: if role == Role::Key { wire::KEY_HEADER } else { wire::VALUE_HEADER },
@@ -53,7 +55,8 @@ fn new(format: SchemaType, config: &Config, role: Role, is_trial: bool) -> Built
         no_schema: Schema::of(Type::Bytes),
         read: HashMap::default(),
         missing: None,
-    }))
+    };
+    Ok(super::losses::reporting(config, Some(("ignore.default.for.nullables", true)), converter))
 }
 
 struct RegistryConverter {
@@ -81,7 +84,7 @@ struct Derived {
 }
 
 enum Missing {
-    Writer { topic: String, schema: ResolvedSchema },
+    Writer { topic: String, derived: ResolvedSchema, schema: Option<Schema> },
     Schema(SchemaId),
 }
 
@@ -108,7 +111,11 @@ impl Converter for RegistryConverter {
             return values::write(&codec, schema, &data.value, options, out).map(|()| Step::Done(Encoded::Written));
         }
         let Some(writer) = self.encoder.cached(topic, Some(&derived.schema)) else {
-            self.missing = Some(Missing::Writer { topic: topic.to_owned(), schema: derived.schema.clone() });
+            self.missing = Some(Missing::Writer {
+                topic: topic.to_owned(),
+                derived: derived.schema.clone(),
+                schema: schema.cloned(),
+            });
             return Ok(Step::Fetch);
         };
         if self.checks_compatibility && derived.checked.get() != Some(writer.id()) {
@@ -136,8 +143,8 @@ impl Converter for RegistryConverter {
 
     async fn fetch(&mut self) -> Result<()> {
         let (fetched, is_reading) = match self.missing.take() {
-            Some(Missing::Writer { topic, schema }) => {
-                (self.encoder.fetch(&topic, Some(&schema)).await.map(drop), false)
+            Some(Missing::Writer { topic, derived, schema }) => {
+                (self.encoder.fetch_derived(&topic, &derived, schema.as_ref(), self.options).await.map(drop), false)
             }
             Some(Missing::Schema(id)) => (self.decoder.fetch(id).await.map(drop), true),
             None => return Ok(()),

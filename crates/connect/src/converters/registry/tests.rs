@@ -129,6 +129,7 @@ async fn a_change_event_round_trips_in_each_format() {
         let bytes = converter.encode(class, &event).await.expect(class);
         let read = converter.decode(&bytes).await.expect(class);
         assert_eq!(read.value.to_string(), event.value.to_string(), "{class}");
+        assert_contains(&format!("{:?}", read.schema), &["io.debezium.time.MicroTimestamp"]);
         assert!(!class.contains("avro") || read == event, "{class}: {read:#?}");
         assert!(read.schema.as_ref().unwrap().is(&converter.decode(&bytes).await.unwrap().schema.unwrap()));
         let copy = converter.encode(&format!("{class}-copy"), &read).await.expect(class);
@@ -306,4 +307,49 @@ async fn keys_select_the_subject_and_the_schema() {
     assert!(converter.encode("t", &other).await.unwrap_err().message.contains("cannot read the record's schema"));
     let unknown = converter.decode(&Bytes::from_static(b"\0\0\0\0\x63\x02")).await.unwrap_err();
     assert!(unknown.kind == ErrorKind::Data && unknown.message.contains("id 99"), "{unknown}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_protobuf_number_never_passes_to_another_field() {
+    let stage = Stage::start().await;
+    for (columns, expected) in [
+        (&["id", "nickname", "email"][..], &["id = 1", "nickname = 2", "email = 3"][..]),
+        (&["id", "email"], &["email = 3"]),
+        (&["phone", "id"], &["phone = 4", "id = 1"]),
+        (&["email", "city", "id"], &["email = 3", "city = 5"]),
+    ] {
+        let inner = row("Value", columns.iter().map(|name| (*name, optional(Type::String), (*name).into())).collect());
+        let event = row(
+            "Envelope",
+            ["before", "after"].map(|it| (it, inner.schema.clone().unwrap(), inner.value.clone())).into(),
+        );
+        // Each converter is new, as after a restart.
+        let mut converter = stage.converter("protobuf", &[]);
+        let bytes = converter.encode("t", &event).await.unwrap();
+        assert_eq!(text(&converter.decode(&bytes).await.unwrap().value), text(&event.value));
+        assert_contains(&stage.client.version("t-value", None, false).await.unwrap().definition.schema, expected);
+        assert_eq!(
+            stage.converter("protobuf", &[("auto.register.schemas", "false")]).encode("t", &event).await,
+            Ok(bytes)
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_changed_null_gives_a_warning_with_its_key() {
+    let stage = Stage::start().await;
+    let with_default = optional(Type::String).with_default("active");
+    for (format, schema, key) in [
+        (SchemaType::Avro, with_default.clone(), "ignore.default.for.nullables"),
+        (SchemaType::Json, with_default.clone(), "ignore.default.for.nullables"),
+        (SchemaType::Protobuf, with_default, "ignore.default.for.nullables"),
+        (SchemaType::Protobuf, optional(Type::String), "optional.for.nullables"),
+    ] {
+        let config = Config::parse(&keys::keys(format), &properties(&[("schema.registry.url", &stage.url)])).unwrap();
+        let mut converter = Driver(new(format, &config, Role::Value, false).unwrap(), Vec::new());
+        for (value, expected) in [("x".into(), vec![]), (Value::Null, vec![key])] {
+            converter.encode(format.as_str(), &row("R", vec![("state", schema.clone(), value)])).await.unwrap();
+            assert_eq!(config.warnings().messages().into_keys().collect::<Vec<_>>(), expected);
+        }
+    }
 }

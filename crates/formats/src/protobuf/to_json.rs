@@ -1,0 +1,172 @@
+//! Decodes a payload to Protobuf's JSON mapping. Names are those of the schema and 64-bit integers are numbers, as in
+//! the other two formats.
+
+use data::Loss;
+use data::json::{write_base64, write_utf8_string};
+use prost_reflect::{Kind, MessageDescriptor};
+
+use super::binary::{Entry, Field, Message, Scalar, items};
+use super::well_known::{self, Form, NULL_VALUE, TYPE_KEY, UNKNOWN_KEYS};
+use crate::DataError;
+use crate::tree::float;
+
+type Written = Result<(), DataError>;
+
+pub(crate) fn to_json(
+    kind: &MessageDescriptor,
+    payload: &[u8],
+    max_bytes: usize,
+    keeps_unknown: bool,
+    out: &mut Vec<u8>,
+) -> Written {
+    Printer { start: out.len(), max_bytes, keeps_unknown, out }.message(kind, &Entry::of_payload(payload), 0)
+}
+
+struct Printer<'a> {
+    out: &'a mut Vec<u8>,
+    start: usize,
+    max_bytes: usize,
+    keeps_unknown: bool,
+}
+
+impl Printer<'_> {
+    fn message(&mut self, kind: &MessageDescriptor, value: &[Entry<'_>], depth: usize) -> Written {
+        let message = Message::read(kind, value, depth)?;
+        let no_form = || DataError::new(format_args!("this {} has no JSON form", kind.full_name()));
+        match well_known::form(kind) {
+            Some(Form::Wrapper | Form::Value) if message.has_unknown() => return Err(no_form()),
+            _ if message.has_unknown() => {}
+            Some(Form::Wrapper) => return self.field(&Field::numbered(kind, 1)?, &message),
+            Some(Form::Value) => {
+                let field = Field::numbered(kind, message.entries.first().ok_or_else(no_form)?.number)?;
+                return match Scalar::read(&field.kind, message.get(field.number))? {
+                    Scalar::Double(number) if !number.is_finite() => Err(no_form()),
+                    Scalar::Integer(number) if number != 0 => Err(no_form()),
+                    _ => self.field(&field, &message),
+                };
+            }
+            Some(Form::Text) => {
+                if let Some(text) = well_known::text(kind, &message) {
+                    write_utf8_string(self.out, &String::from_utf8_lossy(&text));
+                    return Ok(());
+                }
+            }
+            Some(Form::Any) if message.entries.is_empty() => {
+                self.out.extend_from_slice(b"{}");
+                return Ok(());
+            }
+            Some(Form::Any) => {
+                let url = str::from_utf8(message.bytes(1)?).unwrap_or_default();
+                if let Some(packed) = well_known::packed_type(kind, url) {
+                    return self.any(url, &packed, &Entry::of_payload(message.bytes(2)?), message.depth);
+                }
+            }
+            Some(Form::Empty) | None => {}
+        }
+        self.out.push(b'{');
+        self.fields(kind, &message)
+    }
+
+    fn any(&mut self, url: &str, kind: &MessageDescriptor, value: &[Entry<'_>], depth: usize) -> Written {
+        self.out.push(b'{');
+        self.key(TYPE_KEY);
+        write_utf8_string(self.out, url);
+        if well_known::form(kind).is_none() {
+            return self.fields(kind, &Message::read(kind, value, depth)?);
+        }
+        self.key("value");
+        self.message(kind, value, depth).map(|()| self.out.push(b'}'))
+    }
+
+    /// Prints the members of an object, and closes it.
+    fn fields(&mut self, kind: &MessageDescriptor, message: &Message<'_>) -> Written {
+        let mut print = |name: &str, field: Field, is_optional: bool| {
+            if is_optional && message.get(field.number).is_empty() {
+                return Ok(());
+            }
+            self.key(name);
+            self.field(&field, message).map_err(|error| error.within(name))
+        };
+        kind.fields().try_for_each(|it| print(it.name(), Field::of(&it), super::has_presence(&it)))?;
+        kind.extensions().try_for_each(|it| print(it.json_name(), Field::of_extension(&it), true))?;
+        for (key, bytes) in UNKNOWN_KEYS.iter().zip(&message.unknown).filter(|(_, bytes)| !bytes.is_empty()) {
+            if self.keeps_unknown {
+                self.key(key);
+                write_base64(self.out, bytes);
+            } else {
+                Loss::DroppedField.note();
+            }
+        }
+        self.out.push(b'}');
+        Ok(())
+    }
+
+    fn key(&mut self, name: &str) {
+        if self.out.last() != Some(&b'{') {
+            self.out.push(b',');
+        }
+        write_utf8_string(self.out, name);
+        self.out.push(b':');
+    }
+
+    fn field(&mut self, field: &Field, message: &Message<'_>) -> Written {
+        let value = message.get(field.number);
+        if let Some(entry) = field.entry_type() {
+            return self.map(entry, value, message.depth);
+        }
+        if !field.is_repeated {
+            return self.item(&field.kind, value, message.depth);
+        }
+        self.out.push(b'[');
+        for (index, item) in items(&field.kind, value)?.chunks(1).enumerate() {
+            self.out.extend((index > 0).then_some(b','));
+            self.item(&field.kind, item, message.depth)?;
+        }
+        self.out.push(b']');
+        Ok(())
+    }
+
+    /// Of several entries with one key, the last counts.
+    fn map(&mut self, kind: &MessageDescriptor, value: &[Entry<'_>], depth: usize) -> Written {
+        let (keys, values, mut entries) =
+            (Field::numbered(kind, 1)?, Field::numbered(kind, 2)?, indexmap::IndexMap::new());
+        for entry in value.chunks(1) {
+            let entry = Message::read(kind, entry, depth)?;
+            let key = match Scalar::read(&keys.kind, entry.get(1))? {
+                Scalar::Text(text) => text.to_owned(),
+                Scalar::Integer(number) => number.to_string(),
+                flag => (flag == Scalar::Bool(true)).to_string(),
+            };
+            entries.insert(key, entry);
+        }
+        self.out.push(b'{');
+        for (key, entry) in &entries {
+            self.key(key);
+            self.field(&values, entry)?;
+        }
+        self.out.push(b'}');
+        Ok(())
+    }
+
+    fn item(&mut self, kind: &Kind, value: &[Entry<'_>], depth: usize) -> Written {
+        if self.out.len() - self.start > self.max_bytes {
+            return Err(DataError::new(format_args!("the JSON text exceeds the limit of {} bytes", self.max_bytes)));
+        }
+        if let Kind::Message(kind) = kind {
+            return self.message(kind, value, depth);
+        }
+        match Scalar::read(kind, value)? {
+            Scalar::Bool(flag) => self.out.extend_from_slice(if flag { b"true" } else { b"false" }),
+            Scalar::Integer(number) => match kind.as_enum().and_then(|choice| choice.get_value(number as i32)) {
+                Some(known) if known.parent_enum().full_name() == NULL_VALUE => self.out.extend_from_slice(b"null"),
+                Some(known) => write_utf8_string(self.out, known.name()),
+                None => self.out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes()),
+            },
+            Scalar::Float(number) => float::print(number, number.to_bits().into(), self.out)?,
+            Scalar::Double(number) => float::print(number, number.to_bits(), self.out)?,
+            Scalar::Text(text) => write_utf8_string(self.out, text),
+            Scalar::Bytes(bytes) => write_base64(self.out, bytes),
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,107 @@
+//! The messages that have a form of their own in Protobuf's JSON mapping, and the keys that are not fields.
+
+use std::io::Write;
+
+use data::time::{self, Temporal, TimeUnit};
+use prost_reflect::{Kind, MessageDescriptor};
+
+use super::binary::{Field, Message, Scalar, write_scalars};
+
+/// Names the message in an `Any`, or that of a whole record.
+pub(crate) const TYPE_KEY: &str = "@type";
+/// Hold the base64 of [`Message::unknown`].
+pub(super) const UNKNOWN_KEYS: [&str; 2] = ["@unknown", "@trailing"];
+pub(super) const NULL_VALUE: &str = "google.protobuf.NullValue";
+const SECOND: i64 = 1_000_000_000;
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Form {
+    Any,
+    Empty,
+    /// The form of its first field.
+    Wrapper,
+    /// The form of the field that is set.
+    Value,
+    /// A string. A value that has no such string is an object like other messages.
+    Text,
+}
+
+pub(super) fn form(kind: &MessageDescriptor) -> Option<Form> {
+    Some(match kind.full_name().strip_prefix("google.protobuf.")? {
+        "Any" => Form::Any,
+        "Empty" => Form::Empty,
+        "Value" => Form::Value,
+        "Timestamp" | "Duration" | "FieldMask" => Form::Text,
+        "Struct" | "ListValue" | "BoolValue" | "StringValue" | "BytesValue" | "FloatValue" | "DoubleValue"
+        | "Int32Value" | "Int64Value" | "UInt32Value" | "UInt64Value" => Form::Wrapper,
+        _ => return None,
+    })
+}
+
+/// The message that the URL in an `Any` names.
+pub(super) fn packed_type(any: &MessageDescriptor, url: &str) -> Option<MessageDescriptor> {
+    any.parent_pool().get_message_by_name(url.rsplit_once('/')?.1)
+}
+
+/// The string of a message with [`Form::Text`]. It needs no escapes.
+pub(super) fn text(kind: &MessageDescriptor, message: &Message<'_>) -> Option<Vec<u8>> {
+    let mut text = Vec::new();
+    if kind.name() == "FieldMask" {
+        for path in message.get(1).chunks(1) {
+            let Scalar::Bytes(path @ [_, ..]) = Scalar::read(&Kind::Bytes, path).ok()? else { return None };
+            text.extend((!text.is_empty()).then_some(b','));
+            let mut letters = path.iter().copied();
+            while let Some(letter) = letters.next() {
+                text.push(match letter {
+                    b'_' => letters.next().filter(u8::is_ascii_lowercase)?.to_ascii_uppercase(),
+                    b'a'..=b'z' | b'0'..=b'9' | b'.' | b'*' => letter,
+                    _ => return None,
+                });
+            }
+        }
+        return Some(text);
+    }
+    let (seconds, nanos) =
+        (message.integer(1).ok()?, message.integer(2).ok().filter(|it| (1 - SECOND..SECOND).contains(it))?);
+    match kind.name() {
+        "Timestamp" if nanos >= 0 => {
+            time::write(Temporal::LocalTimestamp(TimeUnit::Millis), seconds.checked_mul(1000)?, &mut text)?
+        }
+        "Duration" if seconds.signum() * nanos >= 0 => {
+            write!(text, "{}{}", if seconds.min(nanos) < 0 { "-" } else { "" }, seconds.unsigned_abs()).ok()?;
+        }
+        _ => return None,
+    }
+    time::write_fraction(nanos.abs(), &mut text);
+    text.push(if kind.name() == "Duration" { b's' } else { b'Z' });
+    Some(text)
+}
+
+/// The inverse of [`text`].
+pub(super) fn encode_text(kind: &MessageDescriptor, text: &str, out: &mut Vec<u8>) -> Option<()> {
+    let second = i128::from(SECOND);
+    let parts = match kind.name() {
+        "Timestamp" => time::parse_nanos(Temporal::Timestamp(TimeUnit::Nanos), text)
+            .map(|it| [it.div_euclid(second), it.rem_euclid(second)])?,
+        "Duration" => scaled(text.strip_suffix('s')?, 9).map(|it| [it / second, it % second])?,
+        _ => {
+            let write = |path: &str, out: &mut Vec<u8>| {
+                for letter in path.bytes() {
+                    out.extend(letter.is_ascii_uppercase().then_some(b'_'));
+                    out.push(letter.to_ascii_lowercase());
+                }
+                if path.contains('_') { Err(()) } else { Ok(()) }
+            };
+            return Field::numbered(kind, 1).ok()?.write(text.split_terminator(','), out, write).ok();
+        }
+    };
+    write_scalars(kind, &parts.map(Scalar::Integer), out).ok()
+}
+
+/// A JSON number times ten to the power of `scale`, if that is an integer.
+pub(super) fn scaled(number: &str, scale: i64) -> Option<i128> {
+    let (sign, digits, exponent) = data::decimal::parts(number).filter(|_| crate::tree::is_number(number))?;
+    let (unscaled, exponent): (i128, _) = (format!("{sign}{digits}").parse().ok()?, exponent + scale);
+    let factor = 10_i128.checked_pow(exponent.unsigned_abs().try_into().ok()?)?;
+    if exponent >= 0 { unscaled.checked_mul(factor) } else { (unscaled % factor == 0).then_some(unscaled / factor) }
+}
