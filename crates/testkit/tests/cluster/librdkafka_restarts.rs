@@ -75,7 +75,7 @@ async fn transactional_producers_survive_forty_restarts() {
 }
 
 #[tokio::test]
-async fn producers_that_wait_for_a_destroyed_handle_survive_the_loss_of_all_connections() {
+async fn producers_that_wait_for_a_destroyed_handle_survive_a_kill() {
     let mut cluster = combined(3).set("min.insync.replicas", "2").start().await;
     let Some(mut producers) = Producers::start(&cluster.bootstrap_servers()).await else { return };
     create(&cluster, CONSUMER_OFFSETS, &[1, 3, 2], &[]).await;

@@ -19,14 +19,16 @@ use crate::tasks;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
-/// librdkafka's minimum interval between two lookups of a group coordinator, plus a margin.
-const LOOKUP_INTERVAL: Duration = Duration::from_millis(1_200);
+/// librdkafka's minimum interval between two lookups of a group coordinator.
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
+/// That interval, plus the time that a busy client needs to notice a disconnect.
+const RECENT: Duration = Duration::from_millis(1_300);
 
 pub(crate) async fn handle(context: Context, request: FindCoordinatorRequest) -> FindCoordinatorResponse {
+    context.node.lost_brokers.await_failover().await;
     if request.key_type == TRANSACTION && context.session.is_librdkafka() {
         outlast_lookup_interval(&context).await;
     }
-    context.node.lost_brokers.await_failover().await;
     if context.version() >= 4 {
         let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());
         for key in request.coordinator_keys {
@@ -45,15 +47,16 @@ pub(crate) async fn handle(context: Context, request: FindCoordinatorRequest) ->
     }
 }
 
-/// After a failover, delays the response until the connection is older than [`LOOKUP_INTERVAL`].
+/// Delays the response if a broker has just left, or if the client has just connected after that.
 ///
 /// A librdkafka producer that waits for a destroyed group coordinator handle (see `add_offsets_to_txn.rs`) repeats the
-/// lookup only when a connection opens or closes, and at most once a second. If it has lost all connections, it wastes
-/// that attempt. Its last chance is the connection to the transaction coordinator, so that must open a second later.
+/// lookup only when a connection opens or closes, and at most once a second. In a failover it can waste that attempt on
+/// the dead broker, or while it has no connection. Its last chance is the new connection to the transaction
+/// coordinator, so that must open a second later.
 async fn outlast_lookup_interval(context: &Context) {
-    let age = context.session.usage().age(context.node.clock.now_ms());
-    if age < LOOKUP_INTERVAL && context.node.cluster.any_left_within(GRACE_PERIOD) {
-        tasks::sleep(LOOKUP_INTERVAL.saturating_sub(age)).await;
+    let is_new = context.session.usage().age(context.node.clock.now_ms()) < RECENT;
+    if context.node.cluster.any_left_within(if is_new { GRACE_PERIOD } else { RECENT }) {
+        tasks::sleep(LOOKUP_INTERVAL).await;
     }
 }
 
