@@ -14,6 +14,7 @@ mod at_least_once;
 mod control;
 mod errors;
 mod exactly_once;
+mod gaps;
 mod host;
 mod keys;
 mod offsets;

@@ -13,12 +13,11 @@ use connect_api::{
 };
 use tokio::sync::mpsc;
 use tokio::time::Instant;
-use vltava_client::{
-    CommitError, Consumer, ConsumerError, ConsumerRecords, IsolationLevel, OffsetSpec, RebalanceListener,
-};
+use vltava_client::{CommitError, Consumer, ConsumerError, ConsumerRecords, RebalanceListener};
 
 use super::control::{Control, until};
 use super::errors::{Attempts, BadRecord, ErrorHandler, Remedy};
+use super::gaps::Gaps;
 use super::host::{CommitRequest, Services, Start};
 use super::pipeline::{Failure, Pipeline};
 use super::restart::catch_panic;
@@ -29,8 +28,6 @@ use super::{Target, TaskState};
 const POLL_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long an ending task may take to stop, and again to leave its group.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long new partitions wait for the check that their committed offsets still exist.
-const LOG_START_TIMEOUT: Duration = Duration::from_secs(5);
 /// The shortest wait before offsets that the task has held back are requested again.
 const MIN_RECOMMIT_DELAY: Duration = Duration::from_millis(100);
 /// A restarted task commits after each of its first batches. If it fails at the same record again, the next restart
@@ -130,6 +127,7 @@ pub(super) struct Sink {
     errors: Arc<ErrorHandler>,
     control: Arc<Control>,
     active: ActiveTopics,
+    gaps: Gaps,
     /// The records that the task has not taken yet.
     batch: Vec<SinkRecord>,
     attempts: Attempts,
@@ -170,6 +168,7 @@ impl Sink {
             errors,
             active: ActiveTopics::new(control.owner.clone()),
             control,
+            gaps: Gaps::default(),
             batch: Vec::new(),
             attempts: Attempts::default(),
             retry_at: None,
@@ -291,21 +290,10 @@ impl Sink {
         let mut opened = Vec::with_capacity(partitions.len());
         for partition in partitions {
             let offset = committed.remove(&partition).transpose().map_err(failed)?.flatten();
+            offset.iter().for_each(|committed| self.gaps.open(&partition, committed.offset));
             opened.push((partition, offset));
         }
-        let resumed: BTreeMap<_, _> =
-            opened.iter().filter_map(|(name, it)| Some((name.clone(), it.as_ref()?.offset))).collect();
-        let starts: Vec<_> = resumed.keys().map(|partition| (partition.clone(), OffsetSpec::Earliest)).collect();
-        for (partition, start) in
-            admin.within(LOG_START_TIMEOUT).list_offsets(starts, IsolationLevel::ReadUncommitted).await
-        {
-            if let Some((start, &offset)) = start.ok().and_then(|it| it.offset).zip(resumed.get(&partition))
-                && start > offset
-            {
-                let reason = "the records were deleted before the sink read them; raise the topic's retention";
-                self.errors.skipped(&format_args!("{partition} at offset {offset}"), start.abs_diff(offset), reason);
-            }
-        }
+        self.gaps.report(&admin, &self.errors).await;
         self.member.open.extend(opened.clone());
         self.member.serve(self.task.open(&opened)).await?;
         self.schedule_wake();
@@ -319,6 +307,7 @@ impl Sink {
         }
         self.member.serve(self.task.close(&partitions)).await?;
         partitions.iter().for_each(|partition| drop(self.member.open.remove(partition)));
+        partitions.iter().for_each(|partition| self.gaps.close(partition));
         self.batch.retain(|record| self.member.open.contains_key(&record.origin.partition));
         self.schedule_wake();
         Ok(())
@@ -334,6 +323,7 @@ impl Sink {
             return Ok(());
         }
         self.control.metrics.read.add(records.len() as u64);
+        self.gaps.note(records.iter().as_slice());
         let converted = self.convert_all(records).await;
         self.errors.flush().await?;
         if let Ok(event) = self.events.try_recv() {
@@ -454,6 +444,7 @@ impl Sink {
 
     /// Flushes the task and commits what it reports as safe. A commit that fails for now is repeated later.
     async fn commit(&mut self) -> Result<()> {
+        self.gaps.report(self.member.consumer.admin(), &self.errors).await;
         let consumed = self.consumed();
         self.commit_at = None;
         if self.member.open.is_empty() {

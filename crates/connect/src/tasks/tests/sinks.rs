@@ -155,9 +155,16 @@ async fn status_accounts_for_skipped_filtered_deleted_and_changed_records() {
     rig.produce(1, &["a", "b", "c", "skip"]).await;
     let (admin, partition) = (rig.admin(), connect_api::TopicPartition::new("in", 0));
     admin.alter_group_offsets("connect-c", [(partition.clone(), connect_api::CommittedOffset::new(1))]).await.unwrap();
-    admin.delete_records([(partition, 3)]).await;
+    admin.delete_records([(partition.clone(), 3)]).await;
     let task = rig.spawn(0, &sink(&[]));
     eventually("three are skipped", async || detail("skipped_records") == Some(json!(3))).await;
+    task.pause();
+    rig.world.status(TaskState::Paused).await;
+    // A fetch that is still open may get some of these.
+    rig.produce(1, &["skip"; 20]).await;
+    admin.delete_records([(partition, 23)]).await;
+    task.resume();
+    eventually("all are counted", async || detail("skipped_records") == Some(json!(23))).await;
     task.stop().await;
 
     rig.produce(1, &["yes", "no"]).await;
