@@ -5,7 +5,6 @@ mod sink;
 mod source;
 #[cfg(test)]
 mod tests;
-pub(crate) mod text;
 
 use std::path::Path;
 

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use connect_api::{
-    ConfigError, Connector, ConnectorContext, ConnectorType, Description, Error, Importance, Key, KeyType, Result,
-    SinkOffsets, SinkRecord, SinkTask, Task, TaskContext, Value, Warnings, async_trait,
+    ConfigError, Connector, ConnectorContext, ConnectorType, Description, Error, Importance, Key, KeyType, Losses,
+    Result, SinkOffsets, SinkRecord, SinkTask, Task, TaskContext, Value, Warnings, async_trait,
 };
 
 use super::{FILE, failed};
@@ -103,8 +103,9 @@ impl SinkTask for Appender {
             match &record.record.value.value {
                 Value::String(text) => lines.extend_from_slice(text.as_bytes()),
                 value => {
-                    crate::file::text::check_times(value, &self.warnings, FILE);
-                    write!(lines, "{value}").map_err(Error::failed)?;
+                    let (written, losses) = Losses::of(|| write!(lines, "{value}"));
+                    losses.for_each(|loss| self.warnings.warn(FILE, loss));
+                    written.map_err(Error::failed)?;
                 }
             }
             lines.push(b'\n');

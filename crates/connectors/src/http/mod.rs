@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use connect_api::{
     CommittedOffset, Config, ConfigError, Connector, ConnectorContext, ConnectorType, Data, Description, Error,
-    ErrorKind, Result, SinkOffsets, SinkRecord, SinkTask, Task, TaskContext, TaskHost, TopicPartition, Value, Warnings,
-    async_trait, json,
+    ErrorKind, Losses, Result, SinkOffsets, SinkRecord, SinkTask, Task, TaskContext, TaskHost, TopicPartition, Value,
+    Warnings, async_trait, json,
 };
 use futures_util::future::join_all;
 use reqwest::Url;
@@ -66,7 +66,7 @@ impl Connector for HttpSink {
             is_json: config.text("request.body.format") == "json",
             is_array,
             done: SinkOffsets::new(),
-            key_warnings: config.text("http.url").contains("${key}").then(|| config.warnings().clone()),
+            warnings: config.warnings().clone(),
             json: json::Options {
                 numeric_decimals: config.text("decimal.format") == "NUMERIC",
                 replace_null_with_default: false,
@@ -89,8 +89,7 @@ struct Sender {
     is_array: bool,
     /// How far the records since the last flush are sent.
     done: SinkOffsets,
-    /// Present if the URL contains the key.
-    key_warnings: Option<Warnings>,
+    warnings: Warnings,
     json: json::Options,
 }
 
@@ -104,9 +103,6 @@ struct Prepared<'a> {
 impl Sender {
     fn prepare<'a>(&'a self, record: &'a SinkRecord) -> Result<Prepared<'a>> {
         let Data { schema, value } = &record.record.value;
-        if let Some(warnings) = &self.key_warnings {
-            crate::file::text::check_times(&record.record.key.value, warnings, "http.url");
-        }
         let is_raw = |text: &connect_api::Bytes| !self.is_json && (!self.is_array || json::parse(text).is_ok());
         let mut body = Vec::new();
         match value {
@@ -115,9 +111,16 @@ impl Sender {
             }
             Value::String(text) if is_raw(text.as_bytes()) => body.extend_from_slice(text.as_bytes()),
             Value::Bytes(bytes) if is_raw(bytes) => body.extend_from_slice(bytes),
-            _ => json::write_payload(&mut body, schema.as_ref(), value, self.json)?,
+            _ => {
+                let (written, losses) =
+                    Losses::of(|| json::write_payload(&mut body, schema.as_ref(), value, self.json));
+                written?;
+                losses.for_each(|loss| self.warnings.warn("request.body.format", loss));
+            }
         }
-        Ok(Prepared { record, url: self.endpoint.url(&record.record)?, body })
+        let (url, losses) = Losses::of(|| self.endpoint.url(&record.record));
+        losses.for_each(|loss| self.warnings.warn("http.url", loss));
+        Ok(Prepared { record, url: url?, body })
     }
 
     /// Records with the same key share a lane, and so do those of a partition that have no key.
