@@ -55,6 +55,7 @@ struct Page {
     form: Form,
     /// Whether the user has validated the configuration, and it has no errors.
     is_validated: bool,
+    warnings: Config,
     /// The id under which the session keeps the typed secrets.
     draft: String,
     #[serde(skip)]
@@ -69,6 +70,7 @@ impl Page {
             sections: report.sections(config, &form),
             form,
             is_validated: false,
+            warnings: Config::new(),
             draft: String::new(),
             extra: String::new(),
         }
@@ -163,7 +165,8 @@ async fn submit(context: &Context, worker: &Connect, existing: Option<&str>, sto
         }
     }
     let draft = drafts.keep(form.get("draft"), typed_secrets);
-    let page = Page { is_validated: form.is_valid(), draft, extra, ..Page::new(existing, &config, &report, form) };
+    let (is_validated, warnings) = (form.is_valid(), report.warnings());
+    let page = Page { is_validated, warnings, draft, extra, ..Page::new(existing, &config, &report, form) };
     if page.is_validated { context.page(&page.title(), &page) } else { context.rejected(&page.title(), &page) }
 }
 

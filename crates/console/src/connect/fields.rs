@@ -78,6 +78,11 @@ impl Report {
         Masker::new(self.entries().iter().map(|entry| &entry["definition"]))
     }
 
+    /// The keys that are unknown or have no effect, each with its message.
+    pub(super) fn warnings(&self) -> Config {
+        serde_json::from_value(self.0["warnings"].clone()).unwrap_or_default()
+    }
+
     /// Each key that has errors, with its messages.
     pub(super) fn errors(&self) -> impl Iterator<Item = (String, String)> {
         let values = self.entries().iter().map(|entry| &entry["value"]);

@@ -25,12 +25,13 @@ struct Job {
     restart_count: Option<u64>,
     next_restart_ms: Option<i64>,
     details: Config,
+    warnings: Config,
 }
 
 impl Job {
     fn of(status: &Value) -> Job {
         let detail = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-        let details = status["details"].as_object().into_iter().flatten();
+        let details = status["details"].as_object().into_iter().flatten().filter(|(name, _)| *name != "warnings");
         Job {
             task: status["id"].as_u64(),
             state: text(&status["state"]),
@@ -39,6 +40,7 @@ impl Job {
             restart_count: status["restart_count"].as_u64(),
             next_restart_ms: status["next_restart_ms"].as_i64(),
             details: details.map(|(name, value)| (name.clone(), detail(value))).collect(),
+            warnings: serde_json::from_value(status["details"]["warnings"].clone()).unwrap_or_default(),
         }
     }
 

@@ -86,10 +86,12 @@ async fn a_connector_is_created_repaired_paused_and_deleted() {
     assert!(wrong.iter().all(|field| errors.contains_key(*field)), "{errors:?}");
     let html = browser.post("/create-connector", &form).await.text;
     assert!(html.contains("value=\"many\"") && html.contains("\nno value<") && html.contains("\"empty.note\""));
+    assert!(html.contains("<code>note</code>: this key is unknown"), "{html}");
 
     let fixes = [
         ("name", MARKUP),
         ("config.topic", "lines"),
+        ("config.note", "unused"),
         ("config.batch.size", ""),
         ("config.transforms.route.regex", r"(\w+)"),
         ("config.transforms.route.replacement", "routed-$1"),
@@ -97,6 +99,7 @@ async fn a_connector_is_created_repaired_paused_and_deleted() {
     submit(&browser, "/create-connector", &page, &fixes).await;
     let path = format!("/connect/{}", encode_segment(MARKUP));
     until_task(&browser, &path, "FAILED").await;
+    eventually("the warning", async || browser.html(&path).await.contains("<code>note</code>")).await;
     for page in [path.clone(), "/connect".to_owned(), format!("{path}/edit")] {
         let html = browser.html(&page).await;
         assert!(html.contains("max.line.bytes") && html.contains("onerror") && !html.contains("<img"), "{html}");
