@@ -63,7 +63,7 @@ pub enum FailureKind {
     Decode,
     /// User code returned an error.
     Process,
-    /// A result cannot be encoded.
+    /// A result cannot be encoded, is too large for its topic, or has a null key for a compacted topic.
     Encode,
     /// User code panicked. The task always stops, and the handler is not called.
     Panic,
@@ -116,7 +116,8 @@ pub enum ErrorAction {
     /// Write the input record to this topic with Kafka Streams' `__streams.errors.*` headers, and continue.
     ///
     /// If a cache, a buffer or an asynchronous call delayed the failed result, the input's bytes are gone. The dead
-    /// letter then has a null key and value, and its headers give the position of the input.
+    /// letter then has a null key and value, and its headers give the position of the input. A value that is too large
+    /// for the dead letter topic is also replaced with null.
     DeadLetter(String),
 }
 

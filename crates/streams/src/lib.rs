@@ -61,7 +61,8 @@ pub mod testing;
 mod topology;
 
 pub use self::runtime::{
-    GroupProtocol, Guarantee, KeyLocation, Metrics, State, Streams, StreamsConfig, StreamsError, TaskMetrics, TaskState,
+    GroupProtocol, Guarantee, KeyLocation, LostState, Metrics, State, Streams, StreamsConfig, StreamsError,
+    TaskMetrics, TaskState,
 };
 pub use data::{Data, Nullable, Windowed};
 pub use error::{BoxError, ErrorAction, ErrorHandler, Failure, FailureKind, StoreError, TaskError, TopologyError};

@@ -3,13 +3,17 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Codec, CodecError, Fetch, Field};
+use super::{Codec, CodecError, Fetch, Field, round_trip};
 
 /// A `String` as UTF-8.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Str;
 
 impl Codec<String> for Str {
+    fn reads_back(&self) -> bool {
+        true
+    }
+
     fn encode(&self, _: &Field, value: &String, out: &mut Vec<u8>) -> Result<(), CodecError> {
         out.extend_from_slice(value.as_bytes());
         Ok(())
@@ -31,6 +35,10 @@ impl Codec<String> for Str {
 pub struct Raw;
 
 impl Codec<Vec<u8>> for Raw {
+    fn reads_back(&self) -> bool {
+        true
+    }
+
     fn encode(&self, _: &Field, value: &Vec<u8>, out: &mut Vec<u8>) -> Result<(), CodecError> {
         out.extend_from_slice(value);
         Ok(())
@@ -53,6 +61,10 @@ macro_rules! number_codecs {
         pub struct $codec;
 
         impl Codec<$number> for $codec {
+            fn reads_back(&self) -> bool {
+                true
+            }
+
             fn encode(&self, _: &Field, value: &$number, out: &mut Vec<u8>) -> Result<(), CodecError> {
                 out.extend_from_slice(&value.to_be_bytes());
                 Ok(())
@@ -93,12 +105,25 @@ impl Codec<bool> for Bool {
 ///
 /// Name the type where it is read: `topology.stream::<String, Order>("orders", Str, Json)`. `Json` writes `None` as the
 /// text `null`; `Opt(Json)` writes it as a tombstone.
+///
+/// It rejects what JSON would change or could not read back, such as NaN, infinities and `Some(None)`. It writes
+/// `HashMap` and `HashSet` in sorted order, so they can be part of a key.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Json;
 
 impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
-    fn encode(&self, _: &Field, value: &T, out: &mut Vec<u8>) -> Result<(), CodecError> {
-        serde_json::to_writer(out, value).map_err(CodecError::invalid)
+    fn reads_back(&self) -> bool {
+        true
+    }
+
+    fn encode(&self, field: &Field, value: &T, out: &mut Vec<u8>) -> Result<(), CodecError> {
+        round_trip::encode(
+            value,
+            out,
+            field.store.is_some() && !field.is_key,
+            |value, out| serde_json::to_writer(out, value).map_err(CodecError::invalid),
+            |bytes| self.decode(field, bytes),
+        )
     }
 
     fn decode(&self, _: &Field, bytes: &[u8]) -> Result<T, CodecError> {
@@ -142,13 +167,30 @@ impl Codec<()> for Empty {
     }
 }
 
+/// Encodes a part of a value, where null has no representation. A type without data, as with [`Ignore`], needs none.
+pub(super) fn encode_nested<T>(
+    codec: &impl Codec<T>,
+    field: &Field,
+    value: &T,
+    out: &mut Vec<u8>,
+) -> Result<(), CodecError> {
+    if size_of::<T>() > 0 && codec.is_null(value) {
+        return Err(CodecError::invalid(
+            "a null inside `Some` or a windowed key cannot be read back; replace it first",
+        ));
+    }
+    codec.encode(field, value, out)
+}
+
 /// An `Option`: `None` is null, and the inner codec converts everything else.
+///
+/// `Opt(Opt(..))` rejects `Some(None)`, which would be read back as `None`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Opt<C>(pub C);
 
 impl<T, C: Codec<T>> Codec<Option<T>> for Opt<C> {
     fn encode(&self, field: &Field, value: &Option<T>, out: &mut Vec<u8>) -> Result<(), CodecError> {
-        value.as_ref().map_or(Ok(()), |value| self.0.encode(field, value, out))
+        value.as_ref().map_or(Ok(()), |value| encode_nested(&self.0, field, value, out))
     }
 
     fn decode(&self, field: &Field, bytes: &[u8]) -> Result<Option<T>, CodecError> {
@@ -167,7 +209,11 @@ impl<T, C: Codec<T>> Codec<Option<T>> for Opt<C> {
     }
 
     fn is_null(&self, value: &Option<T>) -> bool {
-        value.as_ref().is_none_or(|value| self.0.is_null(value))
+        value.as_ref().is_none_or(|value| size_of::<T>() == 0 && self.0.is_null(value))
+    }
+
+    fn reads_back(&self) -> bool {
+        self.0.reads_back()
     }
 
     fn partition_key<'a>(&self, encoded: &'a [u8]) -> &'a [u8] {

@@ -1,19 +1,29 @@
 //! A codec with its type erased, and one that is bound to the place where it is used.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicIsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 use super::{Codec, CodecError, Fetch, Field};
+
+/// The number of keys with which a store tests that its key codec is deterministic.
+const KEY_TESTS: isize = 64;
 
 /// A codec behind a pointer, so that operators are generic over the data types only.
 pub(crate) struct SharedCodec<T>(Arc<dyn Codec<T>>);
 
-impl<T> SharedCodec<T> {
+impl<T: 'static> SharedCodec<T> {
     pub fn new(codec: impl Codec<T>) -> SharedCodec<T> {
         SharedCodec(Arc::new(codec))
     }
 
     pub fn bound(&self, field: Field) -> Serde<T> {
-        Serde { codec: self.clone(), field }
+        let check = match field.store {
+            Some(_) if field.is_key => Check::Key(Arc::new(KEY_TESTS.into())),
+            Some(_) if !self.0.reads_back() => Check::Value,
+            _ => Check::None,
+        };
+        Serde { codec: self.clone(), field, check }
     }
 }
 
@@ -44,6 +54,10 @@ impl<T: 'static> Codec<T> for SharedCodec<T> {
         self.0.is_null(value)
     }
 
+    fn reads_back(&self) -> bool {
+        self.0.reads_back()
+    }
+
     fn partition_key<'a>(&self, encoded: &'a [u8]) -> &'a [u8] {
         self.0.partition_key(encoded)
     }
@@ -58,6 +72,17 @@ impl<T: 'static> Codec<T> for SharedCodec<T> {
 pub(crate) struct Serde<T> {
     pub codec: SharedCodec<T>,
     pub field: Field,
+    check: Check,
+}
+
+/// What a store tests after encoding.
+#[derive(Clone)]
+enum Check {
+    None,
+    /// The value can be decoded.
+    Value,
+    /// Equal keys have equal bytes. The number counts the remaining tests.
+    Key(Arc<AtomicIsize>),
 }
 
 impl<T: 'static> Serde<T> {
@@ -68,8 +93,74 @@ impl<T: 'static> Serde<T> {
         if self.codec.is_null(value) {
             return Ok(None);
         }
-        self.codec.encode(&self.field, value, buffer)?;
+        let checked = self.codec.encode(&self.field, value, buffer).and_then(|()| match &self.check {
+            Check::Value => self.check_value(buffer),
+            Check::Key(remaining) if remaining.load(Relaxed) > 0 => self.check_key(buffer, remaining),
+            _ => Ok(()),
+        });
+        checked.map_err(|error| self.unwritable(error))?;
         Ok(Some(buffer))
+    }
+
+    fn check_value(&self, bytes: &[u8]) -> Result<(), CodecError> {
+        match self.codec.decode(&self.field, bytes) {
+            Ok(_) | Err(CodecError::NotReady(_)) => Ok(()),
+            Err(error) => Err(error.reword(|cause| format!("the codec cannot read back what it wrote: {cause}"))),
+        }
+    }
+
+    #[cold]
+    fn check_key(&self, bytes: &[u8], remaining: &AtomicIsize) -> Result<(), CodecError> {
+        let copy = || {
+            let (key, mut out) = (self.codec.decode(&self.field, bytes).ok()?, Vec::new());
+            self.codec.encode(&self.field, &key, &mut out).ok().map(|()| out)
+        };
+        if copy().zip(copy()).is_none_or(|(first, second)| first == second) {
+            remaining.fetch_sub(1, Relaxed);
+            return Ok(());
+        }
+        let store = self.field.store.as_deref().unwrap_or_default();
+        let problem = format!(
+            "the key codec of store {store} gives equal keys different bytes; use a `BTreeMap` or a `BTreeSet`"
+        );
+        Err(CodecError::Unavailable(problem.into()))
+    }
+
+    #[cold]
+    fn unwritable(&self, error: CodecError) -> CodecError {
+        let Some(store) = &self.field.store else { return error };
+        error.reword(|cause| format!("cannot write to store {store}: {cause}"))
+    }
+
+    #[cold]
+    fn unreadable(&self, error: CodecError) -> CodecError {
+        let Field { store: Some(store), topic, .. } = &self.field else { return error };
+        error.reword(|cause| {
+            format!(
+                "cannot decode an entry of store {store}: {cause}; use a codec that reads it, or produce a valid value \
+                 or a tombstone for its key to the same partition of {topic}"
+            )
+        })
+    }
+
+    /// The same codec for bytes that are not stored, and so need not be read back.
+    pub fn unstored(&self) -> Serde<T> {
+        self.codec.bound(Field { store: None, ..self.field.clone() })
+    }
+
+    /// Like [`Serde::encode_option`], with the row's key in an error.
+    pub fn encode_row<'a>(
+        &self,
+        key: &[u8],
+        value: Option<&T>,
+        buffer: &'a mut Vec<u8>,
+    ) -> Result<Option<&'a [u8]>, CodecError> {
+        self.encode_option(value, buffer).map_err(|error| error.of_key(key))
+    }
+
+    /// Like [`Serde::decode`], with the row's key in an error.
+    pub fn decode_row(&self, key: &[u8], bytes: &[u8]) -> Result<T, CodecError> {
+        self.decode(bytes).map_err(|error| error.of_key(key))
     }
 
     /// Like [`Serde::encode`], where `None` is null too.
@@ -89,11 +180,11 @@ impl<T: 'static> Serde<T> {
     }
 
     pub fn decode(&self, bytes: &[u8]) -> Result<T, CodecError> {
-        self.codec.decode(&self.field, bytes)
+        self.codec.decode(&self.field, bytes).map_err(|error| self.unreadable(error))
     }
 
-    pub fn decode_option(&self, bytes: Option<&[u8]>) -> Result<Option<T>, CodecError> {
-        bytes.map(|bytes| self.decode(bytes)).transpose()
+    pub fn decode_option(&self, key: &[u8], bytes: Option<&[u8]>) -> Result<Option<T>, CodecError> {
+        bytes.map(|bytes| self.decode_row(key, bytes)).transpose()
     }
 
     /// Decodes bytes that may be null.

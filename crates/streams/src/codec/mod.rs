@@ -10,6 +10,7 @@ mod basic;
 mod bound;
 #[cfg(feature = "registry")]
 mod registered;
+mod round_trip;
 mod windowed;
 
 use std::pin::Pin;
@@ -24,7 +25,12 @@ pub(crate) use windowed::{WindowStoreKey, put_session_suffix, put_window_suffix}
 
 use crate::BoxError;
 
+/// The number of bytes of a key that an error shows.
+const MAX_SHOWN_KEY_BYTES: usize = 200;
+
 /// Converts values of type `T` to and from bytes. All tasks share one instance, which may hold state behind a lock.
+///
+/// Equal keys must have equal bytes. Equal values need not.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a codec for `{T}`",
     label = "expected a codec for `{T}`",
@@ -53,6 +59,12 @@ pub trait Codec<T>: Send + Sync + 'static {
         false
     }
 
+    /// Returns whether `decode` is certain to accept all that `encode` writes. If not, a store decodes each value
+    /// before it keeps it.
+    fn reads_back(&self) -> bool {
+        false
+    }
+
     /// Returns the part of an encoded key that chooses the partition.
     fn partition_key<'a>(&self, encoded: &'a [u8]) -> &'a [u8] {
         encoded
@@ -75,12 +87,14 @@ pub struct Field {
     pub is_key: bool,
     /// Whether the application writes the topic.
     pub is_written: bool,
+    /// The store that keeps the bytes.
+    pub(crate) store: Option<Arc<str>>,
 }
 
 impl Field {
     /// The keys of a topic that is only read.
     pub fn key(topic: &str) -> Field {
-        Field { topic: topic.into(), is_key: true, is_written: false }
+        Field { topic: topic.into(), is_key: true, is_written: false, store: None }
     }
 
     /// The values of a topic that is only read.
@@ -116,6 +130,20 @@ impl CodecError {
     /// Reports invalid bytes or an invalid value.
     pub fn invalid(cause: impl Into<BoxError>) -> CodecError {
         CodecError::Invalid(cause.into())
+    }
+
+    /// Changes the message of an error about invalid data.
+    #[cold]
+    pub(crate) fn reword(self, message: impl FnOnce(BoxError) -> String) -> CodecError {
+        match self {
+            CodecError::Invalid(cause) => CodecError::invalid(message(cause)),
+            other => other,
+        }
+    }
+
+    /// Adds the encoded key of the row that failed.
+    pub(crate) fn of_key(self, key: &[u8]) -> CodecError {
+        self.reword(|cause| format!("key \"{}\": {cause}", key[..key.len().min(MAX_SHOWN_KEY_BYTES)].escape_ascii()))
     }
 
     /// Pauses the task until the future that `fetch` returns has finished. The task then decodes the record again.

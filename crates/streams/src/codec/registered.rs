@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::Instant;
 
-use super::{Codec, CodecError, Fetch, Field};
+use super::{Codec, CodecError, Fetch, Field, round_trip};
 
 /// How long a request is retried while the registry is unavailable.
 const RETRY_TIMEOUT: Duration = Duration::from_mins(1);
@@ -103,7 +103,14 @@ impl Registered {
 
 impl<T: Serialize + DeserializeOwned> Codec<T> for Registered {
     fn encode(&self, field: &Field, value: &T, out: &mut Vec<u8>) -> Result<(), CodecError> {
-        self.writer(field)?.encode(value, out).map_err(CodecError::invalid)
+        let writer = self.writer(field)?;
+        round_trip::encode(
+            value,
+            out,
+            false,
+            |value, out| writer.encode(value, out).map_err(CodecError::invalid),
+            |bytes| self.decode(field, bytes),
+        )
     }
 
     fn decode(&self, _: &Field, bytes: &[u8]) -> Result<T, CodecError> {

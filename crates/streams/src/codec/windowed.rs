@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::basic::encode_nested;
 use super::{Codec, CodecError, Fetch, Field};
 use crate::Windowed;
 use crate::binary::{put_i64, split_last_i32, split_last_i64};
@@ -27,7 +28,7 @@ impl<C> TimeWindowed<C> {
 
 impl<K, C: Codec<K>> Codec<Windowed<K>> for TimeWindowed<C> {
     fn encode(&self, field: &Field, value: &Windowed<K>, out: &mut Vec<u8>) -> Result<(), CodecError> {
-        self.inner.encode(field, &value.key, out)?;
+        encode_nested(&self.inner, field, &value.key, out)?;
         put_i64(out, value.start);
         Ok(())
     }
@@ -52,7 +53,7 @@ pub struct SessionWindowed<C>(pub C);
 
 impl<K, C: Codec<K>> Codec<Windowed<K>> for SessionWindowed<C> {
     fn encode(&self, field: &Field, value: &Windowed<K>, out: &mut Vec<u8>) -> Result<(), CodecError> {
-        self.0.encode(field, &value.key, out)?;
+        encode_nested(&self.0, field, &value.key, out)?;
         put_session_suffix(out, value.start, value.end);
         Ok(())
     }

@@ -4,23 +4,28 @@
 //! left change ──subscription topic──▶ subscription store + right table ──response topic──▶ join with the left row
 //! ```
 //!
-//! A change of a right row responds to all of its subscribers. The left side drops a response whose hash is not that
-//! of its current row, because a newer subscription is then under way.
+//! A change of a right row responds to all of its subscribers. A response repeats the hash of the left row that
+//! subscribed. Another hash than the current row's does not prove that the response is outdated, because a codec may
+//! give equal rows different bytes. So the left side drops it only if it knows that a newer response will come.
+//! Otherwise it subscribes again with the hash of the foreign key, which does not depend on the row's encoding.
 
 use std::sync::Arc;
 
 use super::foreign_key_messages::Instruction::{
     self, AlwaysRespond, RespondIfPresent, Unsubscribe, UnsubscribeAndRespondNull,
 };
-use super::foreign_key_messages::{Response, Subscription, hash, subscription_key};
+use super::foreign_key_messages::{Hash, Response, Subscription, foreign_key_hash, hash, subscription_key};
 use super::table::NoStore;
 use super::{Change, Need, TablePort, View};
 use crate::codec::{Codec, CodecError};
 use crate::error::Flow;
 use crate::store::{ByteStore, Codecs, Layout, StoreId};
-use crate::task::{Context, RecordRef, Route};
+use crate::task::{Context, RecordRef, Route, Slot};
 use crate::topology::{Source, TopicId};
 use crate::{Data, FailureKind, Nullable, Table};
+
+/// The number of pending subscriptions that a task remembers. Forgetting one can only repeat a result.
+const MAX_PENDING: usize = 14_000;
 
 /// The names of a foreign-key join's two internal topics and its store. A plain name converts to the names that Java
 /// derives from it, such as `<name>-subscription-store`.
@@ -73,6 +78,8 @@ struct LeftSide<K, V, K2, R, O> {
     left: Codecs<K, V>,
     right: Codecs<K2, R>,
     subscriptions: TopicId,
+    /// The hash in the last subscription of each row that has no response yet, by the hash of the primary key.
+    pending: Slot<foldhash::HashMap<Hash, Hash>>,
     is_left_join: bool,
     foreign_key: ForeignKey<K, V, K2>,
     join: Joiner<V, R, O>,
@@ -84,39 +91,86 @@ impl<K: Data, V: Data, K2: Data, R: Data, O: Data> LeftSide<K, V, K2, R, O> {
         if !change.is_latest {
             return cx.drop_late_record();
         }
-        let foreign_key =
-            |row: Option<&V>| self.right.key.to_vec(row.and_then(|row| (self.foreign_key)(key, row)).as_ref());
-        let (new, old) = (foreign_key(change.new)?, foreign_key(change.old)?);
+        let (new, old) = (self.foreign_key_of(key, change.new)?, self.foreign_key_of(key, change.old)?);
         let primary_key = self.left.key.to_vec(Some(key))?.unwrap_or_default();
-        let hash = self.left.value.to_vec(change.new)?.as_deref().map(hash);
-        let mut send = |foreign_key: &Option<Vec<u8>>, instruction: Instruction| {
-            let subscription =
-                Subscription { instruction, hash, primary_key: &primary_key, primary_partition: cx.partition };
-            let route = Route::of_key(foreign_key.as_ref().map(|key| self.right.key.codec.partition_key(key)));
-            cx.send(self.subscriptions, route, foreign_key.as_deref(), Some(&subscription.encode()));
+        let hash = self.row_hash(change.new)?;
+        self.set_pending(cx, &primary_key, hash);
+        let mut send = |foreign_key: &Option<Vec<u8>>, instruction| {
+            self.send(cx, &primary_key, foreign_key.as_deref(), instruction, hash)
         };
         if old.is_some() && old != new {
-            send(&old, if self.is_left_join || new.is_some() { Unsubscribe } else { UnsubscribeAndRespondNull });
+            send(&old, if self.is_left_join || new.is_some() { Unsubscribe } else { UnsubscribeAndRespondNull })?;
         }
         if self.is_left_join && change.new.or(change.old).is_some() {
-            send(&new, AlwaysRespond);
+            send(&new, AlwaysRespond)
         } else if new.is_some() {
-            send(&new, if change.old.is_none() || old == new { RespondIfPresent } else { AlwaysRespond });
+            send(&new, if change.old.is_none() || old == new { RespondIfPresent } else { AlwaysRespond })
+        } else if change.new.is_some() && old.is_none() {
+            cx.drop_record()
+        } else {
+            Ok(())
         }
-        Ok(())
+    }
+
+    fn foreign_key_of(&self, key: &K, row: Option<&V>) -> Result<Option<Vec<u8>>, CodecError> {
+        self.right.key.to_vec(row.and_then(|row| (self.foreign_key)(key, row)).as_ref())
+    }
+
+    fn row_hash(&self, row: Option<&V>) -> Result<Option<Hash>, CodecError> {
+        Ok(self.left.value.to_vec(row)?.as_deref().map(hash))
+    }
+
+    fn set_pending(&self, cx: &mut Context, primary_key: &[u8], sent: Option<Hash>) {
+        let pending = cx.state(self.pending);
+        if pending.len() >= MAX_PENDING {
+            pending.clear();
+        }
+        match sent {
+            Some(sent) => pending.insert(hash(primary_key), sent),
+            None => pending.remove(&hash(primary_key)),
+        };
+    }
+
+    fn send(
+        &self,
+        cx: &mut Context,
+        primary_key: &[u8],
+        foreign_key: Option<&[u8]>,
+        instruction: Instruction,
+        hash: Option<Hash>,
+    ) -> Flow {
+        let subscription = Subscription { instruction, hash, primary_key, primary_partition: cx.partition };
+        let route = Route::of_key(foreign_key.map(|key| self.right.key.codec.partition_key(key)));
+        Ok(cx.send(self.subscriptions, route, foreign_key, Some(&subscription.encode()))?)
     }
 
     fn resolve(&self, cx: &mut Context, record: &RecordRef<'_>) -> Flow {
-        let Some((key, response)) = record.key.zip(record.value.and_then(Response::decode)) else {
+        let Some((primary_key, mut response)) = record.key.zip(record.value.and_then(Response::decode)) else {
             return cx.fail(FailureKind::Decode, "not a response of a foreign-key join".into());
         };
-        let key = self.left.key.decode(key)?;
+        let key = self.left.key.decode(primary_key)?;
         let row = self.view.get(cx, &key, i64::MAX)?;
         let left = row.as_ref().map(|row| &*row.value);
-        if self.left.value.to_vec(left)?.as_deref().map(hash) != response.hash {
-            return Ok(());
+        let pending = cx.state(self.pending).get(&hash(primary_key)).copied();
+        if left.is_some() && pending.is_some() && pending == response.hash {
+            self.set_pending(cx, primary_key, None);
+        } else if self.row_hash(left)? != response.hash {
+            let foreign_key = self.foreign_key_of(&key, left)?;
+            let key_hash = foreign_key.as_deref().map(foreign_key_hash);
+            // In an inner join, a subscription to an absent row may have no response. A deletion must not rely on it.
+            let is_deletion = !self.is_left_join && response.value.is_none();
+            if !is_deletion && (pending.is_some() || left.is_none()) {
+                return Ok(());
+            } else if foreign_key.is_none() {
+                response.value = None;
+            } else if pending == key_hash {
+                return Ok(());
+            } else if response.hash != key_hash {
+                self.set_pending(cx, primary_key, key_hash);
+                return self.send(cx, primary_key, foreign_key.as_deref(), AlwaysRespond, key_hash);
+            }
         }
-        let right = self.right.value.decode_option(response.value)?;
+        let right = self.right.value.decode_option(primary_key, response.value)?;
         let joined = left.and_then(|left| (self.join)(left, right.as_ref()));
         self.next.send(cx, &key, Change::latest(joined.as_ref(), None))
     }
@@ -131,14 +185,15 @@ struct RightSide<K2, R> {
 }
 
 impl<K2: Data, R: Data> RightSide<K2, R> {
-    fn respond(&self, cx: &mut Context, subscription: &Subscription<'_>, value: Option<&[u8]>) {
+    fn respond(&self, cx: &mut Context, subscription: &Subscription<'_>, value: Option<&[u8]>) -> Flow {
         let response = Response { hash: subscription.hash, value }.encode();
         cx.send(
             self.responses,
             Route::Partition(subscription.primary_partition),
             Some(subscription.primary_key),
             Some(&response),
-        );
+        )?;
+        Ok(())
     }
 
     fn on_subscription(&self, cx: &mut Context, record: &RecordRef<'_>) -> Flow {
@@ -156,8 +211,7 @@ impl<K2: Data, R: Data> RightSide<K2, R> {
         }
         let value = self.codecs.value.to_vec(row.as_ref().filter(|_| subscribes).map(|row| &*row.value))?;
         let timestamp = cx.timestamp().max(row.map_or(-1, |row| row.timestamp));
-        cx.at(timestamp, |cx| self.respond(cx, &subscription, value.as_deref()));
-        Ok(())
+        cx.at(timestamp, |cx| self.respond(cx, &subscription, value.as_deref()))
     }
 
     fn on_change(&self, cx: &mut Context, key: &K2, change: Change<'_, R>) -> Flow {
@@ -170,7 +224,7 @@ impl<K2: Data, R: Data> RightSide<K2, R> {
         while let Some(page) = cx.store(self.store)?.next_entries(&mut cursor)? {
             for entry in page {
                 match Subscription::decode(&entry.value) {
-                    Some(subscription) => self.respond(cx, &subscription, value.as_deref()),
+                    Some(subscription) => self.respond(cx, &subscription, value.as_deref())?,
                     None => return Err(cx.store(self.store)?.info.corrupt().into()),
                 }
             }
@@ -238,6 +292,7 @@ impl<K: Data, V: Data> Table<K, V> {
         other.require(Need::Lookups, OPERATOR);
         // A subscription must not see a cached row whose change is yet to come: the join would miss a tombstone.
         other.view.require(Need::EveryUpdate);
+        self.view.require(Need::EveryUpdate);
         let (subscriptions, _) = topology.repartition_topic(&format!("{}-topic", names.subscriptions), None);
         let (responses, _) = topology.repartition_topic(&format!("{}-topic", names.responses), None);
         let right = Codecs { key: other.key.clone(), value: right_value };
@@ -257,8 +312,10 @@ impl<K: Data, V: Data> Table<K, V> {
         let table =
             self.derive(topology.add_join("foreign-key-join", &[response_source, self.node]), Arc::new(NoStore), None);
         let (view, left, next) =
-            (self.view.clone(), Codecs { key: self.key.clone(), value: left_value }, table.port.clone());
-        let side = Arc::new(LeftSide { view, left, right, subscriptions, is_left_join, foreign_key, join, next });
+            (self.view.clone(), Codecs { key: self.key.clone(), value: left_value.unstored() }, table.port.clone());
+        let (right, pending) = (Codecs { value: right.value.unstored(), ..right }, topology.slot());
+        let side =
+            Arc::new(LeftSide { view, left, right, subscriptions, pending, is_left_join, foreign_key, join, next });
         let shared = side.clone();
         let source = RawSource(move |cx: &mut Context, record: &RecordRef<'_>| shared.resolve(cx, record));
         topology.add_source(response_source, responses, Arc::new(source));

@@ -4,10 +4,12 @@ use crate::binary::{Reader, put_sized, split_last_i32};
 
 /// Set in the version byte of a message without a hash.
 const NO_HASH: u8 = 0x80;
+/// Set in the version byte of a response whose right row has zero bytes. Java has no such flag, and loses these rows.
+const EMPTY_VALUE: u8 = 0x40;
 const SUBSCRIPTION_VERSION: u8 = 1;
 const RESPONSE_VERSION: u8 = 0;
 
-/// The hash of a left row. A response with another hash than the current row's is outdated.
+/// The hash of a left row or of its foreign key. A response repeats the hash of its subscription.
 pub(super) type Hash = [u8; 16];
 
 /// What the right side does with a subscription.
@@ -46,20 +48,22 @@ impl<'a> Subscription<'a> {
 
 pub(super) struct Response<'a> {
     pub hash: Option<Hash>,
-    /// The right row. The format cannot tell an empty value from null.
+    /// The right row.
     pub value: Option<&'a [u8]>,
 }
 
 impl<'a> Response<'a> {
     pub fn encode(&self) -> Vec<u8> {
-        [&[version_byte(RESPONSE_VERSION, self.hash)], hash_bytes(&self.hash), self.value.unwrap_or_default()].concat()
+        let flag = if self.value.is_some_and(<[u8]>::is_empty) { EMPTY_VALUE } else { 0 };
+        [&[version_byte(RESPONSE_VERSION, self.hash) | flag], hash_bytes(&self.hash), self.value.unwrap_or_default()]
+            .concat()
     }
 
     pub fn decode(bytes: &'a [u8]) -> Option<Response<'a>> {
         let mut reader = Reader(bytes);
         let version = reader.u8()?;
-        let hash = read_hash(&mut reader, version, RESPONSE_VERSION)?;
-        Some(Response { hash, value: Some(reader.0).filter(|value| !value.is_empty()) })
+        let hash = read_hash(&mut reader, version & !EMPTY_VALUE, RESPONSE_VERSION)?;
+        Some(Response { hash, value: Some(reader.0).filter(|value| !value.is_empty() || version & EMPTY_VALUE != 0) })
     }
 }
 
@@ -86,6 +90,12 @@ pub(super) fn subscription_key(foreign_key: &[u8], primary_key: &[u8]) -> Vec<u8
     put_sized(&mut key, Some(foreign_key));
     key.extend_from_slice(primary_key);
     key
+}
+
+/// The hash of a subscription that is valid for every left row with this foreign key. It is inverted, because a row can
+/// have the same bytes as a key.
+pub(super) fn foreign_key_hash(foreign_key: &[u8]) -> Hash {
+    hash(foreign_key).map(|byte| !byte)
 }
 
 /// MurmurHash3 x64-128 with Kafka Streams' seed, as two big-endian numbers.

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use super::View;
 use super::stream::Partitioning;
-use crate::codec::{Codec, SharedCodec};
+use crate::codec::{Codec, Field, SharedCodec};
+use crate::store::Codecs;
 use crate::topology::NodeId;
 use crate::{Data, Materialized, Nullable, ProcessorContext, Stream, TaskError, Topology};
 
@@ -30,8 +31,13 @@ impl Topology {
         if options.history.is_some() || options.time_to_live.is_some() {
             self.reject(format!("global table {} cannot be versioned or expire rows; remove the option", options.name));
         }
-        let codecs = self.read_codecs(topic, SharedCodec::new(key), SharedCodec::new(value));
-        GlobalTable { view: self.read_table(NodeId::GLOBAL_TABLE, topic, &options, codecs.clone(), codecs).view }
+        let read = self.read_codecs(topic, SharedCodec::new(key), SharedCodec::new(value));
+        let field = |field: &Field| Field { store: Some(options.name.as_str().into()), ..field.clone() };
+        let stored = Codecs {
+            key: read.key.codec.bound(field(&read.key.field)),
+            value: read.value.codec.bound(field(&read.value.field)),
+        };
+        GlobalTable { view: self.read_table(NodeId::GLOBAL_TABLE, topic, &options, read, stored).view }
     }
 }
 
@@ -75,8 +81,13 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
             if is_null(value) {
                 return cx.drop_record();
             }
-            let row = select(key, value).non_null().map(|key| view.get(cx, key, i64::MAX)).transpose()?.flatten();
-            join(value, row.as_ref().map(|row| &*row.value)).map_or(Ok(()), |joined| next.send(cx, key, &joined))
+            let selected = select(key, value);
+            let row = selected.non_null().map(|key| view.get(cx, key, i64::MAX)).transpose()?.flatten();
+            match join(value, row.as_ref().map(|row| &*row.value)) {
+                Some(joined) => next.send(cx, key, &joined),
+                None if selected.non_null().is_none() => cx.drop_record(),
+                None => Ok(()),
+            }
         })
     }
 }

@@ -32,6 +32,8 @@ impl<K: Data, A: Data> Aggregator<K, A> for SessionAggregator<K, A> {
         if end < close_time {
             return Ok(false);
         }
+        let values = sessions.iter().map(|session| writer.rows.value.decode_row(key_bytes, &session.value));
+        let values = values.collect::<Result<Vec<_>, _>>()?;
         let (mut window, key_length) = (Windowed { key: key.clone(), start, end }, key_bytes.len());
         let mut write = |cx: &mut Context, (start, end), new: Option<&A>, old: Option<&A>| {
             (window.start, window.end) = (start, end);
@@ -40,8 +42,7 @@ impl<K: Data, A: Data> Aggregator<K, A> for SessionAggregator<K, A> {
             cx.at(end, |cx| writer.write(cx, key_bytes, Some(&window), new, old))
         };
         let (mut aggregate, mut replaced) = ((self.initial)(), None);
-        for session in &sessions {
-            let value = writer.rows.value.decode(&session.value)?;
+        for (session, value) in sessions.iter().zip(values) {
             self.merge.iter().for_each(|merge| merge(&mut aggregate, key, &value));
             // A session of one millisecond that keeps its bounds is updated. Every other one is deleted first.
             if start == end {

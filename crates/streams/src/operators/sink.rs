@@ -1,7 +1,7 @@
 //! Writes streams and tables to topics.
 
 use super::stream::Partitioning;
-use crate::codec::{Codec, CodecError, Field, SharedCodec};
+use crate::codec::{Codec, Field, SharedCodec};
 use crate::error::Flow;
 use crate::store::Codecs;
 use crate::task::{Context, Route};
@@ -28,8 +28,7 @@ impl<K: Data, V: Data> Sink<K, V> {
         let written = cx.with_buffers(|cx, key_buffer, value_buffer| {
             let (key, value) = (key_serde.encode(key, key_buffer)?, value_serde.encode_option(value, value_buffer)?);
             let route = route.unwrap_or_else(|| Route::of_key(key.map(|key| key_serde.codec.partition_key(key))));
-            cx.send(self.topic, route, key, value);
-            Ok::<(), CodecError>(())
+            cx.send(self.topic, route, key, value)
         });
         written.or_else(|error| cx.fail(FailureKind::Encode, error.into()))
     }
@@ -65,7 +64,7 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         let (key_codec, value_codec) = (SharedCodec::new(key), SharedCodec::new(value));
         self.connect(move |cx, key, value| {
             let topic = cx.intern_topic(&choose(key, value))?;
-            let field = |is_key| Field { topic: cx.topic_name(topic).clone(), is_key, is_written: true };
+            let field = |is_key| Field { topic: cx.topic_name(topic).clone(), is_key, is_written: true, store: None };
             let codecs = Codecs { key: key_codec.bound(field(true)), value: value_codec.bound(field(false)) };
             Sink { topic, codecs }.write(cx, key, Some(value), None)
         });

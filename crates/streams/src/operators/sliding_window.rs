@@ -111,7 +111,7 @@ impl<'a, K: Data, A: Data> Step<'a, K, A> {
         let start = self.time + 1;
         match source.filter(|source| source.timestamp >= start && self.find(start).is_none()) {
             Some(source) => {
-                let aggregate = self.state.writer.rows.value.decode(&source.value)?;
+                let aggregate = self.state.writer.rows.value.decode_row(self.key, &source.value)?;
                 self.write(start, source.timestamp, Some(&aggregate), None)
             }
             None => Ok(()),
@@ -124,7 +124,7 @@ impl<'a, K: Data, A: Data> Step<'a, K, A> {
             return Ok(());
         }
         let rows = &self.state.writer.rows;
-        let mut aggregate = rows.value.decode_option(base.map(|base| &base.value[..]))?.map(Arc::new);
+        let mut aggregate = rows.value.decode_option(self.key, base.map(|base| &base.value[..]))?.map(Arc::new);
         let old = aggregate.clone().filter(|_| rows.sends_old_values() && base.is_some_and(|base| base.time == start));
         (self.fold)(&mut aggregate);
         self.was_added = true;

@@ -123,7 +123,12 @@ impl<K: Data, L: Data, R: Data, O: Data> Join<K, L, R, O> {
                     (Err(error), _) | (_, Err(error)) => return cx.fail_encoding(error),
                 };
             self.on_record(cx, Side::Left, key_bytes, value_bytes, &|cx, partner| {
-                self.emit(cx, key, Some(value), self.right.value.decode_option(partner)?.as_ref())
+                self.emit(
+                    cx,
+                    key,
+                    Some(value),
+                    self.right.value.decode_option(key_bytes.unwrap_or_default(), partner)?.as_ref(),
+                )
             })
         })
     }
@@ -136,7 +141,12 @@ impl<K: Data, L: Data, R: Data, O: Data> Join<K, L, R, O> {
                     (Err(error), _) | (_, Err(error)) => return cx.fail_encoding(error),
                 };
             self.on_record(cx, Side::Right, key_bytes, value_bytes, &|cx, partner| {
-                self.emit(cx, key, self.left.value.decode_option(partner)?.as_ref(), Some(value))
+                self.emit(
+                    cx,
+                    key,
+                    self.left.value.decode_option(key_bytes.unwrap_or_default(), partner)?.as_ref(),
+                    Some(value),
+                )
             })
         })
     }
@@ -169,6 +179,10 @@ impl<K: Data, L: Data, R: Data, O: Data> Join<K, L, R, O> {
         if let Some(unmatched) = self.unmatched.as_ref().filter(|_| is_outer && partners.is_empty()) {
             if timestamp + after < stream_time { emit(cx, None)? } else { unmatched.add(cx, side, key, value)? }
         }
+        // The record has no result, and retention hides it from later partners.
+        if !is_outer && partners.is_empty() && timestamp < cx.store(self.stores[side as usize])?.first_visible() {
+            cx.drop_late_record()?;
+        }
         let mut store_key = key.to_vec();
         put_window_suffix(&mut store_key, timestamp, cx.next_sequence(self.sequences[side as usize]));
         cx.put(self.stores[side as usize], &store_key, Some(value))
@@ -179,11 +193,11 @@ impl<K: Data, L: Data, R: Data, O: Data> Join<K, L, R, O> {
         let Some(unmatched) = &self.unmatched else { return Ok(()) };
         for side in [Side::Left, Side::Right].into_iter().filter(|side| self.is_outer[*side as usize]) {
             let limit = stream_time - self.windows.reach(side).1 - self.windows.grace;
-            unmatched.release(cx, side, limit, &|cx, key, value| {
-                let key = self.left.key.decode(key)?;
+            unmatched.release(cx, side, limit, &|cx, key_bytes, value| {
+                let key = self.left.key.decode(key_bytes)?;
                 match side {
-                    Side::Left => self.emit(cx, &key, Some(&self.left.value.decode(value)?), None),
-                    Side::Right => self.emit(cx, &key, None, Some(&self.right.value.decode(value)?)),
+                    Side::Left => self.emit(cx, &key, Some(&self.left.value.decode_row(key_bytes, value)?), None),
+                    Side::Right => self.emit(cx, &key, None, Some(&self.right.value.decode_row(key_bytes, value)?)),
                 }
             })?;
         }

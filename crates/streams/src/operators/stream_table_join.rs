@@ -162,7 +162,11 @@ fn time_prefix(time: i64) -> Vec<u8> {
 
 impl<K: Data, V: Data> GraceBuffer<K, V> {
     fn add(&self, cx: &mut Context, key: &K, value: &V, next: Next<'_, K, V>) -> Flow {
-        let (key_bytes, value_bytes) = (self.codecs.key.to_vec(Some(key))?, self.codecs.value.to_vec(Some(value))?);
+        let (key_bytes, value_bytes) = match (self.codecs.key.to_vec(Some(key)), self.codecs.value.to_vec(Some(value)))
+        {
+            (Ok(key), Ok(value)) => (key, value),
+            (Err(error), _) | (_, Err(error)) => return cx.fail_encoding(error),
+        };
         if value_bytes.is_none() || (key_bytes.is_none() && !self.keeps_null_keys) {
             return cx.drop_record();
         }
@@ -197,7 +201,8 @@ impl<K: Data, V: Data> GraceBuffer<K, V> {
                 let Some(((key, _), mut waiting)) = key.zip(WaitingRecord::decode(cx, &entry.value)) else {
                     return Err(cx.store(self.store)?.info.corrupt().into());
                 };
-                let (key, value) = (self.codecs.key.decode(key)?, self.codecs.value.decode_nullable(waiting.new)?);
+                let value = self.codecs.value.decode_nullable(waiting.new).map_err(|error| error.of_key(&entry.key))?;
+                let key = self.codecs.key.decode(key)?;
                 cx.with_record(&mut waiting.record, |cx| next(cx, &key, &value))?;
                 cx.put(self.store, &entry.key, None)?;
             }

@@ -96,7 +96,8 @@ impl<K: Data, V: Data> Buffer<K, V> {
 
     fn add(&self, cx: &mut Context, key: &K, change: Change<'_, V>) -> Flow {
         let Some(key_bytes) = self.codecs.key.to_vec(Some(key))? else { return cx.drop_record() };
-        let (new, old) = (self.codecs.value.to_vec(change.new)?, self.codecs.value.to_vec(change.old)?);
+        let encode = |value| self.codecs.value.to_vec(value).map_err(|error| error.of_key(&key_bytes));
+        let (new, old) = (encode(change.new)?, encode(change.old)?);
         let (new, old, stored) = (new.as_deref(), old.as_deref(), self.read(cx, &key_bytes)?);
         let (prior, buffer_time) = match &stored {
             Some(stored) => self.decode(cx, stored).map(|waiting| (waiting.prior, waiting.buffer_time))?,
@@ -134,8 +135,8 @@ impl<K: Data, V: Data> Buffer<K, V> {
         if waiting.new.is_none() && self.window_end.is_some() {
             return Ok(());
         }
-        let (key, value) = (self.codecs.key.decode(key)?, &self.codecs.value);
-        let (new, old) = (value.decode_option(waiting.new)?, value.decode_option(waiting.prior)?);
+        let decode = |bytes| self.codecs.value.decode_option(key, bytes);
+        let (new, old, key) = (decode(waiting.new)?, decode(waiting.prior)?, self.codecs.key.decode(key)?);
         cx.with_record(&mut waiting.record, |cx| next.send(cx, &key, Change::latest(new.as_ref(), old.as_ref())))
     }
 }
@@ -144,7 +145,7 @@ impl<K: Data, V: Data> View<K, V> for Buffer<K, V> {
     fn get(&self, cx: &mut Context, key: &K, time: i64) -> Flow<Option<Row<V>>> {
         let Some(key_bytes) = self.codecs.key.to_vec(Some(key))? else { return Ok(None) };
         let Some(stored) = self.read(cx, &key_bytes)? else { return self.parent.get(cx, key, time) };
-        let prior = self.codecs.value.decode_option(self.decode(cx, &stored)?.prior)?;
+        let prior = self.codecs.value.decode_option(&key_bytes, self.decode(cx, &stored)?.prior)?;
         Ok(prior.map(|value| Row { value: Arc::new(value), timestamp: -1 }))
     }
 

@@ -86,11 +86,11 @@ impl<K: Data, V: Data> Table<K, V> {
         self.require(Need::OldValues, "`group_by`");
         let deltas = Stream::of(&self.topology, self.topology.add_node("table-group-by", &[self.node]));
         let grouped = GroupedTable { deltas, key: SharedCodec::new(key), value: SharedCodec::new(value) };
-        let (next, key_serde) = (grouped.deltas.port.clone(), grouped.key.bound(self.key.field.clone()));
+        let (next, key_serde) = (grouped.deltas.port.clone(), grouped.key.bound(self.key.field.clone()).unstored());
         let value_codec = grouped.value.clone();
         self.connect(move |cx, key, change| {
             if !change.is_latest {
-                return Ok(());
+                return cx.drop_late_record();
             }
             let select = |row: Option<&V>| {
                 row.map(|row| select(key, row)).filter(|(_, value)| !value_codec.is_null(value)).unzip()

@@ -109,7 +109,8 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         let (options, key, value) = (store.into(), SharedCodec::new(key), SharedCodec::new(value));
         let keyed = self.unwrap_keys::<K2>();
         if P::IS_REKEYED {
-            let updates = keyed.map_values(|value| value.non_null().cloned());
+            let codec = value.clone();
+            let updates = keyed.map_values(move |value| value.non_null().filter(|row| !codec.is_null(row)).cloned());
             let updates = updates.partitioned(&options.name, key.clone(), SharedCodec::new(Opt(value.clone())));
             return updates.store_updates(&options, key, value, Option::as_ref);
         }

@@ -82,8 +82,8 @@ impl<K: Data, A: Data> WindowState<K, A> {
         let mut cursor = ByteStore::times(after + 1, until);
         while let Some(page) = cx.store(self.store)?.next_timed(&mut cursor)? {
             for (key, entry) in page {
+                let value = self.writer.rows.value.decode_row(&key, &entry.value)?;
                 let key = entry.window(self.layout, self.key.decode(&key)?);
-                let value = self.writer.rows.value.decode(&entry.value)?;
                 let timestamp = if self.layout == Layout::Session { key.end } else { entry.timestamp };
                 cx.at(timestamp, |cx| self.port.send(cx, &key, Change::latest(Some(&value), None)))?;
             }

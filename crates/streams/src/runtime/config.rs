@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use vltava_client::{ClientConfig, ConfigError, ConsumerConfig, ProducerConfig};
+use vltava_client::{ClientConfig, ConfigError, ConsumerConfig, KeyWarning, ProducerConfig};
 
 use crate::ErrorHandler;
 
@@ -43,6 +43,19 @@ pub enum GroupProtocol {
     Classic,
 }
 
+/// What an instance does if a changelog or a repartition topic was deleted or truncated without a reset of the
+/// application (`state.lost.action`). Use the values other than the default for one start only.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LostState {
+    /// Stop, and keep the state directory.
+    Stop,
+    /// Write the local store to its changelog again. Stop if a store on disk lacks the last commit.
+    Rewrite,
+    /// Rebuild the store from what the changelog still has.
+    Accept,
+}
+
 /// The configuration of an instance. Set its fields, call its builder methods, or use
 /// [`from_properties`](StreamsConfig::from_properties). The memory limits are for the whole instance.
 #[derive(Clone, Debug)]
@@ -71,7 +84,7 @@ pub struct StreamsConfig {
     pub standby_replicas: Option<usize>,
     /// `replication.factor` of the internal topics. `None` is the cluster's default.
     pub replication_factor: Option<i16>,
-    /// `topic.*`: configurations of all internal topics, unless the topology sets them.
+    /// `topic.*`: configurations of new internal topics. A store's own settings take precedence.
     pub topic_configs: BTreeMap<String, String>,
     /// `application.server`: the `host:port` at which the application serves queries to its other instances.
     pub application_server: Option<String>,
@@ -87,6 +100,10 @@ pub struct StreamsConfig {
     pub purge_interval: Duration,
     /// Decides what happens to records that fail.
     pub error_handler: ErrorHandler,
+    /// `state.lost.action`
+    pub lost_state: LostState,
+    /// What `from_properties` has returned.
+    pub(super) warnings: Vec<KeyWarning>,
     /// `application.id`, which must be the topology's.
     pub(super) application_id: Option<String>,
 }
@@ -118,6 +135,8 @@ impl StreamsConfig {
             state_cleanup_delay: Duration::from_mins(10),
             purge_interval: Duration::from_secs(30),
             error_handler: ErrorHandler::default(),
+            lost_state: LostState::Stop,
+            warnings: Vec::new(),
             application_id: None,
         }
     }

@@ -39,6 +39,9 @@ pub enum StreamsError {
     /// The state directory or a thread failed.
     #[error("{0}")]
     System(String),
+    /// A changelog or a repartition topic was deleted or truncated. See [`LostState`](crate::LostState).
+    #[error("{0}")]
+    LostState(String),
 }
 
 /// The message with its remedy, because a `main` that returns the error prints this form.
@@ -65,6 +68,8 @@ pub(super) enum Fault {
     Retry(String),
     /// The instance deletes its stores and rebuilds them.
     Corrupt(String),
+    /// The instance closes its threads, opens its global tables again, and restarts the threads.
+    Reload(String),
     Fatal(StreamsError),
 }
 
@@ -101,7 +106,7 @@ impl Fault {
 
     pub fn into_error(self) -> StreamsError {
         match self {
-            Fault::Retry(reason) => StreamsError::Cluster(reason),
+            Fault::Retry(reason) | Fault::Reload(reason) => StreamsError::Cluster(reason),
             Fault::Corrupt(reason) => StreamsError::System(format!("rebuilding the stores did not help: {reason}")),
             Fault::Fatal(error) => error,
         }

@@ -5,16 +5,18 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
-use vltava_client::{IsolationLevel, OffsetReset, ProducerConfig, TopicPartition};
+use tokio::time::Instant;
+use vltava_client::{ConsumerError, IsolationLevel, OffsetReset, ProducerConfig, TopicPartition};
 
 use super::clients::{Admin, Consumer};
 use super::error::Fault;
 use super::hosted::{Hosted, IDLE_TICK, POSITION_TICK, Wakeup, by_partition};
 use super::instance::Instance;
+use super::monitor::TOPIC_CHECK_INTERVAL;
 use super::output::Output;
 use super::storage::Storage;
 use super::tasks::reader_config;
-use super::topics::{self, TopicInfo};
+use super::topics::{self, TopicInfo, Topics};
 use super::{Metrics, State, StreamsError, TaskState};
 use crate::store::{Backend, MemoryBackend};
 use crate::task::{Task, TaskConfig};
@@ -29,6 +31,9 @@ pub(super) struct Globals {
     /// The end offsets at the start.
     ends: BTreeMap<TopicPartition, i64>,
     wakeup: Arc<Wakeup>,
+    /// The topics at the start, and when to compare them with the cluster.
+    topics: Topics,
+    next_check: Instant,
 }
 
 impl Globals {
@@ -37,11 +42,13 @@ impl Globals {
         let config = reader_config(instance).isolation_level(IsolationLevel::ReadCommitted);
         let mut globals = Globals {
             instance: instance.clone(),
-            consumer: Consumer::new(config.offset_reset(OffsetReset::Earliest))?,
+            consumer: Consumer::new(config.offset_reset(OffsetReset::None))?,
             output: Output::new(ProducerConfig { transactional_id: None, ..instance.config.producer.clone() })?,
             tasks: BTreeMap::new(),
             ends: BTreeMap::new(),
             wakeup: Arc::default(),
+            topics: Topics::new(),
+            next_check: Instant::now() + TOPIC_CHECK_INTERVAL,
         };
         let plan = &instance.plan;
         let name = |table: &Arc<Subtopology>| plan.topics[table.sources[0].0.0].name.to_string();
@@ -54,7 +61,7 @@ impl Globals {
         for table in &plan.globals {
             globals.open_table(table, topics[&name(table)], storage).await?;
         }
-        Ok(globals)
+        Ok(Globals { topics, ..globals })
     }
 
     async fn open_table(
@@ -80,7 +87,11 @@ impl Globals {
         self.ends.append(&mut ends);
         self.consumer.assign(self.ends.keys().cloned())?;
         for partition in partitions {
-            let options = TaskConfig { error_handler: config.error_handler.clone(), ..TaskConfig::default() };
+            let options = TaskConfig {
+                error_handler: config.error_handler.clone(),
+                limits: Some(self.instance.limits.clone()),
+                ..TaskConfig::default()
+            };
             // A task opens all global stores, but this one reads no other.
             let task = Task::new(plan, table, partition.partition, options, &mut |info| {
                 Ok(if info.id == store.id {
@@ -91,8 +102,9 @@ impl Globals {
             })?;
             let mut hosted = Hosted::new(task, TaskState::Restoring, [Some(partition.clone())].into_iter());
             hosted.start(clock, &Waker::from(self.wakeup.clone()))?;
-            if let Some(saved) = backend.offset(partition.partition)? {
-                self.consumer.seek(&partition, saved)?;
+            match backend.offset(partition.partition)? {
+                Some(saved) => self.consumer.seek(&partition, saved)?,
+                None => self.consumer.seek_to_beginning(std::slice::from_ref(&partition))?,
             }
             self.tasks.insert(partition, hosted);
         }
@@ -125,9 +137,27 @@ impl Globals {
         std::future::pending().await
     }
 
+    /// Fails if a topic was deleted or has new partitions.
+    async fn check_topics(&mut self) -> Result<(), Fault> {
+        if Instant::now() < self.next_check {
+            return Ok(());
+        }
+        let found = topics::look_up(self.consumer.admin(), self.topics.keys().cloned().collect(), |_| true).await;
+        self.next_check = Instant::now() + TOPIC_CHECK_INTERVAL;
+        let Ok(found) = found else { return Ok(()) };
+        let changed = self.topics.iter().find(|(name, topic)| found.get(*name) != Some(*topic));
+        changed
+            .map_or(Ok(()), |(name, _)| Err(Fault::Reload(format!("topic {name} was deleted or has new partitions"))))
+    }
+
     /// Applies the records of one poll to the stores.
     async fn step(&mut self, state: State, wait: Duration) -> Result<(), Fault> {
-        match self.consumer.poll(wait).await.map_err(Fault::from) {
+        let polled = self.consumer.poll(wait).await;
+        if let Err(error @ (ConsumerError::OffsetOutOfRange { .. } | ConsumerError::Truncated { .. })) = &polled {
+            return Err(Fault::Reload(error.to_string()));
+        }
+        self.check_topics().await?;
+        match polled.map_err(Fault::from) {
             Ok(records) => {
                 for (partition, records) in by_partition(&records) {
                     self.tasks.get_mut(partition).into_iter().for_each(|hosted| hosted.add_records(0, records));

@@ -1,15 +1,18 @@
 //! A task with what the runtime keeps about it: its partitions, its progress and the size of its runs.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::task::{Poll, Wake, Waker};
 use std::time::Duration;
 
 use runtime::Clock;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 use vltava_client::{ConsumerRecord, TopicPartition};
 
 use super::clients::ConsumerRecords;
 use super::error::Fault;
+use super::monitor::Snapshot;
 use super::{Metrics, TaskState};
 use crate::codec::{CodecError, Fetch};
 use crate::store::StoreId;
@@ -55,6 +58,8 @@ pub(super) struct Changelog {
     pub position: Option<i64>,
     /// The high watermark when the task was opened.
     pub end: i64,
+    /// The offsets that the changelog is known to have had. The start is `i64::MAX` if retention may advance it.
+    pub known: Range<i64>,
 }
 
 pub(super) struct Hosted {
@@ -65,6 +70,9 @@ pub(super) struct Hosted {
     /// The committed offsets at which the task starts.
     pub start_offsets: Vec<InputOffset>,
     pub lag: Option<i64>,
+    /// The ids of its inputs and internal topics.
+    pub topic_ids: Vec<(String, [u8; 16])>,
+    opened: Instant,
     /// The work that a codec waits for.
     fetch: Option<Fetch>,
     run_records: usize,
@@ -85,12 +93,34 @@ impl Hosted {
             changelogs: Vec::new(),
             start_offsets: Vec::new(),
             lag: None,
+            topic_ids: Vec::new(),
+            opened: Instant::now(),
             fetch: None,
             run_records: 1,
             last_run: None,
             counted: Counters::default(),
             published: None,
         }
+    }
+
+    /// Fails if a topic was deleted or truncated since the task was opened. Opening it again decides what to do.
+    pub fn check_topics(&mut self, snapshot: &Snapshot) -> Result<(), Fault> {
+        if snapshot.started <= self.opened {
+            return Ok(());
+        }
+        for (name, id) in &self.topic_ids {
+            if snapshot.topics.get(name).is_none_or(|topic| topic.id != *id) {
+                return Err(Fault::Retry(format!("topic {name} was deleted")));
+            }
+        }
+        for Changelog { partition, known, .. } in &mut self.changelogs {
+            let Some(range) = snapshot.ranges.get(partition) else { continue };
+            if range.start > known.start || range.end < known.end {
+                return Err(Fault::Retry(format!("changelog {partition} was truncated")));
+            }
+            known.end = range.end;
+        }
+        Ok(())
     }
 
     /// Ends the restoration.
@@ -153,7 +183,7 @@ impl Hosted {
         })
     }
 
-    fn count(&mut self, metrics: &mut Metrics) {
+    pub fn count(&mut self, metrics: &mut Metrics) {
         let now = self.task.counters();
         let before = std::mem::replace(&mut self.counted, now);
         metrics.processed += now.processed - before.processed;

@@ -1,8 +1,7 @@
 //! What the threads of an instance share, and the supervisor thread that starts and stops them.
 
-use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -10,18 +9,20 @@ use parking_lot::Mutex;
 use runtime::Clock;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
-use vltava_client::AdminConfig;
+use vltava_client::{AdminConfig, KeyWarning};
 
-use super::clients::Admin;
+use super::clients::{Admin, SupervisorAdmin};
 use super::error::Fault;
 use super::global::Globals;
+use super::monitor::{self, Snapshot};
 use super::routing::Routes;
 use super::storage::{StateDirectory, Storage};
 use super::worker::Worker;
-use super::{Metrics, State, StreamsConfig, StreamsError, topics};
+use super::{Metrics, State, StreamsConfig, StreamsError, key_warnings, topics};
 use crate::codec::CodecError;
 use crate::store::Disk;
-use crate::topology::Plan;
+use crate::task::{OutputLimits, TopicMark};
+use crate::topology::{Plan, TopicKind};
 use crate::{Stores, TaskError, Topology};
 
 /// How long the threads may take to commit and leave.
@@ -31,7 +32,6 @@ const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Corruption this soon after a rebuild stops the instance.
 const MIN_REBUILD_INTERVAL: Duration = Duration::from_hours(1);
 const SLOW_START: Duration = Duration::from_secs(5);
-const MIN_CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Signal {
@@ -57,6 +57,10 @@ pub(super) struct Instance {
     pub subtopologies: Vec<streams_plan::Subtopology>,
     pub clock: Clock,
     pub stores: Stores,
+    pub limits: Arc<OutputLimits>,
+    pub snapshot: watch::Sender<Option<Snapshot>>,
+    pub warnings: Mutex<Vec<KeyWarning>>,
+    cluster_id: OnceLock<String>,
     pub routes: Mutex<Routes>,
     pub status: watch::Sender<Status>,
     signal: watch::Sender<Signal>,
@@ -67,12 +71,18 @@ pub(super) struct Instance {
 impl Instance {
     pub fn new(id: String, process_id: String, plan: Arc<Plan>, config: StreamsConfig, clock: Clock) -> Arc<Instance> {
         let threads = if plan.subtopologies.is_empty() { 0 } else { config.threads };
+        let producer_limit = (config.producer.max_request_size, "max.request.size")
+            .min((config.producer.buffer_memory, "buffer.memory"));
         Arc::new(Instance {
             id,
             process_id,
             subtopologies: topics::describe(&plan, &config),
             clock,
             stores: Stores::new(&plan.stores),
+            limits: Arc::new(OutputLimits::new(producer_limit, plan.topics.len())),
+            snapshot: watch::Sender::new(None),
+            warnings: Mutex::default(),
+            cluster_id: OnceLock::new(),
             routes: Mutex::default(),
             status: watch::Sender::new(Status { state: State::Rebalancing, has_started: false, error: None }),
             signal: watch::Sender::new(Signal::Run),
@@ -87,12 +97,47 @@ impl Instance {
         config.check(&id)?;
         let directory = StateDirectory::lock(config.state_dir.join(&id))?;
         let instance = Instance::new(id, directory.process_id.clone(), plan, config, Clock::system());
+        instance.warn_of_keys();
         let supervised = instance.clone();
         spawn("streams-main", move || {
             let error = supervise(&supervised, directory).err().map(Fault::into_error);
             supervised.finish(error);
         })?;
         Ok(instance)
+    }
+
+    fn warn_of_keys(&self) {
+        self.config.warnings.iter().for_each(|warning| self.warn(warning.clone(), ""));
+        for (key, value) in &self.config.topic_configs {
+            key_warnings::of_topic(key).into_iter().for_each(|warning| self.warn(warning, ""));
+            let internal = self.plan.topics.iter().filter(|topic| topic.kind != TopicKind::External);
+            let kept = internal.clone().filter(|it| it.fixed_keys.contains(key) && it.configs.get(key) != Some(value));
+            let kept: Vec<_> = kept.map(|topic| &*topic.name).collect();
+            if kept.len() == internal.count() {
+                self.warn(KeyWarning::WithoutEffect(format!("topic.{key}")), ": no internal topic takes it");
+            } else if !kept.is_empty() {
+                tracing::warn!("the key `topic.{key}` does not apply to {}; the topology sets it", kept.join(", "));
+            }
+        }
+    }
+
+    /// Logs a warning about a key once, and keeps it for `Streams::warnings`.
+    pub fn warn(&self, warning: KeyWarning, detail: &str) {
+        let mut warnings = self.warnings.lock();
+        if !warnings.contains(&warning) {
+            tracing::warn!(application = self.id, "{warning}{detail}");
+            warnings.push(warning);
+        }
+    }
+
+    pub fn mark(&self, topic: &str, id: [u8; 16]) -> TopicMark {
+        TopicMark::new(self.cluster_id.get().map_or("", String::as_str), topic, id)
+    }
+
+    /// Returns the mark of `topic` in the metadata of a committed offset.
+    pub fn saved_mark(&self, metadata: &str, topic: &str) -> Option<TopicMark> {
+        let wanted = self.mark(topic, [0; 16]).topic;
+        TopicMark::read(metadata).find(|mark| mark.topic == wanted)
     }
 
     /// The number of stream threads.
@@ -167,6 +212,15 @@ fn supervise(instance: &Arc<Instance>, directory: StateDirectory) -> Result<(), 
 fn run(instance: &Arc<Instance>, directory: &StateDirectory) -> Result<(), Fault> {
     let needs_disk = instance.plan.stores.iter().any(|store| !store.in_memory);
     let disk = needs_disk.then(|| directory.open_database(instance.config.disk_memory_bytes)).transpose()?;
+    loop {
+        match run_threads(instance, disk.clone()) {
+            Err(Fault::Reload(cause)) => tracing::warn!(cause, "loading the global tables again"),
+            result => return result,
+        }
+    }
+}
+
+fn run_threads(instance: &Arc<Instance>, disk: Option<Arc<Disk>>) -> Result<(), Fault> {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     builder.worker_threads(instance.config.threads.div_ceil(2)).thread_name("streams-io").enable_all();
     let io = builder.build().map_err(|error| StreamsError::System(format!("cannot start the I/O threads: {error}")))?;
@@ -242,20 +296,29 @@ impl Supervisor<'_> {
         let admin = Admin::new(AdminConfig::new(instance.config.consumer.client.clone()))?;
         let planned = warn_if_slow(topics::plan(&admin, &instance.subtopologies)).await?;
         topics::warn_of_missing_outputs(&admin, &instance.plan).await;
+        let describer = SupervisorAdmin::new(AdminConfig::new(instance.config.consumer.client.clone()))?;
+        let cluster = describer.describe_cluster(false).await?;
+        instance.cluster_id.get_or_init(|| cluster.cluster_id);
+        monitor::read_configs(instance, &describer).await;
         instance.routes.lock().task_counts = planned.tasks.iter().map(|tasks| tasks.count).collect();
         for preparation in instance.plan.prepare_codecs() {
             preparation.await.map_err(|error| TaskError::Codec(CodecError::Invalid(error)))?;
         }
         let mut storage = Storage::new(self.disk.clone().map(|disk| disk as _));
         let mut globals = Globals::open(instance, &admin, &mut storage).await?;
-        drop(admin);
         instance.status.send_modify(|status| status.has_started = true);
         globals.load().await?;
         let storage = Arc::new(storage);
         for thread in 0..instance.threads() {
             self.start_thread(thread, storage.clone(), ended.clone())?;
         }
-        tokio::try_join!(globals.follow(), self.delete_unused_state()).map(drop)
+        tokio::try_join!(
+            globals.follow(),
+            monitor::watch_topics(instance, &admin, &storage),
+            monitor::watch_configs(instance, &describer),
+            monitor::delete_unused_state(instance, &admin, self.disk.as_ref())
+        )
+        .map(drop)
     }
 
     fn start_thread(&mut self, thread: usize, storage: Arc<Storage>, ended: Ended) -> Result<(), Fault> {
@@ -274,19 +337,5 @@ impl Supervisor<'_> {
             let _ = ended.send(catch_panic(|| io.block_on(work)));
         })?);
         Ok(())
-    }
-
-    /// Deletes the state of tasks that have moved to other instances.
-    async fn delete_unused_state(&self) -> Result<(), Fault> {
-        let Some(disk) = &self.disk else { return Ok(()) };
-        let mut unused = BTreeSet::new();
-        loop {
-            tokio::time::sleep(self.instance.config.state_cleanup_delay.max(MIN_CLEANUP_INTERVAL)).await;
-            if self.instance.status.borrow().state == State::Running {
-                let disk = disk.clone();
-                let deleted = tokio::task::spawn_blocking(move || disk.delete_unused(&unused)).await;
-                unused = deleted.map_err(|error| StreamsError::System(error.to_string()))??;
-            }
-        }
     }
 }

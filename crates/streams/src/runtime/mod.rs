@@ -15,6 +15,8 @@
 
 /// The clients. In the crate's unit tests they are the simulation's, so tests with brokers are in `tests/streams`.
 mod clients {
+    /// For the requests that only the supervisor sends, which the simulation does not run.
+    pub(super) use vltava_client::Admin as SupervisorAdmin;
     #[cfg(not(test))]
     pub(super) use vltava_client::{Admin, Consumer, ConsumerRecords, CoordinatorLink, Producer};
 
@@ -27,7 +29,10 @@ mod global;
 mod group;
 mod hosted;
 mod instance;
+mod key_warnings;
+mod lost_state;
 mod metrics;
+mod monitor;
 mod output;
 mod properties;
 mod routing;
@@ -40,7 +45,7 @@ mod worker;
 
 use std::sync::Arc;
 
-pub use config::{GroupProtocol, Guarantee, StreamsConfig};
+pub use self::config::{GroupProtocol, Guarantee, LostState, StreamsConfig};
 pub use error::StreamsError;
 use instance::{Instance, Signal};
 pub use metrics::{Metrics, TaskMetrics, TaskState};
@@ -142,6 +147,11 @@ impl Streams {
     /// Returns the committed state of the running tasks and the global tables of this instance.
     pub fn stores(&self) -> &Stores {
         &self.instance.stores
+    }
+
+    /// Returns the configuration keys that are unknown or have no effect. The instance also logs each of them.
+    pub fn warnings(&self) -> Vec<vltava_client::KeyWarning> {
+        self.instance.warnings.lock().clone()
     }
 
     /// Returns the counters of the instance and the progress of its tasks.

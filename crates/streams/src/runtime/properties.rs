@@ -3,25 +3,12 @@
 use std::str::FromStr;
 use std::time::Duration;
 
+use vltava_client::config::with_java_names;
 use vltava_client::{ConfigError, ConsumerConfig, KeyWarning, ProducerConfig};
 
 use super::config::{CONSUMER_DEFAULTS, PRODUCER_DEFAULTS, invalid};
-use super::{GroupProtocol, Guarantee, StreamsConfig};
+use super::{GroupProtocol, Guarantee, LostState, StreamsConfig, key_warnings};
 use crate::{ErrorAction, ErrorHandler, FailureKind};
-
-/// Keys of Kafka Streams that have no meaning here.
-const WITHOUT_EFFECT: [&str; 10] = [
-    "acceptable.recovery.lag",
-    "buffered.records.per.partition",
-    "default.key.serde",
-    "default.timestamp.extractor",
-    "default.value.serde",
-    "max.warmup.replicas",
-    "poll.ms",
-    "probing.rebalance.interval.ms",
-    "rocksdb.config.setter",
-    "topology.optimization",
-];
 
 /// The keys that make up the error handler. `Some(true)` continues, and `Some(false)` stops.
 #[derive(Default)]
@@ -90,6 +77,10 @@ impl StreamsConfig {
             ("replication.factor", "-1") => self.replication_factor = None,
             ("replication.factor", _) => self.replication_factor = Some(number(key, value)?),
             ("state.cleanup.delay.ms", _) => self.state_cleanup_delay = millis()?,
+            ("state.lost.action", "stop") => self.lost_state = LostState::Stop,
+            ("state.lost.action", "rewrite") => self.lost_state = LostState::Rewrite,
+            ("state.lost.action", "accept") => self.lost_state = LostState::Accept,
+            ("state.lost.action", _) => return Err(invalid(key, value, "stop, rewrite or accept")),
             ("state.dir", _) => self.state_dir = value.into(),
             ("statestore.cache.max.bytes" | "cache.max.bytes.buffering", _) => self.cache_bytes = number(key, value)?,
             ("statestore.disk.memory.bytes", _) => self.disk_memory_bytes = number(key, value)?,
@@ -110,28 +101,48 @@ impl StreamsConfig {
 fn read(pairs: Vec<(&str, &str)>) -> Result<(StreamsConfig, Vec<KeyWarning>), ConfigError> {
     let (mut config, mut errors, mut warnings) = (StreamsConfig::new(""), ErrorKeys::default(), Vec::new());
     let (mut shared, mut of_consumer, mut of_producer) = (Vec::new(), Vec::new(), Vec::new());
+    let mut of_clients = Vec::new();
     for (key, value) in pairs {
-        if let Some(key) = key.strip_prefix("consumer.").or(key.strip_prefix("main.consumer.")) {
-            of_consumer.push((key, value));
-        } else if let Some(key) = key.strip_prefix("producer.") {
-            of_producer.push((key, value));
-        } else if let Some(key) = key.strip_prefix("topic.") {
+        if config.set(&mut errors, key, value)? {
+            continue;
+        }
+        if let Some(key) = key.strip_prefix("topic.") {
+            warnings.extend(key_warnings::of_topic(key));
             config.topic_configs.insert(key.to_owned(), value.to_owned());
-        } else if WITHOUT_EFFECT.contains(&key) {
+        } else if key_warnings::has_no_effect(key) {
             warnings.push(KeyWarning::WithoutEffect(key.to_owned()));
-        } else if !config.set(&mut errors, key, value)? {
-            shared.push((key, value));
+        } else {
+            of_clients.push((key, value));
+            match key_warnings::split_prefix(key) {
+                ("", name) => shared.push((name, value)),
+                ("producer.", name) => of_producer.push((name, value)),
+                (_, name) => of_consumer.push((name, value)),
+            }
         }
     }
     let (consumer, consumer_warnings) =
         ConsumerConfig::from_properties([&CONSUMER_DEFAULTS[..], &shared[..], &of_consumer[..]].concat())?;
     let (producer, producer_warnings) =
         ProducerConfig::from_properties([&PRODUCER_DEFAULTS[..], &shared[..], &of_producer[..]].concat())?;
-    // A key without a prefix is ignored only if both clients ignore it.
-    let has = |pairs: &[(&str, &str)], warning: &KeyWarning| pairs.iter().any(|(key, _)| *key == key_of(warning));
-    let ignored_by_producer = |warning: &KeyWarning| producer_warnings.iter().any(|it| key_of(it) == key_of(warning));
-    warnings.extend(consumer_warnings.into_iter().filter(|it| has(&of_consumer, it) || ignored_by_producer(it)));
-    warnings.extend(producer_warnings.into_iter().filter(|it| has(&of_producer, it)));
+    for (key, value) in of_clients {
+        let (prefix, name) = key_warnings::split_prefix(key);
+        let java_names = with_java_names([(name, value)]);
+        let is_about_key =
+            |it: &&KeyWarning| key_of(it) == name || java_names.iter().any(|(name, _)| key_of(it) == name);
+        let [of_consumer, of_producer] =
+            [&consumer_warnings, &producer_warnings].map(|it| it.iter().find(is_about_key));
+        let warning = match prefix {
+            // A key without a prefix is ignored only if both clients ignore it.
+            "" => of_producer.and(of_consumer),
+            "producer." => of_producer,
+            _ => of_consumer,
+        };
+        warnings.extend(warning.map(|warning| key_warnings::of_client(key, warning)));
+        if config.is_exactly_once() && (name, value) == ("isolation.level", "read_uncommitted") {
+            warnings.push(KeyWarning::WithoutEffect(key.to_owned()));
+        }
+    }
+    config.warnings.clone_from(&warnings);
     Ok((StreamsConfig { consumer, producer, error_handler: errors.into_handler(), ..config }, warnings))
 }
 
@@ -169,6 +180,29 @@ mod tests {
         assert_eq!(warnings.iter().map(key_of).collect::<Vec<_>>(), ["poll.ms", "num.stream.treads"]);
         assert_eq!(config.check("shop"), Ok(()));
         assert!(config.check("other").unwrap_err().to_string().contains("application.id"));
+    }
+
+    #[test]
+    fn warnings_name_the_key_as_written_and_the_closest_one() {
+        let warnings =
+            |key| StreamsConfig::from_properties([("bootstrap.servers", "127.0.0.1:1"), (key, "1")]).unwrap().1;
+        for (key, nearest) in [
+            ("num.stream.treads", "num.stream.threads"),
+            ("lingr.ms", "linger.ms"),
+            ("producer.lingr.ms", "producer.linger.ms"),
+            ("produce.linger.ms", "producer.linger.ms"),
+            ("consumer.state.dir", "state.dir"),
+            ("topic.retension.ms", "topic.retention.ms"),
+        ] {
+            assert_eq!(warnings(key), [KeyWarning::Unknown { key: key.into(), nearest: Some(nearest.into()) }]);
+        }
+        for key in ["group.id", "producer.transactional.id", "consumer.linger.ms", "restore.consumer.max.poll.records"]
+        {
+            assert_eq!(warnings(key), [KeyWarning::WithoutEffect(key.into())]);
+        }
+        for key in key_warnings::KEYS {
+            assert_ne!(StreamsConfig::new("").set(&mut ErrorKeys::default(), key, "1"), Ok(false), "{key}");
+        }
     }
 
     #[test]

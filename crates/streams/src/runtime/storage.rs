@@ -11,16 +11,25 @@ use std::fs::{DirBuilder, File, TryLockError};
 use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use streams_plan::TaskId;
+use tokio::time::Instant;
 use vltava_client::Uuid;
 
 use super::StreamsError;
 use super::error::Fault;
 use crate::StoreError;
 use crate::store::{Backend, Disk, MemoryBackend, StoreId, StoreInfo};
+use crate::task::TopicMark;
 
+/// The origin of a store without a changelog.
+pub(super) const NO_ORIGIN: [u8; 16] = [0; 16];
+
+/// How long the stores in memory outlive their task. A group revokes all tasks while a changelog is missing, and these
+/// stores are then the only copy.
+const RELEASE_DELAY: Duration = Duration::from_mins(1);
 const MAX_PROCESS_ID_BYTES: u64 = 64;
 
 pub(super) struct StateDirectory {
@@ -95,6 +104,11 @@ pub(super) trait Database: Send + Sync {
     ) -> Result<Arc<dyn Backend>, StoreError>;
 
     fn corruption(&self) -> Option<&String>;
+
+    /// The simulation has no [`Disk`], and never recreates a topic.
+    fn as_disk(&self) -> Option<&Disk> {
+        None
+    }
 }
 
 impl Database for Disk {
@@ -111,6 +125,10 @@ impl Database for Disk {
     fn corruption(&self) -> Option<&String> {
         Disk::corruption(self)
     }
+
+    fn as_disk(&self) -> Option<&Disk> {
+        Some(self)
+    }
 }
 
 /// The stores of an instance.
@@ -120,11 +138,12 @@ pub(super) struct Storage {
     /// The backends of the global tables.
     pub globals: BTreeMap<StoreId, Arc<dyn Backend>>,
     claimed: Arc<Mutex<BTreeSet<TaskId>>>,
+    released: Arc<Mutex<Released>>,
 }
 
 impl Storage {
     pub fn new(disk: Option<Arc<dyn Database>>) -> Storage {
-        Storage { disk, globals: BTreeMap::new(), claimed: Arc::default() }
+        Storage { disk, globals: BTreeMap::new(), claimed: Arc::default(), released: Arc::default() }
     }
 
     /// Opens a partition of a store. See [`Disk::store`].
@@ -141,6 +160,10 @@ impl Storage {
         }
     }
 
+    fn disk_of(&self, store: &StoreInfo) -> Option<&Disk> {
+        self.disk.as_ref().filter(|_| !store.in_memory)?.as_disk()
+    }
+
     /// Fails if a read or a write has found corruption.
     pub fn check(&self) -> Result<(), Fault> {
         self.disk.as_ref().and_then(|disk| disk.corruption()).map_or(Ok(()), |cause| Err(Fault::Corrupt(cause.clone())))
@@ -149,27 +172,65 @@ impl Storage {
     /// Reserves a task's stores for one thread. Returns `None` while another thread still has them.
     pub fn claim(&self, task: TaskId) -> Option<Claim> {
         let is_free = self.claimed.lock().insert(task);
-        is_free.then(|| Claim {
-            task,
-            backends: BTreeMap::new(),
-            stale: BTreeSet::new(),
-            claimed: self.claimed.clone(),
+        is_free.then(|| {
+            let kept = self.released.lock().remove(&task).map(|(_, backends, rewritten)| (backends, rewritten));
+            let (backends, rewritten) = kept.unwrap_or_default();
+            let (claimed, released) = (self.claimed.clone(), self.released.clone());
+            Claim { task, backends, rewritten, stale: BTreeSet::new(), claimed, released }
         })
     }
+
+    /// Frees the stores in memory whose tasks have not come back.
+    pub fn free_released(&self) {
+        self.released.lock().retain(|_, (since, ..)| since.elapsed() < RELEASE_DELAY);
+    }
 }
+
+/// For each task that no thread has: since when, its stores in memory, and [`Claim::rewritten`].
+type Released = BTreeMap<TaskId, (Instant, BTreeMap<StoreId, LocalCopy>, Vec<TopicMark>)>;
+
+/// The id of the topic that a store was built from, and the store.
+type LocalCopy = ([u8; 16], Arc<dyn Backend>);
 
 /// A thread's exclusive use of a task's stores. It outlives the task, so a store in memory survives a recovery and the
 /// promotion of a standby.
 pub(super) struct Claim {
     task: TaskId,
-    backends: BTreeMap<StoreId, ([u8; 16], Arc<dyn Backend>)>,
+    backends: BTreeMap<StoreId, LocalCopy>,
     /// The stores whose saved offsets are no longer in their changelogs.
     pub stale: BTreeSet<StoreId>,
+    /// The committed marks at which the stores were written to their changelogs, in case the next commit fails.
+    pub rewritten: Vec<TopicMark>,
     claimed: Arc<Mutex<BTreeSet<TaskId>>>,
+    released: Arc<Mutex<Released>>,
 }
 
 impl Claim {
-    /// Returns the backend of a store. `origin` is the id of its changelog.
+    /// Returns a store as it is. A store that does not exist is created for the topic `id`.
+    pub fn inspect(&mut self, storage: &Storage, store: &StoreInfo, id: [u8; 16]) -> Result<LocalCopy, StoreError> {
+        if let Some(copy) = self.backends.get(&store.id) {
+            return Ok(copy.clone());
+        }
+        let origin = storage.disk_of(store).map(|disk| disk.origin(&store.name, self.task.partition));
+        let origin = origin.transpose()?.flatten().unwrap_or(id);
+        let copy = (origin, storage.open(store, self.task.partition, origin, false)?);
+        self.backends.insert(store.id, copy.clone());
+        Ok(copy)
+    }
+
+    /// Declares that a store's content equals the topic `id` up to `offset`.
+    pub fn adopt(&mut self, storage: &Storage, store: &StoreInfo, id: [u8; 16], offset: i64) -> Result<(), StoreError> {
+        let (_, backend) = self.inspect(storage, store, id)?;
+        match storage.disk_of(store) {
+            Some(disk) => disk.adopt(&store.name, self.task.partition, id, offset)?,
+            None => backend.write(BTreeMap::new(), Some((self.task.partition, offset)))?,
+        }
+        self.stale.remove(&store.id);
+        self.backends.insert(store.id, (id, backend));
+        Ok(())
+    }
+
+    /// Returns the backend of a store. It is emptied if it is stale, or was not built from the topic `origin`.
     pub fn backend(
         &mut self,
         storage: &Storage,
@@ -189,6 +250,11 @@ impl Claim {
 
 impl Drop for Claim {
     fn drop(&mut self) {
+        let (mut backends, rewritten) = (std::mem::take(&mut self.backends), std::mem::take(&mut self.rewritten));
+        backends.retain(|store, (origin, backend)| {
+            backend.is_in_memory() && *origin != NO_ORIGIN && !self.stale.contains(store)
+        });
+        self.released.lock().insert(self.task, (Instant::now(), backends, rewritten));
         self.claimed.lock().remove(&self.task);
     }
 }

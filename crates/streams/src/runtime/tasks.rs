@@ -5,14 +5,16 @@
 //! 1. Fetch the committed offsets. This waits until the previous owner's pending transaction has ended. An input
 //!    without one gets its start offset now, so that every commit has offsets and the group can reject a zombie's.
 //! 2. Fetch the changelogs' high watermarks. They are now past everything that the previous owner has committed.
-//! 3. Read the changelogs up to there with `read_committed`.
+//! 3. Check that the changelogs still have the committed state (`lost_state.rs`).
+//! 4. Read the changelogs up to there with `read_committed`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
 use streams_plan::{Assignment, TaskId};
+use tokio::time::Instant;
 use vltava_client::{
     CommittedOffset, ConsumerConfig, ConsumerError, IsolationLevel, OffsetReset, OffsetSpec, TopicPartition,
 };
@@ -21,8 +23,10 @@ use super::clients::{Consumer, ConsumerRecords};
 use super::error::Fault;
 use super::hosted::{Changelog, Hosted, IDLE_TICK, by_partition};
 use super::instance::Instance;
-use super::storage::{Claim, Storage};
-use super::topics::{self, Topics};
+use super::lost_state::{Commits, Survey};
+use super::monitor::Snapshot;
+use super::storage::{Claim, NO_ORIGIN, Storage};
+use super::topics::{self, Ranges, Topics};
 use super::{Metrics, StreamsConfig, TaskState};
 use crate::data::millis;
 use crate::task::{InputOffset, Overflow, Task, TaskConfig};
@@ -50,6 +54,8 @@ pub(super) struct Tasks {
     inputs: Readers,
     changelogs: Readers,
     polls_changelogs_first: bool,
+    /// Whether the consumer has gone back in an input, as it does in a recreated topic.
+    is_rewound: bool,
     instance: Arc<Instance>,
     storage: Arc<Storage>,
     waker: Waker,
@@ -87,6 +93,7 @@ impl Tasks {
             inputs,
             changelogs,
             polls_changelogs_first,
+            is_rewound: false,
             instance,
             storage,
             waker,
@@ -174,80 +181,143 @@ impl Tasks {
         if ids.is_empty() {
             return Ok(());
         }
-        let names: BTreeSet<_> =
-            ids.iter().flat_map(|id| topics::names(&self.instance.subtopologies[id.subtopology])).collect();
+        let instance = self.instance.clone();
+        let names = topics::all_names(&instance);
         let topics = topics::look_up(self.consumer.admin(), names.clone(), |_| true).await?;
         if let Some(missing) = names.iter().find(|name| !topics.contains_key(*name)) {
             return Err(Fault::Retry(format!("topic {missing} does not exist")));
         }
-        let mut opened = Vec::new();
-        for id in &ids {
-            opened.push(self.create(*id, &topics)?);
-        }
-        self.fetch_start_offsets(&mut opened).await?;
-        self.fetch_changelog_ends(&mut opened).await?;
-        self.hosted.extend(ids.iter().copied().zip(opened));
-        self.assign_partitions()?;
-        let mut stale = Vec::new();
-        for Changelog { partition, position, end, .. } in ids.iter().flat_map(|id| &self.hosted[id].changelogs) {
-            match *position {
-                Some(position) if position > *end => stale.push(partition.clone()),
-                Some(position) => self.restorer.seek(partition, position)?,
-                None => self.restorer.seek_to_beginning(std::slice::from_ref(partition))?,
+        let active = ids.iter().filter(|id| self.assigned.active.contains(id));
+        let inputs = active.flat_map(|id| topics::task_inputs(&instance, &topics, *id)).collect();
+        let commits = self.fetch_start_offsets(inputs, &topics).await?;
+        let changelogs =
+            ids.iter().flat_map(|id| topics::changelogs(&instance.subtopologies[id.subtopology], id.partition));
+        let ranges = topics::ranges(self.consumer.admin(), changelogs.collect()).await?;
+        let (storage, consumer) = (&*self.storage, &self.consumer);
+        let mut survey =
+            Survey { instance: &instance, storage, consumer, topics: &topics, ranges, has_rewritten: false };
+        let (mut checked, mut failure) = (Vec::new(), None);
+        for (id, claim) in self.claims.iter_mut().filter(|(id, _)| ids.contains(id)) {
+            match survey.check(*id, claim, self.assigned.active.contains(id).then_some(&commits)).await {
+                Ok(marks) => checked.push((*id, marks)),
+                Err(fault) if !matches!(failure, Some(Fault::Fatal(_))) => failure = Some(fault),
+                Err(_) => {}
             }
         }
-        stale.iter().try_for_each(|partition| self.discard_store(partition))?;
+        // A task that has rewritten its changelog commits first. The next call then reports the other tasks.
+        let Survey { ranges, has_rewritten, .. } = survey;
+        failure.filter(|_| !has_rewritten).map_or(Ok(()), Err)?;
+        let mut positions = Vec::new();
+        for (id, marks) in checked {
+            let mut hosted = self.create(id, &topics, &commits, &ranges)?;
+            hosted.task.set_marks(marks)?;
+            positions.extend(hosted.changelogs.iter().map(|it| (it.partition.clone(), it.position)));
+            self.hosted.insert(id, hosted);
+        }
+        self.assign_partitions()?;
+        for (partition, position) in positions {
+            match position {
+                Some(position) => self.restorer.seek(&partition, position)?,
+                None => self.restorer.seek_to_beginning(&[partition])?,
+            }
+        }
         self.start_restored()
     }
 
-    fn create(&mut self, id: TaskId, topics: &Topics) -> Result<Hosted, Fault> {
-        let Instance { plan, config, .. } = &*self.instance;
+    /// Fails if a topic of an open task was deleted or truncated.
+    pub fn check_topics(&mut self, snapshot: &Snapshot) -> Result<(), Fault> {
+        self.hosted.values_mut().try_for_each(|hosted| hosted.check_topics(snapshot))
+    }
+
+    /// Keeps a task from committing the offsets of a recreated input as those of the deleted topic.
+    pub async fn check_rewind(&mut self) -> Result<(), Fault> {
+        if !std::mem::take(&mut self.is_rewound) {
+            return Ok(());
+        }
+        let started = Instant::now();
+        let topics = topics::look_up(self.consumer.admin(), topics::all_names(&self.instance), |_| true).await?;
+        self.check_topics(&Snapshot { started, topics, ranges: Ranges::new() })
+    }
+
+    fn create(&mut self, id: TaskId, topics: &Topics, commits: &Commits, ranges: &Ranges) -> Result<Hosted, Fault> {
+        let Instance { plan, config, subtopologies, limits, .. } = &*self.instance;
         let subtopology = &plan.subtopologies[id.subtopology];
         let info = |topic: TopicId| topics.get(&*plan.topics[topic.0].name);
         let partition = |topic: TopicId| TopicPartition::new(plan.topics[topic.0].name.clone(), id.partition);
         let max_idle_ms = config.max_task_idle.map_or(-1, millis);
-        let options =
-            TaskConfig { cache_bytes: config.cache_bytes, max_idle_ms, error_handler: config.error_handler.clone() };
+        let options = TaskConfig {
+            cache_bytes: config.cache_bytes,
+            max_idle_ms,
+            error_handler: config.error_handler.clone(),
+            limits: Some(limits.clone()),
+        };
         let (claim, storage) = (self.claims.get_mut(&id).expect("the task is claimed"), &self.storage);
         let mut task = Task::new(plan, subtopology, id.partition, options, &mut |store| {
-            claim.backend(storage, store, store.changelog.and_then(info).map_or([0; 16], |topic| topic.id))
+            claim.backend(storage, store, store.changelog.and_then(info).map_or(NO_ORIGIN, |topic| topic.id))
         })?;
         task.set_overflow(self.overflow.clone());
         let mut changelogs = Vec::new();
         for (store, backend) in task.stores() {
             let Some(topic) = store.changelog else { continue };
             let position = backend.offset(id.partition)?;
-            changelogs.push(Changelog { store: store.id, partition: partition(topic), position, end: 0 });
+            let partition = partition(topic);
+            let (range, expires) = (&ranges[&partition], topics::has_retention(subtopologies, &partition.topic));
+            let start = if expires { i64::MAX } else { range.start };
+            changelogs.push(Changelog {
+                store: store.id,
+                partition,
+                position,
+                end: range.end,
+                known: start..range.end,
+            });
         }
         let has_partition = |topic| info(topic).is_some_and(|topic| id.partition < topic.partitions);
         let inputs = subtopology.sources.iter().map(|(topic, _)| has_partition(*topic).then(|| partition(*topic)));
         let state = if self.assigned.active.contains(&id) { TaskState::Restoring } else { TaskState::Standby };
         let mut hosted = Hosted::new(task, state, inputs);
         hosted.changelogs = changelogs;
+        for (input, partition) in hosted.inputs.iter().map(|input| input.partition.as_ref()).enumerate() {
+            if let Some(found) = partition.and_then(|partition| commits.get(partition)) {
+                hosted.start_offsets.push(InputOffset {
+                    input,
+                    offset: found.offset,
+                    metadata: found.metadata.clone(),
+                });
+            }
+        }
+        let described = &subtopologies[id.subtopology];
+        let names = topics::names(described).chain(described.repartition_sink_topics.iter().cloned());
+        hosted.topic_ids = names.filter_map(|name| topics.get(&name).map(|topic| (name, topic.id))).collect();
         Ok(hosted)
     }
 
-    async fn fetch_start_offsets(&self, opened: &mut [Hosted]) -> Result<(), Fault> {
-        let active = opened.iter().filter(|hosted| hosted.state == TaskState::Restoring);
-        let partitions: Vec<_> =
-            active.flat_map(|hosted| &hosted.inputs).filter_map(|it| it.partition.clone()).collect();
+    async fn fetch_start_offsets(&self, partitions: Vec<TopicPartition>, topics: &Topics) -> Result<Commits, Fault> {
         if partitions.is_empty() {
-            return Ok(());
+            return Ok(Commits::new());
         }
         let mut committed = self.consumer.committed(&partitions).await?;
+        let starts = self.consumer.beginning_offsets(committed.keys().cloned().collect::<Vec<_>>()).await?;
+        for ((input, commit), start) in committed.iter_mut().zip(starts.into_values()) {
+            let (topic, partition, offset) = (&*input.topic, input.partition, commit.offset);
+            if self.instance.saved_mark(&commit.metadata, topic).is_some_and(|mark| !mark.has_id(topics[topic].id)) {
+                tracing::warn!(topic, partition, offset, "the input was recreated; reading it from its start");
+                commit.offset = start;
+            } else if offset < start {
+                tracing::warn!(
+                    topic,
+                    partition,
+                    offset,
+                    start,
+                    "input records were deleted before they were processed"
+                );
+            }
+        }
         let uncommitted: Vec<_> = partitions.into_iter().filter(|it| !committed.contains_key(it)).collect();
         if !uncommitted.is_empty() {
             let found = self.reset_offsets(uncommitted).await?;
             committed.extend(found.into_iter().map(|(partition, offset)| (partition, CommittedOffset::new(offset))));
         }
-        for hosted in opened {
-            for (input, partition) in hosted.inputs.iter().map(|input| input.partition.as_ref()).enumerate() {
-                if let Some(found) = partition.and_then(|partition| committed.remove(partition)) {
-                    hosted.start_offsets.push(InputOffset { input, offset: found.offset, metadata: found.metadata });
-                }
-            }
-        }
-        Ok(())
+        Ok(committed)
     }
 
     /// Applies `auto.offset.reset` to source topics. A repartition topic is always read from its start, because other
@@ -275,21 +345,11 @@ impl Tasks {
         Ok(offsets)
     }
 
-    async fn fetch_changelog_ends(&self, opened: &mut [Hosted]) -> Result<(), Fault> {
-        let changelogs: Vec<_> = opened.iter_mut().flat_map(|hosted| &mut hosted.changelogs).collect();
-        let requests = changelogs.iter().map(|changelog| (changelog.partition.clone(), OffsetSpec::Latest));
-        let mut ends = self.consumer.admin().list_offsets(requests, IsolationLevel::ReadUncommitted).await;
-        for changelog in changelogs {
-            let end = ends.remove(&changelog.partition).transpose()?.and_then(|end| end.offset);
-            changelog.end = end.ok_or_else(|| Fault::Retry(format!("{} has no end offset", changelog.partition)))?;
-        }
-        Ok(())
-    }
-
-    /// Drops the task of a changelog that lacks the store's offset. The task opens again with that store empty.
+    /// Drops the task of a changelog that lacks the store's offset. If the changelog passes the checks of
+    /// [`Tasks::open`], that store is then rebuilt.
     fn discard_store(&mut self, changelog: &TopicPartition) -> Result<(), Fault> {
         let Some((id, index)) = self.changelogs.get(changelog) else { return Ok(()) };
-        tracing::warn!(%changelog, "the store's offset is not in the changelog; rebuilding the store");
+        tracing::warn!(%changelog, "the store's offset is not in the changelog; opening its task again");
         if let (Some(hosted), Some(claim)) = (self.hosted.remove(id), self.claims.get_mut(id)) {
             claim.stale.insert(hosted.changelogs[*index].store);
         }
@@ -371,6 +431,7 @@ impl Tasks {
             Some(Polled::Inputs(records)) => {
                 for (partition, records) in by_partition(&records?) {
                     if let Some((hosted, input)) = reader(&self.inputs, &mut self.hosted, partition) {
+                        self.is_rewound |= Some(records[0].offset) < hosted.task.position(input);
                         hosted.add_records(input, records);
                     }
                 }
@@ -421,6 +482,7 @@ impl Tasks {
                 hosted.task.set_lag(index, lag);
                 hosted.lag = hosted.lag.zip(lag).map(|(sum, lag)| sum + lag);
                 if let Some(position) = input.partition.as_ref().and_then(|partition| positions.get(partition)) {
+                    self.is_rewound |= Some(position.offset) < hosted.task.position(index);
                     hosted.task.set_position(index, position.offset);
                 }
             }

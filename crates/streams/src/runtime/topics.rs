@@ -1,21 +1,23 @@
 //! Describes the topology's topics to the group, and looks them up in the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
-use streams_plan::{InternalTopic, Subtopology};
-use vltava_client::ErrorCode;
+use streams_plan::{InternalTopic, Subtopology, TaskId};
+use vltava_client::{ErrorCode, IsolationLevel, NewTopic, OffsetSpec, TopicPartition};
 
 use super::StreamsConfig;
 use super::clients::Admin;
 use super::error::Fault;
+use super::instance::Instance;
 use crate::topology::{Plan, TopicId, TopicKind};
 
 /// A broker may learn of a new topic a little later than the coordinator does.
 const LOOKUP_ATTEMPTS: u32 = 20;
 const LOOKUP_BACKOFF: Duration = Duration::from_millis(50);
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct TopicInfo {
     pub id: [u8; 16],
     pub partitions: i32,
@@ -23,15 +25,17 @@ pub(super) struct TopicInfo {
 
 pub(super) type Topics = BTreeMap<String, TopicInfo>;
 
+/// The log start offset and the high watermark of each partition.
+pub(super) type Ranges = BTreeMap<TopicPartition, Range<i64>>;
+
 /// Returns the sub-topologies as a group sees them. The lists are sorted, because the coordinator compares them.
 pub(super) fn describe(plan: &Plan, config: &StreamsConfig) -> Vec<Subtopology> {
     let name = |topic: &TopicId| plan.topics[topic.0].name.to_string();
     let is_external = |topic: &&TopicId| plan.topics[topic.0].kind == TopicKind::External;
     let internal = |id: &TopicId| {
         let topic = &plan.topics[id.0];
-        let mut configs = BTreeMap::from([("message.timestamp.type".to_owned(), "CreateTime".to_owned())]);
-        configs.extend(config.topic_configs.clone());
-        configs.extend(topic.configs.clone());
+        let mut configs = topic.configs.clone();
+        configs.extend(config.topic_configs.clone().into_iter().filter(|(key, _)| !topic.fixed_keys.contains(key)));
         let partitions = if let TopicKind::Repartition { partitions: Some(count) } = topic.kind { count } else { 0 };
         let replication_factor = config.replication_factor.unwrap_or(0);
         InternalTopic { name: name(id), partitions, replication_factor, configs: configs.into_iter().collect() }
@@ -58,6 +62,14 @@ pub(super) fn describe(plan: &Plan, config: &StreamsConfig) -> Vec<Subtopology> 
     described
 }
 
+pub(super) fn new_topic(topic: &InternalTopic) -> NewTopic {
+    let mut new = NewTopic::with_defaults(topic.name.clone());
+    (new.partitions, new.replication_factor) =
+        (Some(topic.partitions), Some(topic.replication_factor).filter(|it| *it > 0));
+    new.configs.extend(topic.configs.iter().cloned());
+    new
+}
+
 /// The source and repartition topics that a sub-topology reads.
 pub(super) fn inputs(subtopology: &Subtopology) -> impl Iterator<Item = &String> {
     subtopology.source_topics.iter().chain(subtopology.repartition_source_topics.iter().map(|topic| &topic.name))
@@ -66,6 +78,42 @@ pub(super) fn inputs(subtopology: &Subtopology) -> impl Iterator<Item = &String>
 /// Its inputs and its changelogs.
 pub(super) fn names(subtopology: &Subtopology) -> impl Iterator<Item = String> {
     inputs(subtopology).chain(subtopology.changelog_topics.iter().map(|topic| &topic.name)).cloned()
+}
+
+/// The inputs and the changelogs of all sub-topologies.
+pub(super) fn all_names(instance: &Instance) -> BTreeSet<String> {
+    instance.subtopologies.iter().flat_map(names).collect()
+}
+
+/// The input partitions of a task that exist.
+pub(super) fn task_inputs(instance: &Instance, topics: &Topics, task: TaskId) -> Vec<TopicPartition> {
+    let names = inputs(&instance.subtopologies[task.subtopology]);
+    let names = names.filter(|name| topics.get(*name).is_some_and(|topic| task.partition < topic.partitions));
+    names.map(|name| TopicPartition::new(name.as_str(), task.partition)).collect()
+}
+
+pub(super) fn changelogs(subtopology: &Subtopology, partition: i32) -> impl Iterator<Item = TopicPartition> {
+    subtopology.changelog_topics.iter().map(move |topic| TopicPartition::new(topic.name.as_str(), partition))
+}
+
+/// Whether the application lets retention delete the first records of a changelog.
+pub(super) fn has_retention(subtopologies: &[Subtopology], changelog: &str) -> bool {
+    let topics = subtopologies.iter().flat_map(|it| &it.changelog_topics).filter(|topic| topic.name == changelog);
+    topics.flat_map(|topic| &topic.configs).any(|(key, value)| key == "cleanup.policy" && value.contains("delete"))
+}
+
+pub(super) async fn ranges(admin: &Admin, partitions: Vec<TopicPartition>) -> Result<Ranges, Fault> {
+    let list =
+        |spec| admin.list_offsets(partitions.iter().map(move |it| (it.clone(), spec)), IsolationLevel::ReadUncommitted);
+    let (mut listed, mut ranges) = ([list(OffsetSpec::Earliest).await, list(OffsetSpec::Latest).await], Ranges::new());
+    for partition in partitions {
+        let [start, end] = listed.each_mut().map(|listed| {
+            let offset = listed.remove(&partition).transpose()?.and_then(|it| it.offset);
+            offset.ok_or_else(|| Fault::Retry(format!("cannot list the offsets of {partition}")))
+        });
+        ranges.insert(partition, start?..end?);
+    }
+    Ok(ranges)
 }
 
 /// Returns those of the topics that exist. It waits a moment for the ones that `is_required` selects.

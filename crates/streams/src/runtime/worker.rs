@@ -13,6 +13,7 @@ use super::error::Fault;
 use super::group::{Grant, Membership};
 use super::hosted::{IDLE_TICK, POSITION_TICK, Wakeup};
 use super::instance::{Instance, Signal};
+use super::monitor::Snapshot;
 use super::output::{Output, overflow};
 use super::storage::Storage;
 use super::tasks::Tasks;
@@ -31,6 +32,7 @@ pub(super) struct Worker {
     thread: usize,
     stop: watch::Receiver<Signal>,
     membership: Membership,
+    snapshot: watch::Receiver<Option<Snapshot>>,
     /// The assignment that the tasks follow.
     grant: Grant,
     tasks: Tasks,
@@ -91,6 +93,7 @@ impl Worker {
             Tasks::new(instance.clone(), storage.clone(), waker.clone(), overflow(output.clone(), stop.clone()))?;
         let membership = Membership::join(instance.clone(), member_id, thread == 0)?;
         Ok(Worker {
+            snapshot: instance.snapshot.subscribe(),
             grant: Grant::default(),
             metrics: Metrics::default(),
             has_worked: false,
@@ -138,6 +141,11 @@ impl Worker {
                 _ = self.stop.changed() => {}
             }
             return Ok(());
+        }
+        if self.snapshot.has_changed().unwrap_or(false)
+            && let Some(snapshot) = &*self.snapshot.borrow_and_update()
+        {
+            self.tasks.check_topics(snapshot)?;
         }
         self.output.lock().await.init().await?;
         if Instant::now() >= self.next_input_check && self.tasks.has_absent_inputs() {
@@ -205,6 +213,7 @@ impl Worker {
             _ = self.stop.changed() => None,
         };
         self.tasks.receive(polled, &mut self.metrics)?;
+        self.tasks.check_rewind().await?;
         self.storage.check()
     }
 
@@ -251,6 +260,7 @@ impl Worker {
         let (mut offsets, mut purgeable, mut is_ready) = (Offsets::new(), Vec::new(), true);
         for (id, hosted) in self.tasks.running().filter(|(_, hosted)| hosted.task.needs_commit()) {
             let prepared = hosted.task.prepare_commit(now)?;
+            hosted.count(&mut self.metrics);
             self.metrics.produced += self.output.lock().await.send(&mut hosted.task).await?;
             is_ready &= prepared.is_some();
             for offset in prepared.into_iter().flatten() {

@@ -34,6 +34,11 @@ pub(crate) trait Backend: Send + Sync {
         usize::MAX
     }
 
+    /// Whether dropping the backend loses its content.
+    fn is_in_memory(&self) -> bool {
+        false
+    }
+
     /// Returns the saved offset of a partition.
     fn offset(&self, partition: i32) -> Result<Option<i64>, StoreError>;
 }

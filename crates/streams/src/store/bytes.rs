@@ -42,6 +42,10 @@ pub(crate) struct Cursor {
 pub(crate) struct ByteStore {
     pub info: Arc<StoreInfo>,
     backend: Arc<dyn Backend>,
+    /// A lower bound of the offset after the last record that the task has written to the changelog, or 0.
+    pub written_end: i64,
+    /// The offset that the backend has saved, or a lower one.
+    pub saved_offset: i64,
     uncommitted: WriteBatch,
     uncommitted_bytes: usize,
     /// The largest time that was put, or -1. Retention counts back from it.
@@ -64,6 +68,8 @@ impl ByteStore {
         Ok(ByteStore {
             info,
             backend,
+            written_end: 0,
+            saved_offset: 0,
             uncommitted: WriteBatch::new(),
             uncommitted_bytes: 0,
             time,
@@ -76,6 +82,10 @@ impl ByteStore {
 
     pub fn backend(&self) -> &Arc<dyn Backend> {
         &self.backend
+    }
+
+    pub fn count_changelog_record(&mut self) {
+        self.written_end = self.written_end.max(self.saved_offset) + 1;
     }
 
     pub fn uncommitted_bytes(&self) -> usize {
@@ -94,6 +104,12 @@ impl ByteStore {
     /// The earliest time that retention does not hide.
     pub fn first_visible(&self) -> i64 {
         self.time - self.info.retention + 1
+    }
+
+    /// Whether retention hides the window or the session that has this changelog key.
+    pub fn is_expired_window(&self, key: &[u8]) -> bool {
+        matches!(self.info.layout, Layout::Window { .. } | Layout::Session)
+            && self.info.layout.split(key, 0).is_some_and(|key| key.time < self.first_visible())
     }
 
     /// The earliest time that the store keeps.
@@ -253,6 +269,20 @@ impl ByteStore {
         Ok((!page.is_empty()).then_some(entries))
     }
 
+    /// Returns the next entries of a scan of all [`ByteStore::keys`] as changelog records, for a store of any layout.
+    pub fn next_changelog_records(&self, cursor: &mut Cursor) -> Result<Option<Vec<ChangelogRecord>>, StoreError> {
+        let record = |(local, stored): &LocalEntry| {
+            let row = split_value(stored);
+            if !self.info.layout.is_timed() {
+                return row.map(|(timestamp, value)| (local[1..].to_vec(), Some(value.to_vec()), timestamp));
+            }
+            let (key, (timestamp, value)) = (TimedKey::from_entry_key(local)?, row.unzip());
+            Some((self.info.layout.join(key), value.map(Vec::from), timestamp.unwrap_or(key.time)))
+        };
+        let page: Option<Vec<_>> = self.next_page(cursor)?.iter().map(record).collect();
+        Ok(Some(page.ok_or_else(|| self.info.corrupt())?).filter(|page| !page.is_empty()))
+    }
+
     fn next_page(&self, cursor: &mut Cursor) -> Result<Vec<LocalEntry>, StoreError> {
         let mut page = Vec::new();
         self.scan(&cursor.from, &cursor.to, false, &mut |key, value| {
@@ -296,6 +326,7 @@ impl ByteStore {
         if self.uncommitted.is_empty() && offset.is_none() {
             return Ok(());
         }
+        self.saved_offset = offset.map_or(self.saved_offset, |(_, offset)| offset);
         let is_timed = self.info.layout.is_timed();
         if is_timed {
             self.discard_expired();
@@ -366,6 +397,9 @@ impl ByteStore {
         })
     }
 }
+
+/// A key, a value and a timestamp.
+type ChangelogRecord = (Vec<u8>, Option<Vec<u8>>, i64);
 
 type LocalEntry = (Vec<u8>, Vec<u8>);
 

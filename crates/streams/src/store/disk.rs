@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 
 use super::backend::{Backend, Visitor, WriteBatch};
 use crate::StoreError;
+use crate::binary::split_last_i32;
 
 const ORIGIN: u8 = 0;
 const OFFSET: u8 = 1;
@@ -40,6 +41,9 @@ const FLUSH_POLL: Duration = Duration::from_millis(1);
 const DELETES_PER_BATCH: usize = 4096;
 /// With less free space, a failed flush or compaction is due to the disk. fjall removes the files of the failed attempt.
 const MIN_FREE_BYTES: u64 = 256 << 20;
+
+/// The name of a store, and the partition of its task.
+pub(crate) type StoreName = (String, i32);
 
 /// The database of one instance.
 pub(crate) struct Disk {
@@ -97,17 +101,12 @@ impl Disk {
         origin: [u8; 16],
         must_reset: bool,
     ) -> Result<Arc<dyn Backend>, StoreError> {
-        let name = [store.as_bytes(), &[0], &partition.to_be_bytes()].concat();
+        let name = local_name(store, partition);
         let mut opened = self.opened.lock();
         let found = self.check(self.keyspace.get(local_key(ORIGIN, &name, &[])?))?;
         if must_reset || found.as_deref() != Some(&origin[..]) {
             if !must_reset && found.is_some_and(|found| !found.is_empty()) {
-                tracing::warn!(
-                    store,
-                    partition,
-                    "the store's topic was deleted and created again; its rows are dropped, which is a loss of state \
-                     unless the application was reset"
-                );
+                tracing::info!(store, partition, "rebuilding the store from a new topic");
             }
             self.delete(&name)?;
             self.check(self.keyspace.insert(local_key(ORIGIN, &name, &[])?, &origin[..]))?;
@@ -117,9 +116,33 @@ impl Disk {
         Ok(backend)
     }
 
+    /// Returns the id of the topic that a store was built from, if the store exists.
+    pub fn origin(&self, store: &str, partition: i32) -> Result<Option<[u8; 16]>, StoreError> {
+        self.read(local_key(ORIGIN, &local_name(store, partition), &[])?)
+    }
+
+    /// Returns the changelog offset of a store without opening it.
+    pub fn offset(&self, store: &str, partition: i32) -> Result<Option<i64>, StoreError> {
+        Ok(self
+            .read(local_key(OFFSET, &local_name(store, partition), &partition.to_be_bytes())?)?
+            .map(i64::from_be_bytes))
+    }
+
+    fn read<const N: usize>(&self, key: Vec<u8>) -> Result<Option<[u8; N]>, StoreError> {
+        Ok(self.check(self.keyspace.get(key))?.and_then(|bytes| bytes[..].try_into().ok()))
+    }
+
+    /// Declares that the store's content equals the topic with the id `origin`, up to `offset`.
+    pub fn adopt(&self, store: &str, partition: i32, origin: [u8; 16], offset: i64) -> Result<(), StoreError> {
+        let (name, mut batch) = (local_name(store, partition), self.database.batch());
+        batch.insert(&self.keyspace, local_key(ORIGIN, &name, &[])?, &origin[..]);
+        batch.insert(&self.keyspace, local_key(OFFSET, &name, &partition.to_be_bytes())?, &offset.to_be_bytes()[..]);
+        self.commit(batch)
+    }
+
     /// Deletes the stores that are not open now, and that have not been open since the last call returned them in
     /// `unused`. Returns the other stores that are not open.
-    pub fn delete_unused(&self, unused: &BTreeSet<Vec<u8>>) -> Result<BTreeSet<Vec<u8>>, StoreError> {
+    pub fn delete_unused(&self, unused: &BTreeSet<StoreName>) -> Result<BTreeSet<StoreName>, StoreError> {
         let keys: Result<Vec<_>, _> = self.keyspace.prefix([ORIGIN]).map(|entry| entry.key()).collect();
         let mut closed = BTreeSet::new();
         for key in self.check(keys)? {
@@ -127,10 +150,12 @@ impl Disk {
             if opened.get(name).is_some_and(|backend| backend.strong_count() > 0) {
                 continue;
             }
-            if opened.remove(name).is_none() && unused.contains(name) {
+            let Some(([store @ .., 0], partition)) = split_last_i32(name) else { continue };
+            let store = (String::from_utf8_lossy(store).into_owned(), partition);
+            if opened.remove(name).is_none() && unused.contains(&store) {
                 self.delete(name)?;
             } else {
-                closed.insert(name.to_vec());
+                closed.insert(store);
             }
         }
         Ok(closed)
@@ -211,6 +236,10 @@ fn is_corruption(error: &fjall::Error) -> bool {
     !matches!(error, fjall::Error::Locked) && !causes.any(|cause| cause.downcast_ref().is_some_and(is_of_system))
 }
 
+fn local_name(store: &str, partition: i32) -> Vec<u8> {
+    [store.as_bytes(), &[0], &partition.to_be_bytes()].concat()
+}
+
 fn local_key(kind: u8, name: &[u8], key: &[u8]) -> Result<Vec<u8>, StoreError> {
     if 1 + name.len() + key.len() > MAX_KEY_BYTES {
         let problem = format!("a key of {} bytes is too long for a store on disk; keep the store in memory", key.len());
@@ -261,8 +290,7 @@ impl Backend for DiskBackend {
     }
 
     fn offset(&self, partition: i32) -> Result<Option<i64>, StoreError> {
-        let found = self.disk.keyspace.get(local_key(OFFSET, &self.name, &partition.to_be_bytes())?);
-        Ok(self.disk.check(found)?.and_then(|bytes| bytes[..].try_into().ok()).map(i64::from_be_bytes))
+        Ok(self.disk.read(local_key(OFFSET, &self.name, &partition.to_be_bytes())?)?.map(i64::from_be_bytes))
     }
 }
 

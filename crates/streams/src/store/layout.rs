@@ -10,7 +10,9 @@
 //! store time    0x02                                  -> the largest time that was put
 //! ```
 
+use crate::Headers;
 use crate::binary::{Reader, put_i64, put_sized, split_last_i32, split_last_i64};
+use crate::codec::{put_session_suffix, put_window_suffix};
 
 pub(super) const ENTRY: u8 = 0;
 pub(super) const INDEX: u8 = 1;
@@ -45,6 +47,22 @@ pub(super) struct TimedKey<'a> {
 impl Layout {
     pub(super) fn is_timed(self) -> bool {
         !matches!(self, Layout::KeyValue | Layout::Suppress)
+    }
+
+    /// The headers of a changelog record with a value. Java recognizes a suppression buffer's format by `v` = 3.
+    pub fn changelog_headers(self) -> Headers<'static> {
+        Headers(if self == Layout::Suppress { b"\0\0\0\x01v\0\0\0\x01\x03" } else { &[] })
+    }
+
+    /// The inverse of [`Layout::split`].
+    pub(super) fn join(self, parts: TimedKey<'_>) -> Vec<u8> {
+        let mut key = parts.key.to_vec();
+        match self {
+            Layout::Window { .. } | Layout::Join => put_window_suffix(&mut key, parts.time, parts.discriminator as i32),
+            Layout::Session => put_session_suffix(&mut key, parts.discriminator, parts.time),
+            _ => {}
+        }
+        key
     }
 
     /// Splits the changelog key of a timed store. Returns `None` if it is too short.

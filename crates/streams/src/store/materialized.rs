@@ -1,6 +1,6 @@
 //! The name and the options of a store, and the configuration of its changelog.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::Layout;
@@ -96,6 +96,14 @@ impl Materialized {
         configs.extend(time_key.map(|key| (key.to_owned(), (retention + ADDITIONAL_RETENTION_MS).to_string())));
         configs.extend(self.changelog_configs.clone());
         configs
+    }
+
+    /// Returns the keys of the changelog's configuration that are the store's own, and not defaults.
+    pub(crate) fn fixed_topic_keys(&self, layout: Layout) -> BTreeSet<String> {
+        let is_default = |key: &String| {
+            key == "cleanup.policy" && layout != Layout::Join && !self.changelog_configs.contains_key(key)
+        };
+        self.topic_configs(layout, 0).into_keys().filter(|key| !is_default(key)).collect()
     }
 
     /// Returns the layout and the retention of a store that is not windowed.

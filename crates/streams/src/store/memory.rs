@@ -46,6 +46,10 @@ impl Backend for MemoryBackend {
         Ok(())
     }
 
+    fn is_in_memory(&self) -> bool {
+        true
+    }
+
     fn offset(&self, partition: i32) -> Result<Option<i64>, StoreError> {
         Ok(self.0.read().offsets.get(&partition).copied())
     }

@@ -26,7 +26,7 @@ pub(crate) use backend::{Backend, BackendProvider};
 #[cfg(test)]
 pub(crate) use backend::{Visitor, WriteBatch};
 pub(crate) use bytes::{ByteStore, TimedEntry};
-pub(crate) use disk::Disk;
+pub(crate) use disk::{Disk, StoreName};
 pub(crate) use layout::Layout;
 pub use materialized::Materialized;
 pub(crate) use memory::MemoryBackend;

@@ -165,7 +165,10 @@ impl<K: Data, V: Data> WindowQuery<K, V> {
             let (mut cursor, mut windows) = (ByteStore::times(from.max(store.first_visible()), to), Vec::new());
             while let Some(page) = store.next_timed(&mut cursor)? {
                 for (encoded, entry) in page {
-                    windows.push((entry.window(store.info.layout, key.decode(&encoded)?), value.decode(&entry.value)?));
+                    windows.push((
+                        entry.window(store.info.layout, key.decode(&encoded)?),
+                        value.decode_row(&encoded, &entry.value)?,
+                    ));
                 }
             }
             Ok(windows)

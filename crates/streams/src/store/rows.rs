@@ -70,7 +70,7 @@ impl<K: Data, V: Data> Rows<K, V> {
         let store = cx.store(self.store)?;
         let stored = if self.history.is_some() { store.get_as_of(key, time)? } else { store.get(key)? };
         let Some((timestamp, bytes)) = stored else { return Ok(None) };
-        Ok(Some(Row { value: Arc::new(self.value.decode(bytes)?), timestamp }))
+        Ok(Some(Row { value: Arc::new(self.value.decode_row(key, bytes)?), timestamp }))
     }
 
     /// Returns the position of `key` in the cache, and reads the row from the store on a miss.
@@ -80,7 +80,7 @@ impl<K: Data, V: Data> Rows<K, V> {
         }
         let stored = cx.store(self.store)?.get(key)?;
         let (timestamp, encoded_bytes) = stored.map_or((-1, 0), |(timestamp, bytes)| (timestamp, bytes.len()));
-        let value = self.value.decode_option(stored.map(|(_, bytes)| bytes))?;
+        let value = self.value.decode_option(key, stored.map(|(_, bytes)| bytes))?;
         let cache = cx.state(self.cache);
         let (position, bytes) = cache.insert(key);
         let entry = &mut cache.entries[position];
@@ -116,6 +116,11 @@ pub(crate) struct RowWriter<K, V> {
     pub rows: Arc<Rows<K, V>>,
     /// Receives the changes. It is `None` if only final results are emitted.
     port: Option<TablePort<K, V>>,
+    /// Measures cached values.
+    measure: Serde<V>,
+    time_to_live: Option<i64>,
+    /// The keys of the rows that expire as soon as the current record is processed.
+    pub expiring: Slot<Vec<Vec<u8>>>,
 }
 
 impl<K: Data, V: Data> RowWriter<K, V> {
@@ -129,7 +134,8 @@ impl<K: Data, V: Data> RowWriter<K, V> {
     ) -> Arc<Self> {
         rows.emits_every_update.store(options.emits_every_update, Relaxed);
         let cache = rows.cache;
-        let writer = Arc::new(RowWriter { rows, port });
+        let (measure, time_to_live) = (rows.value.unstored(), options.time_to_live);
+        let writer = Arc::new(RowWriter { rows, port, measure, time_to_live, expiring: topology.slot() });
         let flushed = writer.clone();
         topology.hook(node, Hook::Flush, move |cx| flushed.flush(cx));
         topology.hook(node, Hook::Evict, move |cx| {
@@ -171,16 +177,27 @@ impl<K: Data, V: Data> RowWriter<K, V> {
         entry.pending_updates += 1;
         // An aggregate that owns memory can grow in place. Measuring it at doubling intervals costs little.
         if std::mem::needs_drop::<V>() && entry.pending_updates.is_power_of_two() {
-            let encoded = rows.value.to_vec(entry.value.as_deref())?;
+            // The flush reports a value that cannot be encoded.
+            let encoded = self.measure.to_vec(entry.value.as_deref()).unwrap_or_default();
             cx.cache_bytes += entry.resize(encoded.map_or(0, |bytes| bytes.len()));
         }
         cx.has_dirty_cache = true;
+        self.note_age(cx, key, timestamp);
         if !emits_now {
             return Ok(());
         }
         let entry = &mut cx.state(rows.cache).entries[position];
         let (new, old) = (entry.value.clone(), entry.old.take());
         cx.at(timestamp, |cx| self.emit(cx, key, decoded_key, Change::latest(new.as_deref(), old.as_deref())))
+    }
+
+    /// A late record can write a row that has already expired. That row must not wait for the next sweep.
+    #[inline]
+    fn note_age(&self, cx: &mut Context, key: &[u8], timestamp: i64) {
+        if self.time_to_live.is_some_and(|time_to_live| timestamp <= cx.stream_time - time_to_live) {
+            cx.state(self.expiring).push(key.to_vec());
+            cx.has_dirty_cache = true;
+        }
     }
 
     /// Writes the dirty rows to the store, and emits those that were held back.
@@ -195,7 +212,7 @@ impl<K: Data, V: Data> RowWriter<K, V> {
             let mut record = entry.record.clone();
             entry.record.headers = Vec::new();
             cx.with_record(&mut record, |cx| {
-                let encoded = rows.value.encode_option(new.as_deref(), &mut buffer)?;
+                let encoded = rows.value.encode_row(&key, new.as_deref(), &mut buffer)?;
                 cx.put(rows.store, &key, encoded)?;
                 let change = Change::latest(encoded.and(new.as_deref()), old.as_deref());
                 if was_emitted { Ok(()) } else { self.emit(cx, &key, None, change) }
@@ -237,7 +254,8 @@ impl<K: Data, V: Data> RowWriter<K, V> {
             match (self.rows.key.encode(key, key_buffer), self.rows.value.encode_option(new, value_buffer)) {
                 (Ok(None), _) => cx.drop_record(),
                 (Ok(Some(key_bytes)), Ok(encoded)) => self.replace(cx, key_bytes, key, encoded.and(new), encoded),
-                (Err(error), _) | (_, Err(error)) => cx.fail_encoding(error),
+                (Ok(Some(key_bytes)), Err(error)) => cx.fail_encoding(error.of_key(key_bytes)),
+                (Err(error), _) => cx.fail_encoding(error),
             }
         })
     }
@@ -252,7 +270,7 @@ impl<K: Data, V: Data> RowWriter<K, V> {
         old: Option<&V>,
     ) -> Flow {
         cx.with_buffer(|cx, buffer| {
-            let encoded = self.rows.value.encode_option(new, buffer)?;
+            let encoded = self.rows.value.encode_row(key, new, buffer)?;
             self.write_encoded(cx, key, decoded_key, Change::latest(encoded.and(new), old), encoded)
         })
     }
@@ -274,6 +292,9 @@ impl<K: Data, V: Data> RowWriter<K, V> {
             change.is_latest = store.last_version(key, i64::MAX)?.is_none_or(|latest| latest <= timestamp);
         }
         cx.put(self.rows.store, key, encoded)?;
+        if encoded.is_some() {
+            self.note_age(cx, key, cx.timestamp());
+        }
         self.emit(cx, key, decoded_key, change)
     }
 

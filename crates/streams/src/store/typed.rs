@@ -28,7 +28,7 @@ impl<K: Data, V: Data> Codecs<K, V> {
         let Some(key) = self.key.to_vec(Some(key))? else { return Ok(None) };
         let stored =
             if store.info.layout == Layout::Versioned { store.get_as_of(&key, time)? } else { store.get(&key)? };
-        Ok(self.value.decode_option(stored.map(|(_, value)| value))?)
+        Ok(self.value.decode_option(&key, stored.map(|(_, value)| value))?)
     }
 
     /// Reads the first `limit` rows in a range of encoded keys. Each row comes with its encoded key.
@@ -52,7 +52,7 @@ impl<K: Data, V: Data> Codecs<K, V> {
             && let Some(page) = store.next_entries(&mut cursor)?
         {
             for entry in page.into_iter().take(limit - rows.len()) {
-                let (key, value) = (self.key.decode(&entry.key)?, self.value.decode(&entry.value)?);
+                let (key, value) = (self.key.decode(&entry.key)?, self.value.decode_row(&entry.key, &entry.value)?);
                 rows.push((entry.key, key, value));
             }
         }
@@ -67,7 +67,7 @@ impl<K: Data, V: Data> Codecs<K, V> {
         let windows = entries.iter().map(|entry| (entry.window(layout, key.clone()), entry));
         windows
             .filter(|(key, _)| key.start <= to)
-            .map(|(key, entry)| Ok((key, self.value.decode(&entry.value)?)))
+            .map(|(key, entry)| Ok((key, self.value.decode_row(&encoded, &entry.value)?)))
             .collect()
     }
 
@@ -83,7 +83,10 @@ impl<K: Data, V: Data> Codecs<K, V> {
                 return cx.drop_late_record();
             }
             suffix(key_buffer);
-            cx.put(store, key_buffer, self.value.encode_option(value, value_buffer)?)
+            if value.is_some() && bytes.is_expired_window(key_buffer) {
+                return cx.drop_late_record();
+            }
+            cx.put(store, key_buffer, self.value.encode_row(key_buffer, value, value_buffer)?)
         })
     }
 }

@@ -5,11 +5,12 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::task::Waker;
 
+use super::drops::DropLogs;
 use super::records::{Destination, Headers, RecordQueue, RecordRef, Route};
 use super::{Counters, TaskConfig};
 use crate::codec::CodecError;
 use crate::error::Flow;
-use crate::store::{ByteStore, Layout, StoreId};
+use crate::store::{ByteStore, StoreId};
 use crate::topology::{Plan, TopicId};
 use crate::{BoxError, ErrorAction, Failure, FailureKind, StoreError, TaskError};
 
@@ -25,9 +26,6 @@ const OVERFLOW_BYTES: usize = 4 << 20;
 /// Produces [`Context::output`] at once. It blocks while the producer's buffer is full. It cannot fail, because an
 /// error handler must not see an error of the cluster: its owner reports the error after the call of the task.
 pub(crate) type Overflow = Arc<dyn Fn(&Context) + Send + Sync>;
-
-/// The encoded header `v` = 3, by which Java recognizes the format of a suppression buffer's changelog.
-const SUPPRESS_HEADERS: &[u8] = b"\0\0\0\x01v\0\0\0\x01\x03";
 
 /// Identifies a value of type `T` that each task keeps for one operator.
 pub(crate) struct Slot<T>(usize, PhantomData<fn() -> T>);
@@ -112,6 +110,7 @@ pub(crate) struct Context {
     /// Wakes the task's thread when a call can make progress.
     pub waker: Waker,
     pub counters: Counters,
+    pub(super) drop_logs: DropLogs,
     pub(super) output: RecordQueue<Destination>,
     pub(super) overflow: Option<Overflow>,
     pub(super) dead_letters: Vec<DeadLetter>,
@@ -141,6 +140,7 @@ impl Context {
             saturated_operators: 0,
             waker: Waker::noop().clone(),
             counters: Counters::default(),
+            drop_logs: DropLogs::default(),
             output: RecordQueue::default(),
             overflow: None,
             dead_letters: Vec::new(),
@@ -244,35 +244,46 @@ impl Context {
     pub fn put(&mut self, store: StoreId, key: &[u8], value: Option<&[u8]>) -> Flow {
         // The disk would reject the key only after the commit, and then again in each restoration.
         if key.len() > MAX_DISK_KEY_BYTES && !self.store(store)?.info.in_memory {
-            return Err(self.key_too_long(key));
+            return Err(self.key_too_long(store, key));
         }
         let timestamp = self.timestamp();
         self.needs_commit = true;
         let store = self.store(store)?;
         store.put(key, value, timestamp)?;
-        let has_version = store.info.layout == Layout::Suppress && value.is_some();
         if let Some(topic) = store.info.changelog {
-            let headers = Headers(if has_version { SUPPRESS_HEADERS } else { &[] });
+            store.count_changelog_record();
+            let headers = value.map_or(Headers::default(), |_| store.info.layout.changelog_headers());
             let destination = Destination { topic, route: Route::Partition(self.partition) };
-            self.output.push(destination, RecordRef { key: Some(key), value, timestamp, headers });
+            let record = RecordRef { key: Some(key), value, timestamp, headers };
+            self.check_output(topic, record).map_err(|error| error.of_key(key))?;
+            self.output.push(destination, record);
             self.limit_output();
         }
         Ok(())
     }
 
     #[cold]
-    fn key_too_long(&self, key: &[u8]) -> TaskError {
-        let problem = format!("a key of {} bytes is too long for a store on disk; keep the store in memory", key.len());
+    fn key_too_long(&self, store: StoreId, key: &[u8]) -> TaskError {
+        let (store, length) = (self.stores[store.0].as_ref().map_or("", |store| &store.info.name), key.len());
+        let problem = format!("a key of {length} bytes is too long for store {store} on disk; keep it in memory");
         self.fatal(FailureKind::Process, problem.into())
     }
 
     /// Appends an output record with the current timestamp and headers.
     #[inline]
-    pub fn send(&mut self, topic: TopicId, route: Route, key: Option<&[u8]>, value: Option<&[u8]>) {
+    pub fn send(
+        &mut self,
+        topic: TopicId,
+        route: Route,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+    ) -> Result<(), CodecError> {
         self.needs_commit = true;
         let record = RecordRef { key, value, timestamp: self.record.timestamp, headers: Headers(&self.record.headers) };
+        self.check_output(topic, record)?;
         self.output.push(Destination { topic, route }, record);
         self.limit_output();
+        Ok(())
     }
 
     /// One record can have any number of results, for example when it closes a window of every key.
@@ -315,18 +326,6 @@ impl Context {
         Ok(topic)
     }
 
-    /// Counts a record that an operator drops for its null key or value.
-    pub fn drop_record(&mut self) -> Flow {
-        self.counters.dropped += 1;
-        Ok(())
-    }
-
-    /// Counts a record that an operator drops because it is late.
-    pub fn drop_late_record(&mut self) -> Flow {
-        self.counters.late += 1;
-        Ok(())
-    }
-
     /// Passes an error of the current record to the error handler. `Ok` means that the operator skips the record.
     #[cold]
     pub fn fail(&mut self, kind: FailureKind, error: BoxError) -> Flow {
@@ -336,13 +335,13 @@ impl Context {
         let failure = self.failure(kind, error);
         match self.config.error_handler.decide(&failure) {
             ErrorAction::Stop => return Err(TaskError::Record(Box::new(failure))),
-            ErrorAction::Skip => tracing::warn!(%failure, "skipping a record"),
+            ErrorAction::Skip => self.skip_record("skipping a record", &failure),
             ErrorAction::DeadLetter(topic) => {
                 let topic = self.intern_topic(&topic)?;
+                self.skip_record("writing a dead letter", &failure);
                 self.dead_letters.push(DeadLetter { topic, failure, origin: self.record.clone() });
             }
         }
-        self.counters.failed += 1;
         Ok(())
     }
 

@@ -29,7 +29,11 @@ impl Context {
             );
         }
         let (key, value) = input.map_or((None, None), |input| (input.key, input.value));
-        let record = RecordRef { key, value, timestamp: origin.timestamp.max(0), headers: Headers(&headers) };
+        let mut record = RecordRef { key, value, timestamp: origin.timestamp.max(0), headers: Headers(&headers) };
+        // The headers still give the position of an input that is too large to copy.
+        if self.check_output(topic, record).is_err() {
+            record.value = None;
+        }
         self.output.push(Destination { topic, route: Route::of_key(key) }, record);
         self.needs_commit = true;
     }

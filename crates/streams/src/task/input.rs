@@ -90,7 +90,6 @@ impl Input {
         };
         self.enter(cx, offset, &record, timestamp);
         self.time = self.time.max(timestamp);
-        cx.stream_time = cx.stream_time.max(timestamp);
         cx.counters.processed += 1;
         cx.needs_commit = true;
         self.source.forward(cx, &record)?;
@@ -109,7 +108,8 @@ impl Input {
     }
 }
 
-/// Returns the input whose first record has the smallest timestamp, or the reason why the task must wait.
+/// Returns the input whose first record has the smallest timestamp, and advances the stream time to it. Otherwise
+/// returns the reason why the task must wait.
 #[inline]
 pub(super) fn choose(inputs: &mut [Input], cx: &mut Context) -> Flow<Result<usize, Pause>> {
     let (mut earliest, mut must_wait) = (None::<(i64, usize)>, false);
@@ -126,6 +126,9 @@ pub(super) fn choose(inputs: &mut [Input], cx: &mut Context) -> Flow<Result<usiz
     Ok(match earliest {
         None => Err(Pause::Empty),
         Some(_) if must_wait => Err(Pause::OtherInput),
-        Some((_, index)) => Ok(index),
+        Some((time, index)) => {
+            cx.stream_time = cx.stream_time.max(time);
+            Ok(index)
+        }
     })
 }

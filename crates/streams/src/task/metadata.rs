@@ -7,6 +7,8 @@ use base64::engine::general_purpose::STANDARD;
 
 use crate::binary::{Reader, put_i64, put_sized};
 
+/// The default of `offset.metadata.max.bytes`.
+const MAX_BYTES: usize = 4096;
 const VERSION: u8 = 2;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -29,6 +31,17 @@ impl CommitMetadata {
         STANDARD.encode(bytes)
     }
 
+    /// Also encodes as many of the `optional` numbers as a broker accepts.
+    pub fn encode_with(mut self, optional: impl Iterator<Item = (String, i64)>) -> String {
+        let size = |(name, _): &(String, i64)| 4 + name.len() + 8;
+        let mut bytes = 1 + 8 + 4 + self.clocks.iter().map(size).sum::<usize>();
+        self.clocks.extend(optional.take_while(|entry| {
+            bytes += size(entry);
+            bytes <= MAX_BYTES / 4 * 3
+        }));
+        self.encode()
+    }
+
     /// Returns `None` for metadata that another tool wrote, such as an offset reset.
     pub fn decode(text: &str) -> Option<CommitMetadata> {
         let bytes = STANDARD.decode(text).ok()?;
@@ -45,6 +58,13 @@ impl CommitMetadata {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn optional_numbers_stay_within_the_limit() {
+        let optional = (0..1000).map(|number| (number.to_string(), number));
+        let encoded = CommitMetadata { partition_time: 10, clocks: Vec::new() }.encode_with(optional);
+        assert!((MAX_BYTES - 20..=MAX_BYTES).contains(&encoded.len()), "{}", encoded.len());
+    }
 
     #[test]
     fn metadata_has_javas_bytes_and_foreign_text_is_ignored() {

@@ -38,7 +38,10 @@
 
 mod context;
 mod dead_letter;
+mod drops;
 mod input;
+mod limits;
+mod marks;
 mod metadata;
 mod records;
 #[cfg(test)]
@@ -50,6 +53,8 @@ use std::task::Waker;
 
 pub(crate) use context::{Clock, Context, Overflow, RecordContext, Slot};
 use input::Input;
+pub(crate) use limits::OutputLimits;
+pub(crate) use marks::{TopicMark, TopicUse};
 use metadata::CommitMetadata;
 pub use records::Headers;
 pub(crate) use records::{Destination, RecordRef, Route};
@@ -71,6 +76,7 @@ pub(crate) struct TaskConfig {
     /// `max.task.idle.ms`: how long to wait for an empty input without lag. With -1, the task never waits.
     pub max_idle_ms: i64,
     pub error_handler: ErrorHandler,
+    pub limits: Option<Arc<OutputLimits>>,
 }
 
 /// Record counts since the task was created.
@@ -112,6 +118,7 @@ pub(crate) struct Task {
     subtopology: Arc<Subtopology>,
     inputs: Vec<Input>,
     cx: Context,
+    marks: Vec<(TopicUse, TopicMark)>,
     has_failed: bool,
 }
 
@@ -134,7 +141,7 @@ impl Task {
         }
         let inputs = subtopology.sources.iter().map(|(topic, source)| Input::new(*topic, source.clone())).collect();
         let cx = Context::new(plan, partition, config, stores);
-        Ok(Task { subtopology: subtopology.clone(), inputs, cx, has_failed: false })
+        Ok(Task { subtopology: subtopology.clone(), inputs, cx, marks: Vec::new(), has_failed: false })
     }
 
     /// The stores that this task writes, with their backends.
@@ -155,8 +162,34 @@ impl Task {
         Ok(self.cx.store(store)?.commit(Some((partition, next_offset)))?)
     }
 
+    /// Sets the marks that each commit saves. Call it before [`Task::resume`].
+    pub fn set_marks(&mut self, marks: Vec<(TopicUse, TopicMark)>) -> Flow {
+        self.marks = marks;
+        for store in self.cx.stores.iter_mut().flatten() {
+            store.saved_offset = store.backend().offset(self.cx.partition)?.unwrap_or(0);
+        }
+        Ok(())
+    }
+
+    fn marks(&self, input: usize) -> impl Iterator<Item = TopicMark> {
+        self.marks.iter().copied().filter_map(move |(used_as, mut mark)| {
+            match used_as {
+                TopicUse::Input(other) if other != input => return None,
+                TopicUse::Changelog(store) => mark.end = mark.end.max(self.cx.stores[store.0].as_ref()?.written_end),
+                _ => {}
+            }
+            Some(mark)
+        })
+    }
+
+    /// The offset after the last record that was added to an input.
+    pub fn position(&self, input: usize) -> Option<i64> {
+        self.inputs[input].position
+    }
+
     /// Sets the committed offset of an input, and restores the stream times from its metadata.
     pub fn resume(&mut self, committed: &InputOffset) {
+        self.cx.needs_commit |= self.marks(committed.input).ne(TopicMark::read(&committed.metadata));
         let input = &mut self.inputs[committed.input];
         input.position = Some(committed.offset);
         // An offset without metadata may come from `auto.offset.reset`. A restart must not apply `latest` again.
@@ -224,7 +257,10 @@ impl Task {
                 return Ok(Pause::Calls);
             }
             match input::choose(&mut self.inputs, &mut self.cx)? {
-                Ok(input) => self.inputs[input].process_head(&mut self.cx)?,
+                Ok(input) => {
+                    self.run(Hook::BeforeRecord)?;
+                    self.inputs[input].process_head(&mut self.cx)?;
+                }
                 Err(pause) => return Ok(pause),
             }
             self.run(Hook::StreamTime)?;
@@ -331,7 +367,8 @@ impl Task {
         let clocks = self.subtopology.clocks.iter().map(|(clock, name)| (name.clone(), self.cx.clocks[clock.0]));
         let clocks: Vec<_> = clocks.filter(|(_, time)| *time >= 0).collect();
         let offset = |(index, input): (usize, &Input)| {
-            let metadata = CommitMetadata { partition_time: input.time, clocks: clocks.clone() }.encode();
+            let metadata = CommitMetadata { partition_time: input.time, clocks: clocks.clone() };
+            let metadata = metadata.encode_with(self.marks(index).map(|mark| mark.entry()));
             Some(InputOffset { input: index, offset: input.next_offset()?, metadata })
         };
         self.inputs.iter().enumerate().filter_map(offset).collect()
@@ -346,7 +383,8 @@ impl Task {
                 let store = task.cx.store(*store)?;
                 let offset = match store.info.is_global {
                     true => task.inputs.first().and_then(Input::next_offset),
-                    false => store.info.changelog.and_then(changelog_end),
+                    // If the changelog was recreated meanwhile, the store must still count as up to date.
+                    false => store.info.changelog.and_then(changelog_end).map(|end| end.max(store.written_end)),
                 };
                 store.commit(offset.map(|offset| (partition, offset)))?;
             }

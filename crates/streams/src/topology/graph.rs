@@ -33,6 +33,8 @@ pub(crate) struct Topic {
     pub kind: TopicKind,
     /// The configuration with which an internal topic is created.
     pub configs: BTreeMap<String, String>,
+    /// The keys of `configs` that the `topic.*` keys of the application do not override.
+    pub fixed_keys: BTreeSet<String>,
 }
 
 /// Reads the records of one topic. The two steps let a task order its inputs by timestamps that are in the values.
@@ -49,6 +51,8 @@ pub(crate) trait Source: Send + Sync {
 pub(crate) enum Hook {
     /// The stores are restored, and the task is about to process.
     Start,
+    /// The stream time includes the next record, which no operator has seen yet.
+    BeforeRecord,
     /// A record was processed.
     StreamTime,
     /// The wall clock may have advanced.
@@ -116,7 +120,7 @@ impl Graph {
         if kind != TopicKind::External {
             configs.entry("message.timestamp.type".to_owned()).or_insert_with(|| "CreateTime".to_owned());
         }
-        self.topics.push(Topic { name: name.into(), kind, configs });
+        self.topics.push(Topic { name: name.into(), kind, configs, fixed_keys: BTreeSet::new() });
         TopicId(self.topics.len() - 1)
     }
 

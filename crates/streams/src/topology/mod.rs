@@ -115,7 +115,10 @@ impl Topology {
         let name = format!("{}-{suffix}", graph.application_id);
         let configs = [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("segment.bytes", "52428800")];
         let configs = configs.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
-        (graph.add_topic(name.clone(), TopicKind::Repartition { partitions }, configs), name)
+        let topic = graph.add_topic(name.clone(), TopicKind::Repartition { partitions }, configs);
+        // Compaction would remove records before they are processed.
+        graph.topics[topic.0].fixed_keys.insert("cleanup.policy".to_owned());
+        (topic, name)
     }
 
     pub(crate) fn add_source(&self, node: NodeId, topic: TopicId, source: Arc<dyn Source>) {
@@ -149,6 +152,9 @@ impl Topology {
         let is_global = node.is_some_and(|node| graph.nodes[node.0].is_global());
         let changelog = (options.has_changelog && !is_global)
             .then(|| graph.add_topic(changelog, TopicKind::Changelog, options.topic_configs(layout, retention)));
+        if let Some(topic) = changelog {
+            graph.topics[topic.0].fixed_keys = options.fixed_topic_keys(layout);
+        }
         let (name, in_memory) = (options.name.clone(), options.in_memory);
         let info = Arc::new(StoreInfo { id, name, layout, retention, changelog, in_memory, is_global, codecs });
         graph.stores.push(info.clone());
@@ -193,7 +199,7 @@ impl Topology {
 
     /// Binds a codec to a field, and registers it for [`Codec::prepare`].
     pub(crate) fn bind<T: Data>(&self, codec: SharedCodec<T>, field: Field) -> Serde<T> {
-        let serde = Serde { codec, field };
+        let serde = codec.bound(field);
         let prepared = serde.clone();
         self.edit().codecs.push(Arc::new(move || prepared.codec.prepare(&prepared.field)));
         serde
@@ -219,7 +225,8 @@ impl Topology {
         key: SharedCodec<K>,
         value: SharedCodec<V>,
     ) -> Codecs<K, V> {
-        self.written_codecs(&self.changelog_name(store), key, value)
+        let field = Field { store: Some(store.into()), ..Field::value(&self.changelog_name(store)).written() };
+        Codecs { key: self.bind(key, Field { is_key: true, ..field.clone() }), value: self.bind(value, field) }
     }
 
     /// Reserves a value that each task keeps for an operator. The value is lost when the task closes.

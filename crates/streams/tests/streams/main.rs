@@ -3,7 +3,9 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod cluster;
+mod codecs;
 mod failures;
+mod generated;
 mod processors;
 mod tables;
 mod topologies;

@@ -1,6 +1,7 @@
 //! Wrong topics, a locked directory, records that fail, and panics.
 
 use super::*;
+use vltava_client::CompressionType;
 use vltava_streams::{ErrorHandler, State};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -96,10 +97,14 @@ async fn a_result_that_the_broker_rejects_stops_the_instance_without_a_commit() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_rejected_result_among_many_of_one_record_stops_the_instance_without_a_commit() {
     let app = App::new().await;
-    app.create(&[("lines", 1), ("out", 1)]).await;
+    app.create(&[("lines", 1)]).await;
+    let out = NewTopic::new(app.topic("out"), 1, 1).config("max.message.bytes", "200");
+    app.admin().create_topics([out], Execution::Apply).await.into_values().for_each(|outcome| drop(outcome.unwrap()));
     app.produce_lines(&["line"]).await;
     for mut config in [app.config("a"), app.config("a").exactly_once(), app.config("a")] {
         config.error_handler = ErrorHandler::skip();
+        // Only the broker can tell that a compressed record is too large.
+        config.producer = config.producer.max_request_size(8_usize << 20).compression(CompressionType::Lz4);
         let topology = Topology::new(&app.id);
         let lines = topology.stream(app.topic("lines").as_str(), Ignore, Str);
         let results = lines.flat_map(|_, line, results| {
@@ -107,6 +112,6 @@ async fn a_rejected_result_among_many_of_one_record_stops_the_instance_without_a
         });
         results.to(&app.topic("out"), Str, Str);
         let error = failure(&Streams::start(topology, config).await.unwrap()).await.to_string();
-        assert!(error.contains("max.request.size"), "{error}");
+        assert!(error.contains("MESSAGE_TOO_LARGE"), "{error}");
     }
 }

@@ -106,20 +106,6 @@ async fn stores_are_kept_after_a_crash_and_rebuilt_after_corruption() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_store_is_emptied_when_its_changelog_was_deleted() {
-    let app = App::new().await;
-    app.create(&[("lines", 1), ("totals", 1)]).await;
-    for line in ["before the reset", "after"] {
-        let streams = Streams::start(app.word_count("counts".into()), app.config("a")).await.unwrap();
-        app.produce_lines(&[line]).await;
-        eventually("the store has the counts", async || stored(&streams) == Some(totals(&[line]))).await;
-        streams.close().await.unwrap();
-        let changelog = app.topic("counts-changelog");
-        app.admin().delete_topics([&changelog]).await.remove(&changelog).unwrap().unwrap();
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn corruption_that_a_query_finds_rebuilds_the_store() {
     let app = App::new().await;
     app.create(&[("lines", 1), ("totals", 1)]).await;

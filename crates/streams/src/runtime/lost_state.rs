@@ -1,0 +1,339 @@
+//! Before a task opens, compares its internal topics with its last commit and its local stores. A store is emptied only
+//! if its changelog has the state, if the application was reset, or if the operator has accepted the loss.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+
+use streams_plan::TaskId;
+use vltava_client::{CommittedOffset, ProducerConfig, ProducerRecord, TopicPartition};
+
+use super::clients::{Consumer, Producer};
+use super::error::Fault;
+use super::instance::Instance;
+use super::storage::{Claim, NO_ORIGIN, Storage};
+use super::topics::{self, Ranges, Topics};
+use super::{LostState, StreamsError};
+use crate::store::{Backend, ByteStore, StoreInfo};
+use crate::task::{TopicMark, TopicUse};
+
+pub(super) type Commits = BTreeMap<TopicPartition, CommittedOffset>;
+
+/// What is known about one partition of a store.
+struct Evidence<'a> {
+    store: &'a Arc<StoreInfo>,
+    changelog: TopicPartition,
+    id: [u8; 16],
+    range: Range<i64>,
+    /// Whether retention may delete the changelog's first records.
+    expires: bool,
+    backend: Arc<dyn Backend>,
+    /// The id of the topic from which the local copy was built, and its offset in that topic.
+    origin: [u8; 16],
+    position: Option<i64>,
+    mark: Option<TopicMark>,
+    /// Whether this copy was already written to the changelog since the last commit.
+    is_rewritten: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Loss {
+    Topic,
+    Head,
+    Tail,
+}
+
+#[derive(Clone, Copy)]
+enum Remedy {
+    /// Write the store to the changelog.
+    Rewrite,
+    /// Empty the store, and restore it from the changelog.
+    Rebuild,
+    /// Wait until the active task has rewritten the changelog.
+    Wait,
+    Stop,
+}
+
+impl Evidence<'_> {
+    /// Whether the local copy has state that did not come from this changelog.
+    fn is_foreign(&self) -> bool {
+        self.origin != self.id && (self.position > Some(0) || self.origin == NO_ORIGIN)
+    }
+
+    fn own_position(&self) -> Option<i64> {
+        self.position.filter(|_| self.origin == self.id)
+    }
+
+    /// Whether the local copy includes the last commit.
+    fn is_current(&self) -> bool {
+        match self.mark {
+            Some(_) if self.is_rewritten && self.position.is_some() => true,
+            Some(mark) => mark.has_id(self.origin) && self.position >= Some(mark.end),
+            None => self.is_foreign() || self.position.is_some(),
+        }
+    }
+
+    fn loss(&self, history: History) -> Option<Loss> {
+        let (Range { start, end }, position) = (self.range.clone(), self.own_position());
+        let (is_recreated, needed_from) = match self.mark {
+            Some(mark) => (!mark.has_id(self.id) && mark.end > 0, Some(mark.start)),
+            None => (history == History::Broken || (history == History::Continued && self.is_foreign()), position),
+        };
+        if is_recreated {
+            Some(Loss::Topic)
+        } else if position.max(self.mark.map(|mark| mark.end)) > Some(end) {
+            Some(Loss::Tail)
+        } else {
+            (!self.expires && needed_from.is_some_and(|from| from < start)).then_some(Loss::Head)
+        }
+    }
+
+    fn remedy(&self, loss: Loss, action: LostState, is_standby: bool) -> Remedy {
+        // Stopping would destroy a store in memory, so that store repairs its changelog without being asked to.
+        let rewrites = action == LostState::Rewrite || self.store.in_memory;
+        match action {
+            // A changelog without its tail may have rows that the copy has deleted since. Appending would keep them.
+            _ if rewrites && !is_standby && self.is_current() && loss != Loss::Tail => Remedy::Rewrite,
+            LostState::Accept => Remedy::Rebuild,
+            _ if rewrites && is_standby => Remedy::Wait,
+            // No copy in memory outlives a restart, and waiting for one would block the task's stores on disk.
+            LostState::Rewrite if self.store.in_memory => Remedy::Rebuild,
+            _ => Remedy::Stop,
+        }
+    }
+
+    fn explain(&self, loss: Loss) -> String {
+        let Evidence { store, changelog: TopicPartition { topic, partition }, range, .. } = self;
+        let event = match loss {
+            Loss::Topic if self.origin == NO_ORIGIN => "is newer than the store".to_owned(),
+            Loss::Topic => "was deleted".to_owned(),
+            Loss::Head => format!("has lost its records before offset {}", range.start),
+            Loss::Tail => format!("has lost its records from offset {} on", range.end),
+        };
+        format!("partition {partition} of {topic}, the changelog of store {}, {event}", store.name)
+    }
+
+    fn error(&self, loss: Loss) -> Fault {
+        let first = if loss == Loss::Tail { "delete the changelog topic and " } else { "" };
+        let holder = if self.is_current() { "this instance" } else { "the instance that last ran the task" };
+        stop(&format!(
+            "{}. The state directory is unchanged. To keep the state of a store on disk, {first}start only {holder} \
+             with `state.lost.action=rewrite`",
+            self.explain(loss)
+        ))
+    }
+}
+
+fn stop(problem: &str) -> Fault {
+    Fault::Fatal(StreamsError::LostState(format!(
+        "{problem}. To process the input again, reset the application with `kafka-streams-application-reset \
+         --input-topics`. To continue without the lost records, start once with `state.lost.action=accept`"
+    )))
+}
+
+/// What the committed offsets say about a store that they have no mark for.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum History {
+    /// The application is new or was reset.
+    None,
+    Continued,
+    /// The task's offsets were deleted together with its repartition topics, without a reset.
+    Broken,
+}
+
+/// The cluster as a thread has seen it while opening tasks.
+pub(super) struct Survey<'a> {
+    pub instance: &'a Instance,
+    pub storage: &'a Storage,
+    pub consumer: &'a Consumer,
+    pub topics: &'a Topics,
+    pub ranges: Ranges,
+    /// Whether a changelog was rewritten.
+    pub has_rewritten: bool,
+}
+
+impl<'a> Survey<'a> {
+    fn new_mark(&self, topic: &str) -> TopicMark {
+        self.instance.mark(topic, self.topics[topic].id)
+    }
+
+    /// Prepares the stores of a task, and returns the marks for its commits. `commits` is `None` for a standby.
+    pub async fn check(
+        &mut self,
+        task: TaskId,
+        claim: &mut Claim,
+        commits: Option<&Commits>,
+    ) -> Result<Vec<(TopicUse, TopicMark)>, Fault> {
+        let (instance, mut stores) = (self.instance, self.evidence(task, claim)?);
+        let (action, is_standby) = (instance.config.lost_state, commits.is_none());
+        let inputs = topics::task_inputs(instance, self.topics, task);
+        let is_doubtful =
+            |it: &Evidence<'_>| it.loss(History::Continued).is_some() || (!it.expires && it.range.start > 0);
+        let fetched;
+        let commits = match commits {
+            Some(commits) => commits,
+            // The request waits for the transactions of the active task, so a standby avoids it.
+            None if !stores.iter().any(is_doubtful) => return Ok(Vec::new()),
+            None => {
+                fetched = self.consumer.committed(&inputs).await?;
+                let changelogs = stores.iter().map(|it| it.changelog.clone()).collect();
+                self.ranges.extend(topics::ranges(self.consumer.admin(), changelogs).await?);
+                stores = self.evidence(task, claim)?;
+                &fetched
+            }
+        };
+        let own = || inputs.iter().filter_map(|input| commits.get(input)).map(|commit| &commit.metadata);
+        let saved = |topic: &str| own().find_map(|metadata| instance.saved_mark(metadata, topic));
+        for it in &mut stores {
+            it.mark = saved(&it.changelog.topic);
+            it.is_rewritten = it.mark.is_some_and(|mark| claim.rewritten.contains(&mark));
+        }
+        let mut history = if own().all(String::is_empty) { History::None } else { History::Continued };
+        if history == History::None && !stores.is_empty() {
+            history = self.upstream_history(task).await?;
+        }
+        if action == LostState::Rewrite {
+            history = history.max(History::Continued);
+        }
+
+        let outputs = &instance.subtopologies[task.subtopology].repartition_sink_topics;
+        let lost_output = outputs.iter().find(|it| saved(it).is_some_and(|mark| !mark.has_id(self.topics[*it].id)));
+        let lost_output = lost_output
+            .map(|topic| format!("repartition topic {topic} was deleted, and may have had unprocessed records"));
+        let remedies = stores.iter().map(|it| it.loss(history).map(|loss| (loss, it.remedy(loss, action, is_standby))));
+        let remedies: Vec<_> = remedies.collect();
+        let blocker = stores.iter().zip(&remedies).find_map(|(it, remedy)| match (*remedy)? {
+            (loss, Remedy::Wait) => Some(Fault::Retry(it.explain(loss))),
+            (loss, Remedy::Stop) => Some(it.error(loss)),
+            _ => None,
+        });
+        let blocker = blocker.or(lost_output.as_ref().filter(|_| action == LostState::Stop).map(|problem| {
+            stop(&format!("{problem}. If changelogs were deleted too, `state.lost.action=rewrite` keeps their stores"))
+        }));
+        if let Some(fault) = blocker {
+            for (it, remedy) in stores.iter().zip(remedies) {
+                if it.store.in_memory && matches!(remedy, Some((_, Remedy::Rewrite))) {
+                    rewrite(instance, it).await?;
+                }
+            }
+            return Err(fault);
+        }
+        lost_output.iter().for_each(|problem| tracing::warn!("{problem}"));
+        let mut marks = Vec::new();
+        for (it, remedy) in stores.iter().zip(remedies) {
+            marks.push((TopicUse::Changelog(it.store.id), self.prepare(claim, it, remedy).await?));
+        }
+        marks.extend(outputs.iter().map(|topic| (TopicUse::RepartitionOutput, self.new_mark(topic))));
+        for (index, (topic, _)) in instance.plan.subtopologies[task.subtopology].sources.iter().enumerate() {
+            marks.push((TopicUse::Input(index), self.new_mark(&instance.plan.topics[topic.0].name)));
+        }
+        Ok(marks)
+    }
+
+    /// Brings a store and its changelog into agreement, and returns the changelog's mark.
+    async fn prepare(
+        &mut self,
+        claim: &mut Claim,
+        it: &Evidence<'_>,
+        remedy: Option<(Loss, Remedy)>,
+    ) -> Result<TopicMark, Fault> {
+        let mut mark = self.new_mark(&it.changelog.topic);
+        (mark.start, mark.end) = (it.range.start, it.range.end);
+        match remedy {
+            Some((loss, Remedy::Rewrite)) => {
+                tracing::warn!("{}; writing the store to it again", it.explain(loss));
+                mark.end = rewrite(self.instance, it).await?;
+                claim.adopt(self.storage, it.store, it.id, mark.end)?;
+                self.ranges.insert(it.changelog.clone(), mark.start..mark.end);
+                claim.rewritten.retain(|earlier| earlier.topic != mark.topic);
+                claim.rewritten.extend(it.mark);
+                self.has_rewritten = true;
+            }
+            Some((loss, _)) => {
+                tracing::warn!("{}; continuing with what the changelog has", it.explain(loss));
+                claim.stale.insert(it.store.id);
+            }
+            None => {
+                mark.end = it.mark.filter(|saved| saved.has_id(it.id)).map_or(mark.end, |saved| saved.end);
+                // Retention has passed the offset of an idle store. A rebuild would only lose rows.
+                let is_complete = it.is_current() && (it.mark.is_some() || it.range.is_empty());
+                if is_complete && it.own_position().is_some_and(|position| position < mark.start) {
+                    claim.adopt(self.storage, it.store, it.id, mark.start)?;
+                }
+            }
+        }
+        Ok(mark)
+    }
+
+    fn evidence(&self, task: TaskId, claim: &mut Claim) -> Result<Vec<Evidence<'a>>, Fault> {
+        let (plan, mut found) = (&self.instance.plan, Vec::new());
+        for store in plan.subtopologies[task.subtopology].stores.iter().map(|store| &plan.stores[store.0]) {
+            let Some(topic) = store.changelog.map(|topic| &plan.topics[topic.0].name) else { continue };
+            let (changelog, id) = (TopicPartition::new(topic.clone(), task.partition), self.topics[&**topic].id);
+            let (origin, backend) = claim.inspect(self.storage, store, id)?;
+            let (range, position) = (self.ranges[&changelog].clone(), backend.offset(task.partition)?);
+            let expires = topics::has_retention(&self.instance.subtopologies, topic);
+            found.push(Evidence {
+                store,
+                changelog,
+                id,
+                range,
+                expires,
+                backend,
+                origin,
+                position,
+                mark: None,
+                is_rewritten: false,
+            });
+        }
+        Ok(found)
+    }
+
+    /// Deleting a repartition topic deletes its committed offsets, with or without a reset. The offsets of the source
+    /// topics tell these cases apart.
+    async fn upstream_history(&self, task: TaskId) -> Result<History, Fault> {
+        let (all, mut history) = (&self.instance.subtopologies, History::None);
+        let (mut pending, mut seen) =
+            (Vec::from_iter(&all[task.subtopology].repartition_source_topics), BTreeSet::new());
+        while let Some(topic) = pending.pop() {
+            let (topic, is_new) = (&topic.name, seen.insert(&topic.name));
+            for writer in all.iter().filter(|it| is_new && it.repartition_sink_topics.contains(topic)) {
+                pending.extend(&writer.repartition_source_topics);
+                let partitions = |name: &'a String| {
+                    (0..self.topics[name].partitions).map(|number| TopicPartition::new(name.as_str(), number))
+                };
+                let inputs: Vec<_> = topics::inputs(writer).flat_map(partitions).collect();
+                for commit in self.consumer.committed(&inputs).await?.values().filter(|it| !it.metadata.is_empty()) {
+                    history = history.max(match self.instance.saved_mark(&commit.metadata, topic) {
+                        Some(mark) if mark.has_id(self.topics[topic].id) => History::None,
+                        Some(_) => History::Broken,
+                        None => History::Continued,
+                    });
+                }
+            }
+        }
+        Ok(history)
+    }
+}
+
+/// Appends all entries of the local copy to the changelog, and returns its new end. It can be repeated after a crash.
+async fn rewrite(instance: &Instance, copy: &Evidence<'_>) -> Result<i64, Fault> {
+    let producer = Producer::new(ProducerConfig { transactional_id: None, ..instance.config.producer.clone() })?;
+    let store = ByteStore::open(copy.store.clone(), copy.backend.clone())?;
+    let headers = copy.store.layout.changelog_headers();
+    let headers: Vec<_> = headers.map(|(key, value)| (str::from_utf8(key).unwrap_or_default(), value)).collect();
+    let (mut cursor, mut end) = (ByteStore::keys(&[], None), copy.range.end);
+    while let Some(page) = store.next_changelog_records(&mut cursor)? {
+        let records = page.iter().map(|(key, value, timestamp)| ProducerRecord {
+            topic: &copy.changelog.topic,
+            partition: Some(copy.changelog.partition),
+            timestamp_ms: Some(*timestamp),
+            key: Some(key),
+            value: value.as_deref(),
+            headers: &headers,
+        });
+        producer.send_all(&records.collect::<Vec<_>>()).await?.written().await?;
+        end += page.len() as i64;
+    }
+    Ok(end)
+}

@@ -1,0 +1,145 @@
+//! The supervisor's periodic work: it watches the topics for the stream threads, and deletes unused stores.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use vltava_client::{
+    CompressionType, ConfigEntry, ConfigResource, DescribeConfigs, Execution, KeyWarning, TopicPartition,
+};
+
+use super::clients::{Admin, SupervisorAdmin};
+use super::error::Fault;
+use super::instance::Instance;
+use super::storage::{NO_ORIGIN, Storage};
+use super::topics::{self, Ranges, Topics};
+use super::{State, StreamsError};
+use crate::store::{Disk, StoreName};
+use crate::topology::{TopicId, TopicKind};
+
+/// How often the ids and the offsets of the topics are read.
+pub(super) const TOPIC_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const CONFIG_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+const MIN_CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The inputs and internal topics, with the offsets of the changelogs of this instance's tasks.
+pub(super) struct Snapshot {
+    /// The time before the first request.
+    pub started: Instant,
+    pub topics: Topics,
+    pub ranges: Ranges,
+}
+
+/// Neither the producer nor the consumers report that a topic was recreated, so the threads compare snapshots.
+pub(super) async fn watch_topics(instance: &Instance, admin: &Admin, storage: &Storage) -> Result<(), Fault> {
+    let mut has_had_tasks = false;
+    loop {
+        sleep(TOPIC_CHECK_INTERVAL).await;
+        if instance.status.borrow().state == State::Running {
+            storage.free_released();
+        }
+        let started = Instant::now();
+        let Ok(topics) = topics::look_up(admin, topics::all_names(instance), |_| true).await else { continue };
+        let tasks = instance.metrics().tasks.into_iter();
+        has_had_tasks |= tasks.len() > 0;
+        // A producer waits for a deleted topic, and the leader of a classic group takes minutes to notice it.
+        if has_had_tasks
+            && topics.len() < topics::all_names(instance).len()
+            && let Ok(planned) = topics::plan(admin, &instance.subtopologies).await
+        {
+            admin
+                .create_topics(
+                    planned.missing_topics.iter().map(topics::new_topic).collect::<Vec<_>>(),
+                    Execution::Apply,
+                )
+                .await;
+        }
+        let changelogs =
+            tasks.flat_map(|task| topics::changelogs(&instance.subtopologies[task.subtopology], task.partition));
+        let ranges = topics::ranges(admin, changelogs.filter(|it| topics.contains_key(&*it.topic)).collect());
+        let ranges = tokio::time::timeout(TOPIC_CHECK_INTERVAL, ranges).await.ok().and_then(Result::ok);
+        instance.snapshot.send_replace(Some(Snapshot { started, topics, ranges: ranges.unwrap_or_default() }));
+    }
+}
+
+pub(super) async fn watch_configs(instance: &Instance, admin: &SupervisorAdmin) -> Result<(), Fault> {
+    loop {
+        sleep(CONFIG_CHECK_INTERVAL).await;
+        read_configs(instance, admin).await;
+    }
+}
+
+/// Updates the limits of the output topics, and reports the `topic.*` keys that an existing topic does not have.
+/// Without the permission DescribeConfigs, only the producer's limits apply.
+pub(super) async fn read_configs(instance: &Instance, admin: &SupervisorAdmin) {
+    let Instance { plan, config, .. } = instance;
+    let resources = plan.topics.iter().map(|topic| ConfigResource::topic(&*topic.name));
+    let described = admin.describe_configs(resources.clone(), DescribeConfigs::default()).await;
+    for (index, (topic, resource)) in plan.topics.iter().zip(resources).enumerate() {
+        let Some(Ok(entries)) = described.get(&resource) else { continue };
+        let values: BTreeMap<_, _> = entries
+            .iter()
+            .filter_map(|ConfigEntry { name, value, .. }| Some((name.as_str(), value.as_deref()?)))
+            .collect();
+        // The topic's limit applies after compression.
+        let max_bytes =
+            values.get("max.message.bytes").filter(|_| config.producer.compression == CompressionType::None);
+        let is_compacted = values.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"));
+        instance.limits.set(
+            TopicId(index),
+            max_bytes.and_then(|it| it.parse().ok()).unwrap_or(usize::MAX),
+            is_compacted,
+        );
+        for (key, wanted) in config.topic_configs.iter().filter(|_| topic.kind != TopicKind::External) {
+            let Some(found) = values.get(key.as_str()).filter(|_| !topic.fixed_keys.contains(key)) else { continue };
+            if found.replace(' ', "") != wanted.replace(' ', "") {
+                let detail = format!(": {} already exists with {key}={found}; alter that topic", topic.name);
+                instance.warn(KeyWarning::WithoutEffect(format!("topic.{key}")), &detail);
+            }
+        }
+    }
+}
+
+/// Deletes the state of tasks that have moved to other instances.
+pub(super) async fn delete_unused_state(
+    instance: &Instance,
+    admin: &Admin,
+    disk: Option<&Arc<Disk>>,
+) -> Result<(), Fault> {
+    let Some(disk) = disk else { return Ok(()) };
+    let mut unused = BTreeSet::new();
+    loop {
+        sleep(instance.config.state_cleanup_delay.max(MIN_CLEANUP_INTERVAL)).await;
+        if instance.status.borrow().state != State::Running {
+            continue;
+        }
+        let mut deletable = BTreeSet::new();
+        for store in unused {
+            if is_in_changelog(instance, admin, disk, &store).await.unwrap_or(false) {
+                deletable.insert(store);
+            }
+        }
+        let disk = disk.clone();
+        let deleted = tokio::task::spawn_blocking(move || disk.delete_unused(&deletable)).await;
+        unused = deleted.map_err(|error| StreamsError::System(error.to_string()))??;
+    }
+}
+
+/// Whether the changelog still has what the store was built from. A store without a changelog is not meant to last.
+async fn is_in_changelog(
+    instance: &Instance,
+    admin: &Admin,
+    disk: &Disk,
+    (store, partition): &StoreName,
+) -> Result<bool, Fault> {
+    let origin = disk.origin(store, *partition)?.filter(|origin| *origin != NO_ORIGIN);
+    let Some((origin, position)) = origin.zip(disk.offset(store, *partition)?) else { return Ok(true) };
+    let name = format!("{}-{store}-changelog", instance.id);
+    if topics::look_up(admin, [name.clone()].into(), |_| false).await?.get(&name).is_none_or(|it| it.id != origin) {
+        return Ok(false);
+    }
+    let expires = topics::has_retention(&instance.subtopologies, &name);
+    let ranges = topics::ranges(admin, vec![TopicPartition::new(name.as_str(), *partition)]).await?;
+    Ok(ranges.values().all(|range| position <= range.end && (expires || range.start == 0)))
+}

@@ -1,0 +1,55 @@
+//! Counts the records that a task drops or skips, and logs their positions at a limited rate.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use observe::Seldom;
+
+use super::Context;
+use crate::Failure;
+use crate::error::Flow;
+
+/// The limit for each task and each cause.
+const MAX_LINES_PER_MINUTE: u32 = 10;
+
+#[derive(Default)]
+pub(super) struct DropLogs {
+    null: Seldom,
+    late: Seldom,
+    failed: Seldom,
+}
+
+impl Context {
+    /// Reports a record that an operator drops for its null key or value.
+    pub fn drop_record(&mut self) -> Flow {
+        self.counters.dropped += 1;
+        self.log_drop(&self.drop_logs.null, &"dropping a record with a null key or value");
+        Ok(())
+    }
+
+    /// Reports a record that an operator drops because it is late.
+    pub fn drop_late_record(&mut self) -> Flow {
+        self.counters.late += 1;
+        self.log_drop(&self.drop_logs.late, &"dropping a late record");
+        Ok(())
+    }
+
+    /// Reports a record that the error handler has skipped or has sent to a dead letter topic.
+    pub(super) fn skip_record(&mut self, action: &str, failure: &Failure) {
+        self.counters.failed += 1;
+        self.log_drop(&self.drop_logs.failed, &format_args!("{action}: {failure}"));
+    }
+
+    fn log_drop(&self, log: &Seldom, event: &dyn Display) {
+        log.say_up_to(MAX_LINES_PER_MINUTE, Duration::from_millis(self.wall_clock.unsigned_abs()), |left_out| {
+            tracing::warn!(
+                topic = self.record.topic.map(|topic| &**self.topic_name(topic)),
+                partition = self.partition,
+                offset = self.record.offset,
+                timestamp = self.record.timestamp,
+                left_out,
+                "{event}"
+            );
+        });
+    }
+}

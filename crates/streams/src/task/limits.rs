@@ -1,0 +1,78 @@
+//! Finds the records that the producer or the broker would reject, while their input record is still known. After a
+//! rejection, the error handler could no longer skip them: the whole batch and its transaction would have failed.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+
+use batch::{BatchBuilder, HEADER_LENGTH};
+
+use super::{Context, RecordRef};
+use crate::codec::CodecError;
+use crate::topology::TopicId;
+
+/// More than the lengths and deltas of one record take.
+const MAX_RECORD_OVERHEAD: usize = 64;
+
+/// What the output topics accept. The supervisor keeps it up to date.
+#[derive(Debug)]
+pub(crate) struct OutputLimits {
+    /// The producer's limit for a record, and the key that sets it.
+    producer: (usize, &'static str),
+    /// By [`TopicId`]: `max.message.bytes`, and whether the topic is compacted.
+    topics: Vec<(AtomicUsize, AtomicBool)>,
+}
+
+impl OutputLimits {
+    pub fn new(producer: (usize, &'static str), topics: usize) -> OutputLimits {
+        OutputLimits { producer, topics: (0..topics).map(|_| (usize::MAX.into(), false.into())).collect() }
+    }
+
+    pub fn set(&self, topic: TopicId, max_bytes: usize, is_compacted: bool) {
+        self.topics[topic.0].0.store(max_bytes, Relaxed);
+        self.topics[topic.0].1.store(is_compacted, Relaxed);
+    }
+}
+
+impl Context {
+    /// Fails if `topic` is known to reject the record.
+    #[inline]
+    pub(super) fn check_output(&self, topic: TopicId, record: RecordRef<'_>) -> Result<(), CodecError> {
+        let Some(limits) = &self.config.limits else { return Ok(()) };
+        let mut limit = limits.producer;
+        if let Some((max_bytes, is_compacted)) = limits.topics.get(topic.0) {
+            if record.key.is_none() && is_compacted.load(Relaxed) {
+                return Err(self.missing_key(topic));
+            }
+            let max_bytes = max_bytes.load(Relaxed);
+            if max_bytes < limit.0 {
+                limit = (max_bytes, "max.message.bytes");
+            }
+        }
+        let bytes = record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len) + record.headers.0.len();
+        if bytes + HEADER_LENGTH + MAX_RECORD_OVERHEAD <= limit.0 {
+            Ok(())
+        } else {
+            self.check_size(topic, record, limit)
+        }
+    }
+
+    #[cold]
+    fn missing_key(&self, topic: TopicId) -> CodecError {
+        let topic = self.topic_name(topic);
+        CodecError::invalid(format!("compacted topic {topic} rejects a null key (INVALID_RECORD); set a key"))
+    }
+
+    #[cold]
+    fn check_size(&self, topic: TopicId, record: RecordRef<'_>, (limit, key): (usize, &str)) -> Result<(), CodecError> {
+        let headers: Vec<_> = record.headers.collect();
+        let size =
+            HEADER_LENGTH + BatchBuilder::new(0).size_of_record(0, record.key, record.value, headers.iter().copied());
+        if size <= limit {
+            return Ok(());
+        }
+        Err(CodecError::invalid(format!(
+            "a record of {size} bytes for topic {} exceeds the limit of {limit} (MESSAGE_TOO_LARGE); raise `{key}`",
+            self.topic_name(topic)
+        )))
+    }
+}

@@ -1,0 +1,129 @@
+//! Values that a codec would not read back, keys without stable bytes, and the log of dropped records.
+
+use std::collections::{BTreeMap, HashMap};
+use std::io::{Read, Seek};
+
+use serde::{Deserialize, Serialize};
+use vltava_streams::codec::{Codec, CodecError, Field, Json, Opt, Str};
+use vltava_streams::testing::{TestDriver, TestOptions, TestTopic};
+use vltava_streams::{Data, ErrorHandler, Topology, Windows};
+
+use crate::{ms, send};
+
+fn encoded<T>(codec: impl Codec<T>, value: T) -> Result<String, String> {
+    let mut bytes = Vec::new();
+    assert!(!codec.is_null(&value));
+    codec.encode(&Field::key("topic"), &value, &mut bytes).map_err(|error| error.to_string())?;
+    Ok(String::from_utf8(bytes).unwrap())
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(untagged)]
+enum Event {
+    Paid { cents: u8 },
+    Refunded { cents: u8, reason: String },
+    Ratio(f64),
+    Wide(u128),
+}
+
+#[test]
+fn values_that_would_change_are_rejected() {
+    let nested = |depth| (0..depth).fold(serde_json::json!(1), |inner, _| serde_json::Value::Array(vec![inner]));
+    for (result, cause) in [
+        (encoded(Json, Some(f64::NAN)), "NaN"),
+        (encoded(Json, Some(())), "null inside `Some`"),
+        (encoded(Json, Event::Wide(u128::MAX)), "128-bit"),
+        (encoded(Json, nested(128)), "deep nesting"),
+        (encoded(Opt(Opt(Str)), Some(None)), "null inside `Some`"),
+    ] {
+        assert!(result.as_ref().is_err_and(|error| error.contains(cause)), "{cause}: {result:?}");
+    }
+    assert!(encoded(Json, nested(127)).is_ok());
+}
+
+#[test]
+fn json_keeps_floats_and_the_order_of_sorted_maps() {
+    for number in (1..=2000).map(|n| f64::from(n) / 7.0 * 1.1) {
+        assert_eq!(Json.decode(&Field::value("topic"), number.to_string().as_bytes()).ok(), Some(number));
+    }
+    assert_eq!(encoded(Json, BTreeMap::from([(9, 0), (10, 1)])).unwrap(), r#"{"9":0,"10":1}"#);
+}
+
+/// Returns the error of storing `value` as an aggregate.
+fn store_error<T: Data>(codec: impl Codec<T>, value: T, cache_bytes: usize) -> String {
+    let topology = Topology::new("app");
+    topology.stream("in", Str, Str).group_by_key(Str, Str).aggregate(
+        "rows",
+        codec,
+        move || value.clone(),
+        |_, _, _| (),
+    );
+    let mut driver = TestDriver::with_options(&topology, TestOptions::default().cache_bytes(cache_bytes)).unwrap();
+    let result = driver.send(&TestTopic::new("in", Str, Str), "ada", "x", 0).and_then(|()| driver.commit());
+    assert_eq!(driver.records("app-rows-changelog"), []);
+    result.unwrap_err().to_string()
+}
+
+struct WriteOnly;
+
+impl Codec<String> for WriteOnly {
+    fn encode(&self, field: &Field, value: &String, out: &mut Vec<u8>) -> Result<(), CodecError> {
+        Str.encode(field, value, out)
+    }
+
+    fn decode(&self, _: &Field, _: &[u8]) -> Result<String, CodecError> {
+        Err(CodecError::invalid("unreadable"))
+    }
+}
+
+#[test]
+fn store_rejects_a_value_that_it_would_not_read_back() {
+    for cache_bytes in [0, 1 << 20] {
+        for error in [
+            store_error(Json, Event::Ratio(f64::NAN), cache_bytes),
+            store_error(Json, Event::Refunded { cents: 1, reason: "late".to_owned() }, cache_bytes),
+            store_error(WriteOnly, String::new(), cache_bytes),
+        ] {
+            assert!(
+                error.contains(r#"topic in, partition 0, offset 0: key "ada": cannot write to store rows"#),
+                "{error}"
+            );
+        }
+    }
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Labels {
+    #[serde(flatten)]
+    all: HashMap<String, u8>,
+}
+
+#[test]
+fn key_without_stable_bytes_stops_the_task() {
+    let topology = Topology::new("app");
+    topology.table::<Labels, String>("in", "rows", Json, Str);
+    let labels = Labels { all: (0..30).map(|number| (number.to_string(), number)).collect() };
+    let input = TestTopic::<Labels, String>::new("in", Json, Str);
+    let error = TestDriver::new(&topology).unwrap().send(&input, labels, "x", 0).unwrap_err().to_string();
+    assert!(error.contains("store rows gives equal keys different bytes"), "{error}");
+}
+
+#[test]
+fn dropped_records_are_counted_and_logged_at_a_limited_rate() {
+    let mut file = tempfile::tempfile().unwrap();
+    // With only one subscriber, tracing would cache that the other tests' threads have none.
+    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
+    let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(file.try_clone().unwrap()).finish();
+    let _guard = tracing::subscriber::set_default(subscriber);
+    let topology = Topology::new("app");
+    topology.stream("in", Opt(Str), Str).group_by_key(Str, Str).windowed_by(Windows::tumbling(ms(10))).count("counts");
+    let options = TestOptions::default().error_handler(ErrorHandler::skip());
+    let mut driver = TestDriver::with_options(&topology, options).unwrap();
+    (0..50).for_each(|_| send(&mut driver, "in", "a=x@100 a=x@0 -=x@100 a=-@100"));
+    driver.advance_wall_clock(ms(60_000)).unwrap();
+    send(&mut driver, "in", "a=x@0");
+    let (counts, mut log) = (driver.counts(), String::new());
+    file.rewind().and_then(|()| file.read_to_string(&mut log)).unwrap();
+    assert_eq!((counts.late, counts.dropped, counts.failed, log.lines().count()), (51, 50, 50, 31), "{log}");
+    assert!(log.contains(r#"late record topic="in" partition=0 offset=200 timestamp=0 left_out=40"#), "{log}");
+}
